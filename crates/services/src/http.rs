@@ -139,7 +139,8 @@ pub trait StreamHandler: Send {
 }
 
 /// Returns the status of a request from those of its records: 503 if a retry can help any record, otherwise
-/// that of the first failure, or 200.
+/// that of the first failure, or 200. For example, `[200, 422, 503]` gives 503, and `[200, 422, 403]` gives
+/// 422.
 pub fn combined_status(statuses: impl Iterator<Item = u16> + Clone) -> u16 {
     let mut failures = statuses.filter(|status| *status != 200);
     failures.clone().find(|status| *status == 503).or_else(|| failures.next()).unwrap_or(200)

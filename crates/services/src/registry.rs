@@ -72,10 +72,14 @@ pub struct SharedRegistry {
     pub workers: WorkerPool,
     /// `None` until the topic has been read.
     snapshot: ArcSwapOption<Snapshot>,
-    /// The last refresh that was requested, and the last that has finished.
+    /// The last refresh that was requested.
     requested: watch::Sender<Refresh>,
+    /// The last refresh that has finished. It is never above `requested`.
     finished: watch::Sender<Refresh>,
-    calls: (mpsc::UnboundedSender<Call>, tokio::sync::Mutex<mpsc::UnboundedReceiver<Call>>),
+    /// The queue of requests from other threads. `memory` bounds it.
+    call_sender: mpsc::UnboundedSender<Call>,
+    /// The running service holds this lock.
+    call_receiver: tokio::sync::Mutex<mpsc::UnboundedReceiver<Call>>,
     memory: RequestMemory,
     /// The registry of `ottla.registry.external.url`.
     external: Option<Registry>,
@@ -99,7 +103,13 @@ struct Snapshot {
 }
 
 /// A request from another thread.
-type Call = (Request, Requester, Reservation, oneshot::Sender<(Response, Reservation)>);
+struct Call {
+    request: Request,
+    requester: Requester,
+    /// The memory of the request, which is returned with the response and then covers that.
+    reserved: Reservation,
+    reply: oneshot::Sender<(Response, Reservation)>,
+}
 
 /// A function that binds a listener, given its name, its address, and whether that is only a default.
 type BindListener<'a> = dyn Fn(&'static str, &str, bool) -> anyhow::Result<Arc<dyn Listener>> + 'a;
@@ -120,26 +130,30 @@ impl SharedRegistry {
             Some(address) if is_broker => bind_listener(name, address, is_default).map(Some),
             _ => Ok(None),
         };
+
         let ca_file = own.external_ca_file.as_ref().map(std::path::Path::new);
         let external = own.external_url.as_ref().map(|url| Registry::at_url(&url.0, ca_file)).transpose();
         let external = external.map_err(|error| anyhow::anyhow!("ottla.registry.external.url: {error}"))?;
+
         let rejection = if is_broker {
             config.node.is_in_safe_mode.then(|| crate::safe_mode::rejection(config))
         } else {
             Some(Code::Forwarding.error("this node is only a controller; use a broker"))
         };
+
         let (sender, receiver) = mpsc::unbounded_channel();
         Ok(Arc::new(Self {
             workers,
             snapshot: ArcSwapOption::empty(),
             requested: watch::Sender::default(),
             finished: watch::Sender::default(),
-            calls: (sender, receiver.into()),
+            call_sender: sender,
+            call_receiver: receiver.into(),
             memory: RequestMemory::new(config),
             rejection,
             report: Mutex::default(),
             produced_count: AtomicU64::new(0),
-            // It comes first, because it may have been given the registry's default port.
+            // The REST listener is bound first, because it may have been given the registry's default port.
             rest_listener: bind("rest", &own.rest_listener, false)?,
             listener: if external.is_some() && is_default {
                 None
@@ -162,15 +176,17 @@ impl SharedRegistry {
             None => self.memory.admit(&requester, request.path.len() + request.body.len()),
             Some(error) => Err(error.clone()),
         };
-        let sent = admitted.map(|reserved| drop(self.calls.0.send((request, requester, reserved, reply))));
+        let sent = admitted
+            .map(|reserved| drop(self.call_sender.send(Call { request, requester, reserved, reply })));
+
         Box::pin(async move {
-            let stopped = || Code::Store.error("the node is stopping");
-            async {
-                sent?;
-                response.await.map(|(response, _reserved)| response).map_err(|_| stopped())
+            if let Err(error) = sent {
+                return Response::from(error);
             }
-            .await
-            .unwrap_or_else(Response::from)
+            match response.await {
+                Ok((response, _reserved)) => response,
+                Err(_) => Response::from(Code::Store.error("the node is stopping")),
+            }
         })
     }
 
@@ -190,6 +206,7 @@ impl SharedRegistry {
             workers: self.workers.report(),
             ..self.lock_report().clone()
         };
+
         if let Some(snapshot) = &*self.snapshot.load() {
             report.version_count = snapshot.state.version_count();
             report.memory_bytes = snapshot.state.memory();
@@ -227,7 +244,7 @@ impl SchemaValidator for SharedRegistry {
     ) -> Verdict {
         let snapshot = self.snapshot.load();
         let empty = State::default();
-        let state = snapshot.as_ref().map_or(&empty, |it| &it.state);
+        let state = snapshot.as_ref().map_or(&empty, |snapshot| &snapshot.state);
 
         validation::check(state, rules, records, &|| Workers::new(&self.workers, tenant.clone()))
     }
@@ -273,6 +290,7 @@ async fn run(Context { monitor, registry, connection_count_max, .. }: Context) {
         writes: Turns::new(1),
         producer: Mutex::default(),
     });
+
     let serving = async {
         match registry.listener.clone() {
             Some(listener) => listener.serve(Arc::clone(&service) as _, monitor, connection_count_max).await,
@@ -290,10 +308,10 @@ async fn run(Context { monitor, registry, connection_count_max, .. }: Context) {
 
 impl Service {
     async fn serve_calls(self: &Arc<Self>) -> Infallible {
-        let mut calls = self.shared.calls.1.lock().await;
+        let mut calls = self.shared.call_receiver.lock().await;
         let mut running = JoinSet::new();
         loop {
-            let Some((request, requester, mut reserved, reply)) = calls.recv().await else { continue };
+            let Some(Call { request, requester, mut reserved, reply }) = calls.recv().await else { continue };
             let service = Arc::clone(self);
             running.spawn(async move {
                 let response = service.call(request, requester, &mut reserved).await;
@@ -310,7 +328,9 @@ impl Service {
         requester: Requester,
         reserved: &mut Reservation,
     ) -> Response {
-        // Every other request can be repeated with the same result, even a registration.
+        // A response that is too large for the memory can be replaced by an error only if the client can
+        // repeat the request with the same result. That holds for all but a deletion, even for a
+        // registration.
         let is_refusable = request.method != "DELETE";
 
         let call = Arc::new((request, requester));
@@ -340,6 +360,8 @@ impl Service {
         response
     }
 
+    /// Decides a request, and writes its records. A write succeeds only if the topic still ends where the
+    /// snapshot of its decision does, so the request is decided again after each conflict.
     async fn respond(self: &Arc<Self>, call: Arc<(Request, Requester)>) -> Result<Response, ApiError> {
         let (request, requester) = &*call;
         if let Some(external) = &self.shared.external {
@@ -347,6 +369,7 @@ impl Service {
             let _turn = self.jobs.take(&requester.tenant).await;
             return api::external::read(external, request, &check_read).await;
         }
+
         let needs = api::needs(request);
         let workers =
             Workers::new(&self.shared.workers, requester.tenant.clone()).with_timeout(WORKERS_TIMEOUT);
@@ -364,18 +387,25 @@ impl Service {
                 self.jobs.run(&requester.tenant, job(snapshot, workers.clone())).await
             }
         };
+
         if needs == Needs::Nothing {
             return Ok(self
                 .as_caller(requester, |caller| api::decide(&State::default(), request, caller, &workers))
                 .response);
         }
+
+        // The future does nothing until it is polled, so a request that the known state answers causes no
+        // refresh. One that needs the current state waits for it, but only until `STALE_READ_AFTER`.
         let mut refreshing = std::pin::pin!(self.refreshed());
         let known = self.shared.snapshot.load_full();
         let mut snapshot = match needs {
             Needs::CurrentState => timeout(STALE_READ_AFTER, &mut refreshing).await.ok(),
             _ => None,
         };
-        if let Some(known) = known.filter(|_| snapshot.is_none()) {
+
+        if snapshot.is_none()
+            && let Some(known) = known
+        {
             // An older state can confirm that something exists, but not that it is missing.
             let Decision { response, records, is_fallback } = decide(&known).await?;
             if response.status == 200 && records.is_empty() {
@@ -387,6 +417,8 @@ impl Service {
                 }
             }
         }
+
+        // An error or a write must be decided on the current state, however long the refresh takes.
         let mut snapshot = match snapshot.take() {
             Some(snapshot) => snapshot,
             None => refreshing.await,
@@ -401,12 +433,14 @@ impl Service {
         loop {
             let latest = self.shared.snapshot.load_full().unwrap_or_else(|| Arc::clone(&snapshot));
             if !Arc::ptr_eq(&latest, &snapshot) {
-                // All other writers wait for this turn, so it must not wait for a worker. The earlier results
+                // Another write has come first, so the request is decided again. All other writers wait for
+                // this turn, so that decision must not wait for a worker. The workers' earlier results
                 // suffice, unless the subject itself has changed.
                 let without_calls = workers.with_timeout(Duration::ZERO);
                 decision = turns::run_in(Arc::clone(&turn), job(&latest, without_calls)).await?;
                 snapshot = latest;
 
+                // The decision needs a worker after all, so it gives up the turn meanwhile.
                 if decision.response.status == Code::Unavailable as u16 {
                     drop(turn);
                     decision = decide(&snapshot).await?;
@@ -440,6 +474,7 @@ impl Service {
         result
     }
 
+    /// Runs `work` with the rights of `requester` and the limits of the current metadata image.
     fn as_caller<T>(&self, requester: &Requester, work: impl FnOnce(&Caller<'_>) -> T) -> T {
         let sources = &self.monitor.sources;
         let image = self.monitor.sources.image();
@@ -453,6 +488,7 @@ impl Service {
             }
             cached.1
         };
+
         let config = &sources.config.authorizer;
         let user = Arc::clone(&requester.user);
         let is_node = requester.tenant == Tenant::Cluster;
@@ -463,6 +499,7 @@ impl Service {
                 || authorizer::decide(config, &image.acls, requester, operation, resource_type, name)
                     .is_allowed()
         };
+
         work(&Caller {
             user,
             is_allowed: &is_allowed,
@@ -481,10 +518,11 @@ impl Service {
         self.snapshot_with(|_| true).await
     }
 
+    /// Waits for a snapshot that meets `condition`.
     async fn snapshot_with(&self, condition: impl Fn(&Snapshot) -> bool) -> Arc<Snapshot> {
         let mut published = self.published.subscribe();
         loop {
-            if let Some(snapshot) = self.shared.snapshot.load_full().filter(|it| condition(it)) {
+            if let Some(snapshot) = self.shared.snapshot.load_full().filter(|snapshot| condition(snapshot)) {
                 return snapshot;
             }
             let _ = published.changed().await;
@@ -499,6 +537,7 @@ impl Service {
         if let Some((_, clients)) = cached.as_ref().filter(|(known, _)| *known == route) {
             return Ok(clients.clone());
         }
+
         let connecting = sources.connect(|options| {
             CLIENT_ID.clone_into(&mut options.connection.client_id);
             options.connection.connect_timeout = Duration::from_secs(2);
@@ -530,8 +569,9 @@ impl Api for Service {
             let accepted = [api::MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json"];
             let response_type = accepted
                 .into_iter()
-                .find(|it| *it == request.media_type("accept"))
+                .find(|accepted_type| *accepted_type == request.media_type("accept"))
                 .unwrap_or(api::MEDIA_TYPE);
+
             let response = match String::from_utf8(request.body.into()) {
                 Ok(body) if is_json || body.is_empty() => {
                     let path = request.head.uri.path_and_query().map(ToString::to_string).unwrap_or_default();

@@ -100,6 +100,7 @@ async fn run(Context { monitor, registry, connection_count_max, .. }: Context) {
         jobs: Turns::new(JOB_COUNT_MAX),
         has_host_acls: Mutex::default(),
     });
+
     let Err(error) = tokio::select! {
         result = listener.serve(Arc::clone(&service) as _, monitor, connection_count_max) => result,
         never = service.clusters.close_idle() => Ok(never),
@@ -128,6 +129,7 @@ impl Api for Service {
             };
             let result =
                 tokio::time::timeout(REQUEST_TIMEOUT, handling).await.unwrap_or_else(|_| Err(timed_out()));
+
             let accepted = request.media_type("accept");
             let media_type = match FORMATS.into_iter().find(|(name, _)| *name == accepted) {
                 _ if path_segments(&request.head).starts_with(&["v3"]) || accepted == "application/json" => {
@@ -159,14 +161,20 @@ impl Service {
         if id == own { Ok(()) } else { Err(Code::NotFound.error(format!("the cluster's id is {own}"))) }
     }
 
-    /// The devices of one user share their connections, unless an ACL tells their addresses apart.
+    /// Returns the identity in which the client of `requester` acts, or `None` without an authorizer. The
+    /// devices of one user share their connections, unless an ACL tells their addresses apart.
     fn impersonation(&self, requester: &Requester) -> Option<Impersonation> {
         let sources = &self.monitor.sources;
-        let image = sources.config.authorizer.is_enabled.then(|| sources.image())?;
+        if !sources.config.authorizer.is_enabled {
+            return None;
+        }
+
+        let image = sources.image();
         let mut cached = self.has_host_acls.lock().unwrap_or_else(PoisonError::into_inner);
         if cached.0.as_ptr() != Arc::as_ptr(&image) {
             *cached = (Arc::downgrade(&image), image.acls.by_id().values().any(|acl| acl.host != "*"));
         }
+
         let address = if cached.1 { requester.address } else { Ipv4Addr::UNSPECIFIED.into() };
         Some(Impersonation { user: Arc::clone(&requester.user), address })
     }
@@ -220,16 +228,19 @@ impl Call<'_> {
         let missing =
             || ApiError { code: NO_TOPIC, message: format!("Topic {name} not found: create it first") };
         ottla_metadata::topic_name::validate(name).map_err(|_| missing())?;
+
+        // The client's cached metadata is used only if it agrees with this node's image.
         let image = self.service.monitor.sources.image();
         let is_current = |topic: &&Arc<Topic>| {
             image
                 .topics
                 .by_name(name)
-                .is_some_and(|it| it.id == topic.id && it.partitions.len() == topic.partitions.len())
+                .is_some_and(|known| known.id == topic.id && known.partitions.len() == topic.partitions.len())
         };
         if let Some(topic) = self.client.cluster().topics.get(name).filter(is_current) {
             return Ok(Arc::clone(topic));
         }
+
         self.client.refresh(&[name], AutoCreate::Forbidden).await.map_err(|error| from_client(&error))?;
         self.client.find_topic(name, AutoCreate::Forbidden).await.map_err(|error| match error.code() {
             Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => missing(),

@@ -29,7 +29,9 @@ impl<'a> PendingEvents<'a> {
     pub fn finish(mut self, is_written: bool) {
         let events = std::mem::take(&mut self.events);
         if is_written {
-            events.into_iter().for_each(|event| self.record(event));
+            for event in events {
+                self.record(event);
+            }
         }
     }
 

@@ -22,11 +22,15 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Service, Snapshot};
 
+/// Maximum size in bytes that one fetch asks for.
 const FETCH_SIZE: i32 = 4 << 20;
+/// Maximum time for which the leader holds a fetch, in milliseconds.
 const FETCH_WAIT_MS: i32 = 10_000;
+/// Maximum size in bytes of a decompressed batch.
 const DECOMPRESSED_SIZE_MAX: usize = 128 << 20;
-/// Maximum time of one attempt to refresh, and the pause after a failed attempt.
+/// Maximum time of one attempt to refresh.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Pause after a failed attempt. It is ten times as long after [`FAILURE_TIME_MIN`].
 const BACKOFF: Duration = Duration::from_millis(50);
 /// Time for which attempts fail before that is reported, and before they slow down.
 const FAILURE_TIME_MIN: Duration = Duration::from_secs(5);
@@ -36,7 +40,13 @@ const RELOAD_AFTER: Duration = Duration::from_secs(600);
 const SKIPPED_COUNT_MAX: usize = 5;
 
 /// The topic's incarnation, its leader and the leader's epoch.
-type Leadership = (TopicId, BrokerId, LeaderEpoch);
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Leadership {
+    pub topic_id: TopicId,
+    /// It is negative if the partition has no leader.
+    pub leader: BrokerId,
+    pub epoch: LeaderEpoch,
+}
 
 /// A pass over the topic.
 struct Replay {
@@ -51,39 +61,45 @@ struct Replay {
     responded_at: Instant,
 }
 
-/// A series of failed attempts.
+/// The time at which the current series of failed attempts began, if there is one.
 #[derive(Default)]
 struct Failures(Option<Instant>);
 
+/// Returns the leadership of the topic's only partition, or `None` if the topic does not exist.
 pub(super) fn leadership(image: &MetadataImage) -> Option<Leadership> {
     let topic = image.topics.by_name(SCHEMAS)?;
-    topic.partitions.get(&0).map(|partition| (topic.id, partition.leader, partition.leader_epoch))
+    let partition = topic.partitions.get(&0)?;
+    Some(Leadership { topic_id: topic.id, leader: partition.leader, epoch: partition.leader_epoch })
 }
 
 impl Service {
     /// Publishes a snapshot after each change of the topic, from the first refresh on.
     pub(super) async fn follow(&self) -> Infallible {
         let _ = self.shared.requested.subscribe().wait_for(|refresh| refresh.0 > 0).await.map(drop);
+
         let mut replay = self.new_replay(None);
         let mut failures = Failures::default();
         let mut was_lost = None;
         loop {
             let current = leadership(&self.monitor.sources.image());
-            let topic_id = current.map(|it| it.0);
+            let topic_id = current.map(|current| current.topic_id);
             if replay.snapshot.topic_id != topic_id
                 || (current.is_some() && replay.responded_at.elapsed() > RELOAD_AFTER)
             {
                 replay = self.new_replay(topic_id);
             }
+
             let Some(leader) = current else {
                 self.publish(&mut replay, &mut was_lost);
                 self.until_changed(None).await;
                 continue;
             };
+
             let fetched = tokio::select! {
                 fetched = self.fetch(&mut replay, leader) => fetched,
                 () = self.until_changed(current) => continue,
             };
+
             let result = match fetched {
                 Ok(data) => {
                     let high_watermark = Offset(data.high_watermark);
@@ -93,7 +109,7 @@ impl Service {
                         tokio::task::spawn_blocking(move || (replay.apply(&data, &reader), replay));
                     let Ok((result, applied)) = applying.await else { return std::future::pending().await };
                     replay = applied;
-                    replay.snapshot.leader_epoch = leader.2;
+                    replay.snapshot.leader_epoch = leader.epoch;
                     replay.responded_at = Instant::now();
                     if replay.is_published || replay.snapshot.end >= high_watermark {
                         self.publish(&mut replay, &mut was_lost);
@@ -112,13 +128,18 @@ impl Service {
         let mut failures = Failures::default();
         loop {
             let finished = *self.shared.finished.borrow();
-            let Ok(refresh) = requested.wait_for(|it| *it > finished).await.map(|it| *it) else { continue };
+            let Ok(refresh) = requested.wait_for(|refresh| *refresh > finished).await.map(|refresh| *refresh)
+            else {
+                continue;
+            };
+
             let current = leadership(&self.monitor.sources.image());
             let result = tokio::select! {
                 result = timeout(ATTEMPT_TIMEOUT, self.catch_up(current)) => result,
                 () = self.until_changed(current) => continue,
             };
             let result = result.unwrap_or_else(|_| Err(anyhow!("the topic {SCHEMAS} was not read in time")));
+
             if result.is_ok() {
                 self.shared.finished.send_replace(refresh);
             }
@@ -129,14 +150,18 @@ impl Service {
     /// Waits for a snapshot with all committed records.
     async fn catch_up(&self, leadership: Option<Leadership>) -> anyhow::Result<()> {
         let [_, client] = self.clients().await?;
-        let Some((topic_id, _, epoch)) = leadership else {
-            // This node's image may lack a topic that another node has just created. The controller knows.
+        let Some(Leadership { topic_id, epoch, .. }) = leadership else {
+            // This node's image may lack a topic that another node has just created. So ask the controller to
+            // validate its creation, which fails if the topic exists.
             let results =
                 client.admin().validate_topics(&[NewTopic::new(SCHEMAS).replication_factor(1)]).await?;
-            results.into_iter().try_for_each(|(_, result)| result.map(drop))?;
-            self.snapshot_with(|it| it.topic_id.is_none()).await;
+            for (_, result) in results {
+                result?;
+            }
+            self.snapshot_with(|snapshot| snapshot.topic_id.is_none()).await;
             return Ok(());
         };
+
         let partition = TopicPartition::new(SCHEMAS, 0);
         let listed = client
             .admin()
@@ -144,8 +169,10 @@ impl Service {
             .await?;
         let end = listed.offset.context("the leader returned no offset")?;
         let epoch = epoch.max(listed.leader_epoch);
-        self.snapshot_with(|it| it.topic_id == Some(topic_id) && it.end >= end && it.leader_epoch >= epoch)
-            .await;
+        self.snapshot_with(|snapshot| {
+            snapshot.topic_id == Some(topic_id) && snapshot.end >= end && snapshot.leader_epoch >= epoch
+        })
+        .await;
         Ok(())
     }
 
@@ -159,7 +186,7 @@ impl Service {
     async fn fetch(
         &self,
         replay: &mut Replay,
-        (topic_id, leader, epoch): Leadership,
+        Leadership { topic_id, leader, epoch }: Leadership,
     ) -> anyhow::Result<PartitionData> {
         anyhow::ensure!(leader.0 >= 0, "the topic {SCHEMAS} has no leader");
         let [client, _] = self.clients().await?;
@@ -214,7 +241,12 @@ impl Service {
     }
 
     fn new_replay(&self, topic_id: Option<TopicId>) -> Replay {
-        let state = self.shared.snapshot.load().as_ref().map_or_else(State::default, |it| it.state.emptied());
+        let state = self
+            .shared
+            .snapshot
+            .load()
+            .as_ref()
+            .map_or_else(State::default, |snapshot| snapshot.state.emptied());
         Replay {
             snapshot: Snapshot { state, topic_id, end: Offset::ZERO, leader_epoch: LeaderEpoch::UNKNOWN },
             last_epoch: LeaderEpoch::UNKNOWN,
@@ -225,30 +257,42 @@ impl Service {
         }
     }
 
-    /// `was_lost` is the state before the topic lost records, until they are back.
+    /// Makes the state of `replay` the one that requests see, and reports the schemas that the topic has
+    /// lost. `was_lost` holds the state from before such a loss, until those schemas are back.
     fn publish(&self, replay: &mut Replay, was_lost: &mut Option<State>) {
         let new = &replay.snapshot;
         let old = self.shared.snapshot.load_full();
-        let position = |it: &Snapshot| (it.topic_id, it.end, it.leader_epoch);
-        let is_first = !std::mem::replace(&mut replay.is_published, true);
+
+        let position = |snapshot: &Snapshot| (snapshot.topic_id, snapshot.end, snapshot.leader_epoch);
+        let is_first = !replay.is_published;
+        replay.is_published = true;
         if !is_first && old.as_deref().map(position) == Some(position(new)) {
             return;
         }
-        // After a long pause the topic is read again, and deletions in that time are no loss.
+
+        // A new replay may lack schemas of the old snapshot. That counts as a loss only if the topic is
+        // another one, is shorter or has another leader epoch. Otherwise it was read again after a long
+        // pause, and the missing schemas were deleted in that time.
         let is_rewound = |old: &Snapshot| {
             old.topic_id != new.topic_id || old.end > new.end || old.leader_epoch != new.leader_epoch
         };
-        if let Some(old) = old.filter(|old| is_first && is_rewound(old)) {
+        if is_first
+            && let Some(old) = old
+            && is_rewound(&old)
+        {
             was_lost.get_or_insert_with(|| old.state.clone());
         }
         let lost_count = was_lost.as_ref().map_or(0, |earlier| new.state.count_lost_from(earlier));
-        was_lost.take_if(|_| lost_count == 0);
+        if lost_count == 0 {
+            *was_lost = None;
+        }
         if is_first && lost_count > 0 {
             tracing::error!(
                 lost_count,
                 "the topic {SCHEMAS} has lost schemas; this node does not reuse their ids"
             );
         }
+
         self.shared.snapshot.store(Some(Arc::new(new.clone())));
         self.published.send_replace(());
         let mut report = self.shared.lock_report();
@@ -264,6 +308,7 @@ impl Service {
             }
             return;
         };
+
         let has_lasted = failures.0.get_or_insert_with(Instant::now).elapsed() >= FAILURE_TIME_MIN;
         let error = format!("{error:#}");
         if has_lasted && self.shared.lock_report().read_error.replace(error.clone()).is_none() {
@@ -274,13 +319,18 @@ impl Service {
 }
 
 impl Replay {
+    /// Replays the batches of a response.
+    ///
     /// Errors: a batch cannot be read. Skipping it could give its ids to other schemas.
     fn apply(&mut self, data: &PartitionData, reader: &RecordReader) -> anyhow::Result<()> {
         for (header, batch) in complete_batches(data.records.as_deref().unwrap_or_default()) {
             let corrupt = || anyhow!("the batch that ends at the offset {} is corrupt", header.last_offset());
             let mut epoch = self.last_epoch;
             if let AnyHeader::Current(header) = &header {
-                BatchView::first_of(batch).ok().and_then(|it| it.verify_crc().ok()).ok_or_else(corrupt)?;
+                BatchView::first_of(batch)
+                    .ok()
+                    .and_then(|view| view.verify_crc().ok())
+                    .ok_or_else(corrupt)?;
                 epoch = header.leader_epoch;
 
                 // The header decides, because compaction may have emptied the batch.
@@ -302,8 +352,9 @@ impl Replay {
     fn apply_record(&mut self, StoredRecord { offset, key, value, headers, .. }: StoredRecord<'_>) {
         let user = headers
             .into_iter()
-            .find(|it| it.key == USER_HEADER.as_bytes())
-            .and_then(|it| str::from_utf8(it.value?).ok());
+            .find(|header| header.key == USER_HEADER.as_bytes())
+            .and_then(|header| str::from_utf8(header.value?).ok());
+
         if offset >= self.snapshot.end
             && let Err(error) =
                 self.snapshot.state.replay(key.unwrap_or_default(), value, user.unwrap_or_default())

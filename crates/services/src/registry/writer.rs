@@ -28,8 +28,9 @@ use crate::quota;
 
 /// Size in bytes from which a batch is compressed, so that the tombstones of a large subject fit one.
 const COMPRESSED_SIZE_MIN: usize = 512 << 10;
-/// Pause after a conflict, and after a failure.
+/// Pause after an append that another writer has preceded.
 const CONFLICT_BACKOFF: Duration = Duration::from_millis(2);
+/// Pause after a failure.
 const BACKOFF: Duration = Duration::from_millis(50);
 
 /// The identity with which this node appends. It is dropped whenever the result of an append is unknown.
@@ -74,15 +75,20 @@ impl Service {
     pub(super) async fn write(&self, snapshot: &Snapshot, records: &[Record]) -> Result<bool, ApiError> {
         let image = self.monitor.sources.image();
         self.check_cluster(&image).map_err(|reason| Code::NotPermitted.error(reason))?;
+
         let attempt = async {
             let [_, client] = self.clients().await?;
-            // This follows the replay. So a registry that starts later reads these records, or writes first.
+
+            // This check comes after the replay of `snapshot`. So another registry that starts after it
+            // either reads these records, or writes first, in which case the condition of this append fails.
             self.check_other_registry(&client, &image).await?;
             match snapshot.topic_id {
                 Some(topic_id) => self.append(&client, topic_id, snapshot, records).await,
                 None => self.create_topic(&client, &image).await.map(|()| false),
             }
         };
+
+        // An `ApiError` is final. Any other error is retried, unless its code is not retriable.
         match attempt.await.map_err(anyhow::Error::downcast) {
             Ok(is_written) => Ok(is_written),
             Err(Ok(refusal)) => Err(refusal),
@@ -110,9 +116,11 @@ impl Service {
                     .to_owned(),
             );
         }
+
         if let Some(broker) = image.cluster.brokers.values().find(|broker| !broker.is_ottla()) {
             return Err(format!("The registry is read-only while broker {} runs Apache Kafka", broker.id));
         }
+
         let Some(topic) = image.topics.by_name(SCHEMAS) else {
             let hold = &self.monitor.sources.budgets.service_hold;
             return hold
@@ -122,13 +130,18 @@ impl Service {
         if let Some(mirror) = image.configs.mirror_topics().get(SCHEMAS) {
             return Err(format!("The registry is read-only until the mirror {mirror} is promoted"));
         }
+
         let policy = EffectiveTopicConfig::of_topic(SCHEMAS, image, config).topic.cleanup_policy;
         let problem = if policy.delete || !policy.compact {
             Some(format!(
                 "Retention would delete schemas: run `ottla topic alter {SCHEMAS} --set cleanup.policy=compact`."
             ))
+        } else if topic.partitions.len() != 1 {
+            Some(format!(
+                "The topic {SCHEMAS} must have one partition: copy its first one to a new topic of that name."
+            ))
         } else {
-            (topic.partitions.len() != 1).then(|| format!("The topic {SCHEMAS} must have one partition: copy its first one to a new topic of that name."))
+            None
         };
         self.shared.lock_report().topic_problem.clone_from(&problem);
         problem.map_or(Ok(()), Err)
@@ -141,6 +154,7 @@ impl Service {
         if image.topics.by_name(CONSUMER_OFFSETS).is_none() {
             return Ok(());
         }
+
         let id = &self.monitor.sources.config.registry.group_id;
         match client.admin().describe_group(id).await {
             Ok(group) if !group.members.is_empty() => Err(Code::NotPermitted
@@ -187,6 +201,8 @@ impl Service {
         }
     }
 
+    /// Appends `records` on the condition that the topic ends where `snapshot` does. Returns `true` once they
+    /// are replayed, or `false` if the condition has failed.
     async fn append(
         &self,
         client: &Client,
@@ -194,12 +210,16 @@ impl Service {
         snapshot: &Snapshot,
         records: &[Record],
     ) -> anyhow::Result<bool> {
+        // The producer is taken, and put back only after a definite result. So an error or a timeout drops
+        // it.
         let known = self.producer.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let mut producer =
-            match known.filter(|it| it.topic_id == topic_id && it.options.base_sequence < i32::MAX / 2) {
-                Some(producer) => producer,
-                None => new_producer(client, topic_id).await?,
-            };
+        let mut producer = match known
+            .filter(|producer| producer.topic_id == topic_id && producer.options.base_sequence < i32::MAX / 2)
+        {
+            Some(producer) => producer,
+            None => new_producer(client, topic_id).await?,
+        };
+
         let data = PartitionProduceData {
             index: 0,
             records: Some(self.encode(producer.options, snapshot, records)?.into()),
@@ -209,11 +229,14 @@ impl Service {
         let timeout_ms = CALL_TIMEOUT.as_millis() as i32;
         let request =
             ProduceRequest { transactional_id: None, acks: -1, timeout_ms, topic_data: vec![topic] };
+
         // A retry of the same batch reveals whether it was written. Deciding again would report a deletion
         // that has succeeded as failed.
         let is_written = loop {
             let current = leadership(&self.monitor.sources.image());
-            let (_, leader, _) = current.filter(|it| it.0 == topic_id).context("the topic was deleted")?;
+            let same_topic = current.filter(|current| current.topic_id == topic_id);
+            let leader = same_topic.context("the topic was deleted")?.leader;
+
             let sending = async {
                 if !client.cluster().brokers.contains_key(&leader) {
                     client.refresh(&[], AutoCreate::Forbidden).await?;
@@ -228,14 +251,17 @@ impl Service {
                     .await?
                     .responses
                     .into_iter()
-                    .flat_map(|it| it.partition_responses);
+                    .flat_map(|topic| topic.partition_responses);
                 partitions.into_iter().next().context("empty response")
             };
             let result = tokio::select! {
                 result = sending => result,
                 () = self.until_changed(current) => continue,
             };
-            match result.map(|it| (ErrorCode(it.error_code), it.error_message.unwrap_or_default())) {
+
+            match result
+                .map(|response| (ErrorCode(response.error_code), response.error_message.unwrap_or_default()))
+            {
                 Ok((ErrorCode::NONE, _)) => break true,
                 Ok((ErrorCode::INVALID_RECORD, message)) if message.contains(EXPECTED_OFFSET) => break false,
                 Ok((ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE, _)) => {
@@ -255,25 +281,33 @@ impl Service {
                 _ => sleep(BACKOFF).await,
             }
         };
-        producer.options.base_sequence += if is_written { records.len() as i32 } else { 0 };
-        *self.producer.lock().unwrap_or_else(PoisonError::into_inner) = Some(producer);
+
         if is_written {
-            self.snapshot_with(|it| it.end > snapshot.end || it.topic_id != Some(topic_id)).await;
+            producer.options.base_sequence += records.len() as i32;
+        }
+        *self.producer.lock().unwrap_or_else(PoisonError::into_inner) = Some(producer);
+
+        if is_written {
+            self.snapshot_with(|later| later.end > snapshot.end || later.topic_id != Some(topic_id)).await;
         } else {
             sleep(CONFLICT_BACKOFF).await;
         }
         Ok(is_written)
     }
 
+    /// Builds the batch of `records`. A header of its first record has the offset that it must get.
     fn encode(
         &self,
         mut options: BatchOptions,
         snapshot: &Snapshot,
         records: &[Record],
     ) -> anyhow::Result<Vec<u8>> {
-        if records.len() > 1 && records.iter().map(|it| it.key.len()).sum::<usize>() > COMPRESSED_SIZE_MIN {
+        if records.len() > 1
+            && records.iter().map(|record| record.key.len()).sum::<usize>() > COMPRESSED_SIZE_MIN
+        {
             options.compression = Compression::Lz4;
         }
+
         let mut batch = BatchBuilder::new(options);
         let now = self.monitor.sources.host.now().wall;
         let offset = snapshot.end.to_string();
@@ -297,6 +331,7 @@ async fn new_producer(client: &Client, topic_id: TopicId) -> anyhow::Result<Prod
     };
     let response = client.send_to_any(&request).await?;
     ottla_client::ApiError::check(response.error_code, None)?;
+
     let producer_id = ProducerId(response.producer_id);
     let producer_epoch = ProducerEpoch(response.producer_epoch);
     Ok(Producer {

@@ -26,8 +26,9 @@ use crate::http::RequestMemory;
 const BATCH_SIZE_MAX: i32 = 512 << 10;
 /// Maximum number of partitions of one request that are in flight.
 const IN_FLIGHT_MAX: usize = 32;
-/// Time after which a batch is not sent again, and the pause before that.
+/// Time from the start of a delivery after which a failed batch is not sent again.
 const RETRY_TIME: Duration = Duration::from_secs(10);
+/// Pause before a batch is sent again.
 const BACKOFF: Duration = Duration::from_millis(100);
 /// Time for which a leader waits for its replicas.
 const REPLICATION_TIMEOUT_MS: i32 = 8_000;
@@ -140,6 +141,7 @@ impl BatchMemory {
     }
 }
 
+/// The builder of the batches of one request.
 pub(super) struct Batches {
     /// Maximum size in bytes of a batch of several records.
     batch_size_max: usize,
@@ -148,19 +150,22 @@ pub(super) struct Batches {
     default_partition: i32,
     now: Timestamp,
     by_partition: BTreeMap<i32, Vec<Batch<BatchBuilder>>>,
+    /// Number of records so far, which is the position of the next one in the request.
     count: usize,
+    /// Bytes of their keys, values and headers.
     size: usize,
     memory: BatchMemory,
 }
 
 impl Batches {
     pub fn new(topic: &Topic, batch_size_max: usize, now: Timestamp, memory: BatchMemory) -> Self {
-        let available: Vec<_> = topic.partitions.iter().filter(|it| it.leader.is_some()).collect();
+        let available: Vec<_> =
+            topic.partitions.iter().filter(|partition| partition.leader.is_some()).collect();
         let chosen = available.get(getrandom::u32().unwrap_or(0) as usize % available.len().max(1));
         Self {
             batch_size_max,
             partition_count: i32::try_from(topic.partitions.len().max(1)).unwrap_or(i32::MAX),
-            default_partition: chosen.map_or(0, |it| it.index),
+            default_partition: chosen.map_or(0, |partition| partition.index),
             now,
             by_partition: BTreeMap::new(),
             count: 0,
@@ -169,6 +174,8 @@ impl Batches {
         }
     }
 
+    /// Adds a record to the last batch of its partition, or to a new one if it does not fit.
+    ///
     /// Errors: there is no memory for the record.
     pub fn add(&mut self, record: &Record) -> Result<(), ApiError> {
         let key = record.key.as_deref();
@@ -180,12 +187,16 @@ impl Batches {
         let headers: Vec<_> = record
             .headers
             .iter()
-            .map(|it| RecordHeader { key: it.name.as_bytes(), value: it.value.as_deref() })
+            .map(|header| RecordHeader { key: header.name.as_bytes(), value: header.value.as_deref() })
             .collect();
+
         let sizes = [key, value].map(|field| field.map_or(0, <[u8]>::len));
         let size = sizes[0]
             + sizes[1]
-            + headers.iter().map(|it| it.key.len() + it.value.map_or(0, <[u8]>::len)).sum::<usize>();
+            + headers
+                .iter()
+                .map(|header| header.key.len() + header.value.map_or(0, <[u8]>::len))
+                .sum::<usize>();
         self.size += size;
         self.memory.grow(self.size)?;
 
@@ -201,10 +212,10 @@ impl Batches {
             .bytes
             .append(timestamp, key, value, &headers)
             .map_err(|error| Code::Unprocessable.error(error.to_string()))?;
-        batch.records.push((
-            self.count,
-            Delivered { partition, offset: batch.records.len() as i64, timestamp, sizes },
-        ));
+
+        // The offset is relative to the batch until the leader has responded.
+        let delivered = Delivered { partition, offset: batch.records.len() as i64, timestamp, sizes };
+        batch.records.push((self.count, delivered));
         batches.push(batch);
         self.count += 1;
         Ok(())
@@ -212,7 +223,8 @@ impl Batches {
 
     /// Returns the batches of each partition, and the memory that must be kept as long as those.
     pub fn finish(self) -> (Vec<(i32, Vec<Batch>)>, BatchMemory) {
-        let build = |it: Batch<BatchBuilder>| Batch { bytes: it.bytes.build().into(), records: it.records };
+        let build =
+            |batch: Batch<BatchBuilder>| Batch { bytes: batch.bytes.build().into(), records: batch.records };
         let partitions = self
             .by_partition
             .into_iter()
@@ -238,16 +250,18 @@ impl Call<'_> {
         let deadline = Instant::now() + RETRY_TIME;
         let deliveries: Vec<_> = partitions
             .into_iter()
-            .map(|(index, it)| self.deliver_partition(topic, index, it, deadline))
+            .map(|(index, batches)| self.deliver_partition(topic, index, batches, deadline))
             .collect();
         let mut results: Vec<_> = stream::iter(deliveries).buffer_unordered(IN_FLIGHT_MAX).concat().await;
         results.sort_unstable_by_key(|(position, _)| *position);
+
         let delivered_count = results.iter().filter(|(_, result)| result.is_ok()).count();
         self.service.registry.produced_count.fetch_add(delivered_count as u64, Ordering::Relaxed);
         results.into_iter().map(|(_, result)| result).collect()
     }
 
-    /// After a failure the later batches fail too, so that a partition has its records in order.
+    /// Sends the batches of one partition, one at a time. After a failure the later batches fail too, so that
+    /// the partition has its records in order.
     async fn deliver_partition(
         &self,
         topic: &str,
@@ -298,8 +312,9 @@ impl Call<'_> {
         let topic = self.topic(name).await?;
         let leader = topic
             .partition(index)
-            .and_then(|it| it.leader)
+            .and_then(|partition| partition.leader)
             .ok_or_else(|| unavailable(format!("partition {index} has no leader")))?;
+
         let data = PartitionProduceData { index, records: Some(bytes.clone()) };
         let data =
             TopicProduceData { name: name.to_owned(), topic_id: topic.id.0, partition_data: vec![data] };
@@ -309,8 +324,9 @@ impl Call<'_> {
             timeout_ms: REPLICATION_TIMEOUT_MS,
             topic_data: vec![data],
         };
+
         let response = self.client.send_to(leader, &request).await.map_err(|error| from_client(&error))?;
-        let response = response.responses.into_iter().flat_map(|it| it.partition_responses).next();
+        let response = response.responses.into_iter().flat_map(|topic| topic.partition_responses).next();
         let response = response.ok_or_else(|| unavailable("the leader's response is empty"))?;
         match ErrorCode(response.error_code) {
             ErrorCode::NONE => Ok(response),

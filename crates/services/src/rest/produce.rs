@@ -139,6 +139,7 @@ impl Call<'_> {
         let format = format.ok_or_else(|| unsupported(&FORMATS.map(|(name, _)| name).join(", ")))?;
         let topic = self.topic(name).await?;
         let partition = partition.map(|text| partition_index(&topic, text)).transpose()?;
+
         let bytes = self.request.body.clone();
         let body: BodyV2 = self.run_job(move || serde_json::from_slice(&bytes).map_err(malformed)).await?;
         let has_schema = body.key_schema_id.or(body.value_schema_id).is_some()
@@ -146,9 +147,14 @@ impl Call<'_> {
         if has_schema && !matches!(format, Format::Schema(_)) {
             return Err(malformed("it has a schema, but the Content-Type is of a format without one"));
         }
-        if body.records.iter().any(|it| it.partition.zip(partition).is_some_and(|(own, path)| own != path)) {
+        if body
+            .records
+            .iter()
+            .any(|record| record.partition.zip(partition).is_some_and(|(own, path)| own != path))
+        {
             return Err(malformed("a record has another partition than the path"));
         }
+
         let parts = [
             (Part::Key, body.key_schema_id, body.key_schema),
             (Part::Value, body.value_schema_id, body.value_schema),
@@ -162,10 +168,10 @@ impl Call<'_> {
             version: None,
             text,
         });
-        let drafts = body.records.into_iter().map(|it| Draft {
-            fields: [it.key.map(|raw| (0, raw)), it.value.map(|raw| (1, raw))],
-            partition: partition.or(it.partition),
-            headers: it.headers,
+        let drafts = body.records.into_iter().map(|record| Draft {
+            fields: [record.key.map(|raw| (0, raw)), record.value.map(|raw| (1, raw))],
+            partition: partition.or(record.partition),
+            headers: record.headers,
             timestamp: None,
         });
         let (ids, results) = self.produce(topic, &encodings, drafts.collect(), Search::First).await?;
@@ -186,8 +192,9 @@ impl Call<'_> {
                     .to_string()
             }
         });
+
         let offsets = offsets.collect::<Vec<_>>().join(",");
-        let [key_id, value_id] = [0, 1].map(|it| json!(ids[it]));
+        let [key_id, value_id] = [0, 1].map(|index| json!(ids[index]));
         let body =
             format!(r#"{{"offsets":[{offsets}],"key_schema_id":{key_id},"value_schema_id":{value_id}}}"#);
         let statuses = results.iter().map(|result| result.as_ref().map_or_else(ApiError::status, |_| 200));
@@ -240,21 +247,23 @@ impl Call<'_> {
             }
         }
 
-        let used: Vec<_> = drafts
-            .iter()
-            .map(|it| it.fields.each_ref().map(|it| it.as_ref().map(|(index, _)| *index)))
-            .collect();
+        // The receipts need the encodings of each record's key and value, and `produce` consumes the drafts.
+        let encoding_of = |field: &Option<(usize, Box<RawValue>)>| field.as_ref().map(|(index, _)| *index);
+        let used: Vec<_> = drafts.iter().map(|draft| draft.fields.each_ref().map(encoding_of)).collect();
         let (ids, results) = self.produce(Arc::clone(topic), &encodings, drafts, search).await?;
         let receipts = results.iter().zip(used).map(|(result, used)| match result {
-            Ok(it) => {
-                let [key, value] = [0, 1].map(|part| used[part].map(|index| json!({ "size": it.sizes[part], "schema_id": ids[index] })));
+            Ok(delivered) => {
+                let [key, value] = [0, 1].map(|part| {
+                    used[part].map(|index| json!({ "size": delivered.sizes[part], "schema_id": ids[index] }))
+                });
+                let time = jiff::Timestamp::from_millisecond(delivered.timestamp.0).ok();
                 let receipt = json!({
                     "error_code": 200,
                     "cluster_id": self.service.monitor.sources.cluster_id,
                     "topic_name": name,
-                    "partition_id": it.partition,
-                    "offset": it.offset,
-                    "timestamp": jiff::Timestamp::from_millisecond(it.timestamp.0).ok().map(|it| it.to_string()),
+                    "partition_id": delivered.partition,
+                    "offset": delivered.offset,
+                    "timestamp": time.map(|time| time.to_string()),
                     "key": key,
                     "value": value,
                 });
@@ -294,7 +303,8 @@ impl Call<'_> {
 
         let is_new = |encoder: &Encoder| encoder.id == UNREGISTERED;
         if encoders.iter().filter_map(|(_, encoder)| encoder.as_ref()).any(is_new) {
-            // The schema of a malformed request must not become the one that later schemas are compared with.
+            // The records are encoded once on trial, before their schema is registered. The schema of a
+            // malformed request must not become the one that later schemas are compared with.
             self.encode(&topic, encoders.clone(), drafts.clone(), estimated_size, search).await?;
 
             for (index, (_, encoder)) in encoders.iter_mut().enumerate() {
@@ -311,6 +321,7 @@ impl Call<'_> {
         Ok((ids, self.deliver(&topic.name, batches).await))
     }
 
+    /// Encodes `drafts` in a job. Returns the batches of each partition, and the memory that covers them.
     async fn encode(
         &self,
         topic: &Arc<Topic>,
@@ -382,6 +393,7 @@ impl Call<'_> {
             return Ok(None);
         };
         let registry = self.registry();
+
         let loading = async {
             let entry = match (id, text) {
                 (Some(id), _) => registry.schema(SchemaId::Number(*id), subject).await?,
@@ -397,7 +409,7 @@ impl Call<'_> {
                 },
                 (None, None) => {
                     registry
-                        .version(subject, &version.map_or("latest".to_owned(), |it| it.to_string()))
+                        .version(subject, &version.map_or("latest".to_owned(), |number| number.to_string()))
                         .await?
                 }
             };
@@ -588,12 +600,14 @@ fn parse_timestamp(text: &str) -> Result<Timestamp, ApiError> {
 }
 
 impl FieldV3 {
+    /// Separates the encoding that the field names from its data.
     fn split(self, part: Part, topic: &str) -> Result<(Encoding, Option<Box<RawValue>>), ApiError> {
         let has_schema = self.subject.is_some()
             || self.schema.is_some()
             || self.schema_id.or(self.schema_version).is_some();
         let is_default = self.kind.is_none() && !has_schema;
-        let format = match self.kind.map(|it| it.to_uppercase()).as_deref() {
+
+        let format = match self.kind.map(|kind| kind.to_uppercase()).as_deref() {
             None if has_schema => Format::Schema(None),
             None | Some("JSON") if !has_schema => Format::Json,
             Some("BINARY") if !has_schema => Format::Binary,
@@ -607,22 +621,21 @@ impl FieldV3 {
                 ));
             }
         };
-        if self.subject_name_strategy.is_some_and(|it| it != "TOPIC_NAME") {
+
+        if self.subject_name_strategy.is_some_and(|strategy| strategy != "TOPIC_NAME") {
             return Err(malformed("the only subject_name_strategy is TOPIC_NAME; name the subject instead"));
         }
         let subject = self.subject.unwrap_or_else(|| part.subject(topic));
-        Ok((
-            Encoding {
-                format,
-                is_default,
-                subject,
-                topic_subject: part.subject(topic),
-                id: self.schema_id,
-                version: self.schema_version,
-                text: self.schema,
-            },
-            self.data,
-        ))
+        let encoding = Encoding {
+            format,
+            is_default,
+            subject,
+            topic_subject: part.subject(topic),
+            id: self.schema_id,
+            version: self.schema_version,
+            text: self.schema,
+        };
+        Ok((encoding, self.data))
     }
 }
 

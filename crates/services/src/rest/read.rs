@@ -26,10 +26,12 @@ use crate::http::RequestMemory;
 
 /// Default and maximum of `max_bytes`.
 const FETCH_SIZE_MAX: usize = 1 << 20;
-/// Maximum size in bytes of a decompressed batch, and of all that are decompressed before the last.
+/// Maximum size in bytes of a decompressed batch. A request that has a record to return also reads no further
+/// batch once it has decompressed this much in total.
 const DECOMPRESSED_SIZE_MAX: usize = 16 << 20;
 /// Maximum size in bytes of a key that is returned as a string. Escapes can make it six times as long.
 const TEXT_KEY_SIZE_MAX: usize = 256 << 10;
+/// Maximum of the parameter `timeout`.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 /// Time between two fetches while a request waits. A long poll would hold up the user's other requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -52,14 +54,15 @@ impl Call<'_> {
 
     pub(super) async fn topics(&self) -> Result<Value, ApiError> {
         let topics = self.client.admin().list_topics().await.map_err(|error| from_client(&error))?;
-        Ok(topics.iter().filter(|it| !it.is_internal).map(|it| &*it.name).collect())
+        Ok(topics.iter().filter(|topic| !topic.is_internal).map(|topic| &*topic.name).collect())
     }
 
-    /// `path` is the part after the topic's name.
+    /// Describes a topic or its partitions. `path` is the part of the request's path after the topic's name.
     pub(super) async fn describe(&self, name: &str, path: &[&str]) -> Result<Value, ApiError> {
         self.topic(name).await?;
         self.client.refresh(&[name], AutoCreate::Forbidden).await.map_err(|error| from_client(&error))?;
         let topic = self.topic(name).await?;
+
         let admin = self.client.admin();
         let partitions = || topic.partitions.iter().map(partition_json).collect::<Value>();
         match path {
@@ -67,7 +70,7 @@ impl Call<'_> {
                 // A user may be allowed to describe the topic, but not its configs.
                 let configs =
                     admin.describe_configs(&ConfigResource::Topic(name.to_owned())).await.unwrap_or_default();
-                let configs: Value = configs.into_iter().map(|it| (it.name, it.value)).collect();
+                let configs: Value = configs.into_iter().map(|config| (config.name, config.value)).collect();
                 Ok(json!({ "name": name, "configs": configs, "partitions": partitions() }))
             }
             ["partitions"] => Ok(partitions()),
@@ -81,7 +84,8 @@ impl Call<'_> {
                     [("beginning_offset", OffsetSpec::Earliest), ("end_offset", OffsetSpec::Latest)]
                 {
                     let listed = admin.list_offset(&partition, spec, IsolationLevel::ReadUncommitted).await;
-                    offsets[key] = listed.map_err(|error| from_client(&error))?.offset.map(|it| it.0).into();
+                    offsets[key] =
+                        listed.map_err(|error| from_client(&error))?.offset.map(|offset| offset.0).into();
                 }
                 Ok(offsets)
             }
@@ -94,17 +98,21 @@ impl Call<'_> {
         let Query(Parameters { offset, timeout, max_bytes }) = Query::try_from_uri(&self.request.head.uri)
             .map_err(|error| Code::BadRequest.error(error.body_text()))?;
         let accepted = self.request.media_type("accept");
-        let format =
-            FORMATS.into_iter().find(|(name, _)| *name == accepted).map_or(Format::Binary, |it| it.1);
+        let format = FORMATS
+            .into_iter()
+            .find(|(name, _)| *name == accepted)
+            .map_or(Format::Binary, |(_, format)| format);
         let index = partition_index(&*self.topic(name).await?, index)?;
         let size = max_bytes.unwrap_or(usize::MAX).min(FETCH_SIZE_MAX);
+
         self.service.memory.grow(self.reserved, 2 * FETCH_SIZE_MAX)?;
         let deadline = Instant::now() + Duration::from_millis(timeout).min(WAIT_MAX);
         let batches = loop {
-            match self.fetch(name, index, offset, size).await? {
-                batches if batches.is_empty() && Instant::now() < deadline => sleep(POLL_INTERVAL).await,
-                batches => break batches,
+            let batches = self.fetch(name, index, offset, size).await?;
+            if !batches.is_empty() || Instant::now() >= deadline {
+                break batches;
             }
+            sleep(POLL_INTERVAL).await;
         };
 
         // The first batch is returned whole, whatever its size, and then waits for a job.
@@ -117,6 +125,7 @@ impl Call<'_> {
         let reserved = self.reserved.budget().reserve(0);
         let mut page =
             Page { topic: name.to_owned(), index, format, decoder, text: String::new(), memory, reserved };
+
         let body = self.run_job(move || {
             let mut result = Ok(());
             let mut work_size = 0;
@@ -138,12 +147,15 @@ impl Call<'_> {
                         result = Err(Code::Unprocessable.error(reason));
                     }
                 }
+
                 let has_read_enough = work_size >= DECOMPRESSED_SIZE_MAX && !page.text.is_empty();
                 if result.is_err() || is_full(&page) || has_read_enough {
                     break;
                 }
             }
-            // The next request starts at the record that has failed, and gets the error.
+
+            // An error is returned only if no record precedes it. Otherwise the next request starts at the
+            // record that has failed, and gets the error.
             if page.text.is_empty() {
                 result?;
             }
@@ -238,14 +250,15 @@ impl Page {
         let Some(bytes) = (if part == Part::Key { record.key } else { record.value }) else {
             return Ok("null".to_owned());
         };
+
         match self.format {
             Format::Schema(_) => {
                 let header = record
                     .headers
                     .into_iter()
-                    .filter(|it| it.key == part.header().as_bytes())
+                    .filter(|header| header.key == part.header().as_bytes())
                     .last()
-                    .and_then(|it| it.value);
+                    .and_then(|header| header.value);
                 let fields =
                     RecordFields { topic: &self.topic, key: record.key, value: record.value, header };
                 #[expect(clippy::disallowed_methods, reason = "the decoder waits only for spawned tasks")]

@@ -110,11 +110,13 @@ impl ProduceStream {
             Ok(receipts) if receipts.iter().all(|receipt| receipt.status == 403) => Err(receipts[0].clone()),
             Ok(receipts) => Ok(Outcome::Receipts(receipts)),
             Err(Refusal::Records(errors)) => {
-                errors.iter().for_each(|(_, error)| call.count_rejection(&self.topic, error));
+                for (_, error) in &errors {
+                    call.count_rejection(&self.topic, error);
+                }
                 Ok(Outcome::Invalid(errors))
             }
             Err(Refusal::Request(error)) => {
-                // A larger group is produced again in halves.
+                // A larger group is produced again in halves, so its rejection is not counted yet.
                 if texts.len() == 1 {
                     call.count_rejection(&self.topic, &error);
                 }
