@@ -75,8 +75,8 @@ pub async fn flush(sources: &Sources) {
     }
 }
 
-/// Leaves the marker exactly if events are lost. Call it after the node's threads have ended. Blocks on disk
-/// I/O.
+/// Leaves the marker if events are lost, and removes it otherwise. Call it after the node's threads have
+/// ended. Blocks on disk I/O.
 pub fn on_node_stop(sources: &Sources) {
     let queue = &sources.budgets.audit;
     queue.flush();
@@ -169,9 +169,10 @@ impl Writer {
 
     /// Creates the marker once. A failure, as on a full disk, must not keep events from being written.
     fn maybe_create_marker(&mut self) {
-        if std::mem::replace(&mut self.has_marker, true) {
+        if self.has_marker {
             return;
         }
+        self.has_marker = true;
 
         if let Err(error) = create_marker(metadata_dir(&self.monitor.sources)) {
             tracing::warn!(%error, file = PENDING_MARKER, "failed to create a marker; a crash would not be reported as an audit gap");
@@ -230,7 +231,8 @@ fn create_marker(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Removes the marker without a sync, because its return only reports a gap that has no lost event.
+/// Removes the marker without a sync. If a power loss brings it back, the next start only reports a gap in
+/// which no event was lost.
 fn remove_marker(dir: &Path) -> io::Result<()> {
     match fs::remove_file(dir.join(PENDING_MARKER)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -56,9 +56,12 @@ impl Drop for Reporter {
 async fn run(monitor: Arc<Monitor>) {
     let reporter = Reporter(monitor);
     let sources = &reporter.0.sources;
+
     let mut balancer = Balancer::new(is_on(sources, "auto.leader.rebalance.enable"));
     let mut client = None;
+    // The time of the first of a series of failures, and the last error.
     let mut failure = None::<(Instant, String)>;
+
     loop {
         let image = sources.image();
         let before = balancer.status().clone();
@@ -66,32 +69,39 @@ async fn run(monitor: Arc<Monitor>) {
             tokio::time::sleep(BACKOFF).await;
             continue;
         };
+
         let requests = balancer.step(&image, &config.balancer, sources.host.now().mono);
         log_changes(&before, balancer.status());
         let error = failure.as_ref().filter(|(since, _)| since.elapsed() >= FAILURE_TIME_MIN);
         reporter.0.set_balancer(Some(report(balancer.status(), error.map(|(_, error)| error.clone()))));
+
         let is_complete_round = !requests.measure.is_empty();
         match send(sources, &mut client, &mut balancer, requests).await {
-            Ok(()) => drop(failure.take_if(|_| is_complete_round)),
+            // Other steps may send nothing, so only one that has measured the brokers ends the series.
+            Ok(()) if is_complete_round => failure = None,
+            Ok(()) => {}
             Err(error) => {
                 let since = failure.take().map(|(since, _)| since);
                 let error = format!("{error:#}");
                 if since.is_none() {
                     tracing::info!(error, "a request of the balancer has failed; retrying");
                 }
+
                 // The brokers' addresses or this node's credentials may have changed.
                 client = None;
                 failure = Some((since.unwrap_or_else(Instant::now), error));
                 tokio::time::sleep(BACKOFF).await;
             }
         }
-        tokio::time::sleep(
-            balancer.poll_deadline().since(sources.host.now().mono.min(balancer.poll_deadline())),
-        )
-        .await;
+
+        let deadline = balancer.poll_deadline();
+        let now = sources.host.now().mono;
+        tokio::time::sleep(deadline.since(now.min(deadline))).await;
     }
 }
 
+/// Sends the requests of one step, and passes the measurements to `balancer`. It connects if there is no
+/// `client`.
 async fn send(
     sources: &Sources,
     client: &mut Option<Client>,
@@ -102,6 +112,7 @@ async fn send(
         Some(client) => client,
         None => client.insert(sources.connect(|options| options.api_timeout = API_TIMEOUT).await?),
     };
+
     let check = |code: i16, what: &str| {
         // The next step repeats a request that the cluster has overtaken.
         let is_overtaken = [ErrorCode::INVALID_UPDATE_VERSION, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION]
@@ -113,36 +124,44 @@ async fn send(
         );
         Ok(())
     };
+
+    // A broker that cannot be measured does not hold up the other requests. Its error is returned last.
     let describe =
         async |id: BrokerId| (id, client.send_to(id, &DescribeLogDirsRequest { topics: None }).await);
     let mut result = Ok(());
     for (id, response) in join_all(requests.measure.into_iter().map(describe)).await {
-        result = result.and(response.with_context(|| format!("cannot measure broker {id}")).and_then(
-            |response| {
-                balancer.on_log_dirs(&sources.image(), id, &response, sources.host.now().mono);
-                check(response.error_code, "describe log directories")
-            },
-        ));
+        let measured = response.with_context(|| format!("cannot measure broker {id}")).and_then(|response| {
+            balancer.on_log_dirs(&sources.image(), id, &response, sources.host.now().mono);
+            check(response.error_code, "describe log directories")
+        });
+        result = result.and(measured);
     }
+
     if let Some(request) = &requests.reassign {
         let response = client.send_to_any(request).await?;
-        let of_partitions =
-            response.responses.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
-        of_partitions.chain([response.error_code]).try_for_each(|code| check(code, "reassign partitions"))?;
+        for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
+            check(partition.error_code, "reassign partitions")?;
+        }
+        check(response.error_code, "reassign partitions")?;
     }
     if let Some(request) = &requests.elect {
         check(client.send_to_any(request).await?.error_code, "elect leaders")?;
     }
     if let Some(request) = &requests.configure {
         let response = client.send_to_any(request).await?;
-        response.responses.iter().try_for_each(|it| check(it.error_code, "list the full brokers"))?;
+        for resource in &response.responses {
+            check(resource.error_code, "list the full brokers")?;
+        }
     }
     result
 }
 
 fn log_changes(before: &Status, after: &Status) {
+    if before.reason == after.reason {
+        return;
+    }
+
     match &after.reason {
-        _ if before.reason == after.reason => {}
         Some(reason) => {
             tracing::info!(%reason, partitions = after.queued_count, bytes = after.remaining_size, "balancer is moving partitions");
         }
@@ -152,14 +171,14 @@ fn log_changes(before: &Status, after: &Status) {
 
 fn report(status: &Status, error: Option<String>) -> BalancerReport {
     let ids = |ids: &[BrokerId]| ids.iter().map(|id| id.0).collect();
-    let moves = status.moves.iter().take(MOVES_MAX).map(|it| MoveReport {
-        topic: it.partition.topic.to_string(),
-        partition: it.partition.partition,
-        from: ids(&it.removing),
-        to: ids(&it.adding),
-        size_bytes: it.size,
-        copied_bytes: it.copied,
-        stalled_seconds: it.stalled_for.as_secs_f64(),
+    let moves = status.moves.iter().take(MOVES_MAX).map(|progress| MoveReport {
+        topic: progress.partition.topic.to_string(),
+        partition: progress.partition.partition,
+        from: ids(&progress.removing),
+        to: ids(&progress.adding),
+        size_bytes: progress.size,
+        copied_bytes: progress.copied,
+        stalled_seconds: progress.stalled_for.as_secs_f64(),
     });
     BalancerReport {
         reason: status.reason.as_ref().map(ToString::to_string),

@@ -43,8 +43,10 @@ pub(super) const SERVICE: Definition = Definition {
     run: |context| Box::pin(async { LocalSet::new().run_until(run(context.monitor)).await }),
 };
 
-/// Time between two reads of the log ends, for each [`PAGE_PARTITIONS_MAX`] partitions.
+/// Time between two reads of the log ends. It is added once more for every [`PAGE_PARTITIONS_MAX`]
+/// partitions: for example, the ends of 600 partitions are read every 60 ms.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Maximum number of partitions whose ends one request to a shard reads.
 const PAGE_PARTITIONS_MAX: usize = 250;
 /// Maximum number of reads in flight for one topic.
 const TOPIC_READS_MAX: usize = 2;
@@ -68,7 +70,9 @@ struct Led {
 
 impl Drop for Led {
     fn drop(&mut self) {
-        self.task.iter().for_each(AbortHandle::abort);
+        if let Some(task) = &self.task {
+            task.abort();
+        }
     }
 }
 
@@ -85,12 +89,14 @@ async fn run(monitor: Arc<Monitor>) {
     let reporter = Reporter(monitor);
     let monitor = &reporter.0;
     let sources = &reporter.0.sources;
+
     let mut led = BTreeMap::new();
     let mut applied = None::<Arc<MetadataImage>>;
     let hold = &sources.budgets.service_hold;
     let mut applied_hold = None;
     let mut connection = None;
     let mut report_at = Instant::now();
+
     loop {
         let image = sources.image();
         let hold_reason = hold.reason();
@@ -101,6 +107,7 @@ async fn run(monitor: Arc<Monitor>) {
             applied = Some(image);
             applied_hold = hold_reason;
         }
+
         read_ranges(sources, &led).await;
         let is_report_due = report_at <= Instant::now();
         if is_changed || is_report_due {
@@ -111,6 +118,7 @@ async fn run(monitor: Arc<Monitor>) {
             monitor.set_delays(led.values().map(|partition| report(partition, now)).collect());
             report_at = Instant::now() + REPORT_INTERVAL;
         }
+
         sleep(POLL_INTERVAL * (1 + (led.len() / PAGE_PARTITIONS_MAX) as u32)).await;
     }
 }
@@ -124,13 +132,17 @@ fn assign(
 ) {
     let topics = image.configs.active_delay_targets().filter_map(|(name, target)| {
         let topic = image.topics.by_name(name)?;
-        let own: Vec<_> = topic.partitions.iter().filter(|(_, it)| it.leader == config.node.id).collect();
+        let own: Vec<_> =
+            topic.partitions.iter().filter(|(_, state)| state.leader == config.node.id).collect();
         (!own.is_empty()).then_some((topic, target, own))
     });
     let topics: Vec<_> = topics.collect();
     let mut previous = std::mem::take(led);
+
+    // The cache is divided equally among the topics, and each topic's share among its partitions.
     let topic_share =
         usize::try_from(config.delays.cache_bytes_max).unwrap_or(usize::MAX) / topics.len().max(1);
+
     for (topic, target_name, own) in topics {
         let topic_config = EffectiveTopicConfig::of_topic(&topic.name, image, config).topic;
         let user = FlowUser::parse(&topic_config.flow_user);
@@ -140,6 +152,7 @@ fn assign(
             Err(reason) => Err(reason.to_string()),
         };
         let cache_size_max = topic_share / own.len();
+
         for (index, state) in own {
             let assignment = Assignment::new(topic, *index, state.leader_epoch, &topic_config);
             let id = assignment.id;
@@ -147,7 +160,11 @@ fn assign(
                 .clone()
                 .ok()
                 .map(|target| Settings::new(*index, &topic_config, target, cache_size_max));
-            let kept = previous.remove(&id).filter(|it| it.assignment == assignment && settings.is_some());
+
+            // Dropping a partition aborts its task. That happens if its assignment has changed, or if it has
+            // no target.
+            let kept =
+                previous.remove(&id).filter(|kept| kept.assignment == assignment && settings.is_some());
             let mut partition = kept.unwrap_or_else(|| {
                 let range = watch::Sender::new(None);
                 let status = RefCell::default();
@@ -205,10 +222,13 @@ async fn read_ranges(sources: &Sources, led: &BTreeMap<PartitionId, Led>) {
         let name = &partition.assignment.name;
         by_shard.entry(sources.shard_of(&name.topic, name.partition)).or_default().push(*id);
     }
+
     let read = async |(shard, ids): (usize, Vec<PartitionId>)| {
         for page in ids.chunks(PAGE_PARTITIONS_MAX) {
             let reading = sources.shard(shard).readable_ranges(page.to_vec());
             let ranges = timeout(SHARD_TIMEOUT, reading).await.ok().flatten().unwrap_or_default();
+
+            // Without a response from the shard, every partition of the page gets `None`.
             for (id, range) in page.iter().zip(ranges.into_iter().chain(std::iter::repeat_with(|| None))) {
                 let range = range.map(|range| LogRange {
                     start: range.log_start_offset,
@@ -230,21 +250,31 @@ struct Connection {
     topics: BTreeMap<Arc<str>, (Client, Arc<Semaphore>)>,
 }
 
+/// Starts a task for each partition that has neither a task nor an obstacle. It connects if necessary.
 async fn start_tasks(
     monitor: &Arc<Monitor>,
     led: &mut BTreeMap<PartitionId, Led>,
     connection: &mut Option<Connection>,
 ) {
     let sources = &monitor.sources;
-    let is_failing = |it: &Led| it.shared.status.borrow().failure.is_some();
-    // The brokers' addresses or this node's credentials may have changed.
-    if led.values().any(is_failing) && connection.take_if(|it| it.route != sources.route()).is_some() {
-        led.values_mut().filter_map(|it| it.task.take()).for_each(|task| task.abort());
+
+    // A task may fail because the brokers' addresses or this node's credentials have changed. All tasks then
+    // start again on a new connection.
+    let is_failing = |partition: &Led| partition.shared.status.borrow().failure.is_some();
+    if led.values().any(is_failing)
+        && connection.as_ref().is_some_and(|connection| connection.route != sources.route())
+    {
+        *connection = None;
+        for task in led.values_mut().filter_map(|partition| partition.task.take()) {
+            task.abort();
+        }
     }
-    let is_unstarted = |it: &Led| it.task.is_none() && it.obstacle.is_none();
+
+    let is_unstarted = |partition: &Led| partition.task.is_none() && partition.obstacle.is_none();
     if !led.values().any(is_unstarted) {
         return;
     }
+
     let connection = match connection {
         Some(connection) => connection,
         None => match connect(sources).await {
@@ -259,6 +289,8 @@ async fn start_tasks(
             }
         },
     };
+
+    // The map is built again, so that the clients of topics that this broker does not lead are dropped.
     let mut topics = BTreeMap::new();
     for partition in led.values_mut() {
         let topic = &partition.assignment.name.topic;
@@ -304,8 +336,8 @@ fn report(partition: &Led, now: Monotonic) -> DelayReport {
         topic: partition.assignment.name.topic.to_string(),
         partition: partition.assignment.name.partition,
         target: partition.assignment.target.to_string(),
-        pending_count: backlog.map(|it| it.count),
-        next_due_at: backlog.and_then(|it| it.next_due).map(|due| due.0),
+        pending_count: backlog.map(|backlog| backlog.count),
+        next_due_at: backlog.and_then(|backlog| backlog.next_due).map(|due| due.0),
         released_count: *released_count,
         has_refused_records: backlog.is_some_and(|backlog| backlog.has_refused_records)
             || refused_at.is_some_and(|at| now.since(at) < REFUSAL_REPORT_TIME),

@@ -31,7 +31,8 @@ pub use self::tables::WarehouseAccess;
 
 /// Time between two checks of a role.
 const ROLE_INTERVAL: Duration = Duration::from_secs(1);
-/// The same until the node has started, so that its listeners serve soon after.
+/// Time between two checks whether the node has started. It is short, so that the services' listeners serve
+/// soon after that.
 const START_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum number of threads for the jobs of one service.
 const JOB_THREADS_MAX: usize = 20;
@@ -92,20 +93,22 @@ pub fn run(context: &Context) -> LocalBoxFuture<'_, ()> {
     })
 }
 
+/// Keeps one thread of `service` running while the node has its role.
 async fn supervise(service: &Definition, context: &Context) {
     let sources = &context.monitor.sources;
     let mut stop = None;
     let mut thread = None::<std::thread::JoinHandle<()>>;
     loop {
-        // A thread that is stopping may be in the middle of a computation.
+        // A thread that is stopping may be in the middle of a computation. No other one starts until it has
+        // finished.
         thread.take_if(|thread| thread.is_finished());
         if !(service.has_role)(sources) {
             drop(stop.take());
         } else if thread.is_none() {
             match start(service, context.clone()) {
-                Ok(started) => {
-                    stop = Some(started.0);
-                    thread = Some(started.1);
+                Ok((sender, handle)) => {
+                    stop = Some(sender);
+                    thread = Some(handle);
                 }
                 Err(error) => {
                     tracing::warn!(service = service.name, %error, "failed to start a service; retrying")

@@ -54,8 +54,9 @@ pub(super) const SERVICE: super::Definition = super::Definition {
 
 /// Timeout of a call of either cluster, with its retries.
 const API_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout of an operator's query, and the maximum number of those in progress.
+/// Timeout of an operator's query, including its wait for a turn.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(25);
+/// Maximum number of queries in progress.
 const QUERIES_MAX: usize = 8;
 /// Minimum time between two metadata images that are applied.
 const IMAGE_INTERVAL: Duration = Duration::from_millis(10);
@@ -84,8 +85,9 @@ struct Mirror {
     source: RefCell<Option<(Arc<Definition>, Client)>>,
     /// The client of the local cluster whose id has the synchronizer epoch.
     epoch_client: CachedClient,
-    /// Its lock also keeps two synchronizations apart.
+    /// The synchronizer, whose lock also keeps two rounds from overlapping.
     synchronizer: Mutex<Synchronizer>,
+    /// This broker's last report to the monitor.
     progress: RefCell<MirrorProgress>,
 }
 
@@ -104,11 +106,13 @@ async fn run(monitor: Arc<Monitor>, workers: WorkerPool) {
     let node = Rc::new(Node { monitor, workers, client: Mutex::default() });
     let mut images = node.sources().images.clone();
     images.mark_changed();
+
     // Dropping a set aborts its tasks.
     let mut running = BTreeMap::<String, (Rc<Mirror>, JoinSet<()>)>::new();
     let mut others = JoinSet::new();
     others.spawn_local(promotion::run(Rc::clone(&node)));
     let turns = Rc::new(Semaphore::new(QUERIES_MAX));
+
     loop {
         tokio::select! {
             Ok(()) = images.changed() => {
@@ -122,7 +126,10 @@ async fn run(monitor: Arc<Monitor>, workers: WorkerPool) {
                 let node = Rc::clone(&node);
                 let turns = Rc::clone(&turns);
                 others.spawn_local(async move {
-                    let serving = async { (turns.acquire().await, serve(node, mirror, query).await).1 };
+                    let serving = async {
+                        let _turn = turns.acquire().await;
+                        serve(node, mirror, query).await
+                    };
                     let result = timeout(QUERY_TIMEOUT, serving).await;
                     let result = result.unwrap_or_else(|_| Err(anyhow!("the source did not respond in time")));
                     drop(reply.send(result.map_err(|error| describe(&error))));
@@ -148,6 +155,7 @@ async fn apply(
     let Ok(config) = node.sources().config_resolver.broker(image) else { return };
     let mut assignments = Assignment::all(image, config.node.id, &config.topic_config);
     running.retain(|name, _| names.contains(&**name));
+
     for name in names {
         if !running.contains_key(name) {
             let mirror = Mirror::load(Rc::clone(node), name).await;
@@ -162,8 +170,15 @@ async fn apply(
     }
 }
 
+/// Sets the value of a channel, and notifies its receivers only if that is a change.
 fn update<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
-    sender.send_if_modified(|known| (*known != value).then(|| *known = value).is_some());
+    sender.send_if_modified(|known| {
+        if *known == value {
+            return false;
+        }
+        *known = value;
+        true
+    });
 }
 
 /// Applies changes of a mirror's file, such as a new password.
@@ -174,6 +189,7 @@ async fn reload(mirror: Rc<Mirror>) {
     }
 }
 
+/// Answers an operator's query. A mirror that is not running is loaded from its file for this query alone.
 async fn serve(
     node: Rc<Node>,
     mirror: Option<Rc<Mirror>>,
@@ -184,6 +200,7 @@ async fn serve(
         Some(mirror) => mirror,
         None => Mirror::load(node, &query.name).await,
     };
+
     Ok(match query.task {
         SourceTask::Reach => check::reach(&mirror).await.map(|()| SourceReply::Reached)?,
         SourceTask::Check(selection) => SourceReply::Checked(check::check(&mirror, &selection).await?),
@@ -226,6 +243,7 @@ impl Node {
         {
             return Ok(client.clone());
         }
+
         let client = self.sources().connect(|options| {
             client_id.clone_into(&mut options.connection.client_id);
             options.api_timeout = API_TIMEOUT;
@@ -280,6 +298,7 @@ impl Mirror {
         if let Some((_, client)) = known {
             return Ok(client);
         }
+
         let client =
             Client::builder(&definition.bootstrap).options(definition.options.clone()).connect().await?;
         self.source.replace(Some((definition, client.clone())));
@@ -290,10 +309,14 @@ impl Mirror {
     async fn source_with_topics(&self) -> anyhow::Result<Client> {
         let client = self.source().await?;
         let refreshed = client.refresh_all().await;
-        // The client would keep the leader epochs of a source that was replaced.
+
+        // After a failure the client is dropped, because it would keep the leader epochs of a source that was
+        // replaced.
         let brokers = refreshed.inspect_err(|_| drop(self.source.take()))?.brokers.len();
         ensure!(brokers <= ottla_mirror::BROKERS_MAX, "the source reports {brokers} brokers");
-        // Clusters that were formatted by the same script have the same id.
+
+        // Clusters that were formatted by the same script have the same id. So the source counts as this
+        // cluster only if they also share a topic id.
         let cluster = client.cluster();
         let sources = self.node.sources();
         let is_own = cluster.cluster_id.as_ref() == Some(&sources.cluster_id)
@@ -310,7 +333,7 @@ impl Mirror {
     }
 }
 
-/// Returns the client with the current brokers, because it may know none that was added since.
+/// Refreshes the client's list of brokers, which may lack those that were added since it connected.
 async fn with_brokers(client: Client) -> anyhow::Result<Client> {
     client.refresh(&[], AutoCreate::Forbidden).await?;
     Ok(client)

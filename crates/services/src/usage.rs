@@ -114,7 +114,7 @@ impl Service {
     async fn step(&mut self) -> anyhow::Result<()> {
         self.maybe_load().await?;
 
-        // Neither must wait for the other to succeed.
+        // A failed read must not prevent the save, so its error is returned afterwards.
         let read = self.maybe_read_absent().await;
         self.maybe_save().await?;
         read
@@ -125,8 +125,8 @@ impl Service {
         let unfenced = image.cluster.brokers.values().filter(|broker| !broker.fenced);
         let incarnations: Vec<Uuid> = unfenced.map(|broker| broker.incarnation_id).collect();
 
-        // A new run is saved at once, so that its crash is a gap. Without the topic, there is no history in
-        // which the run could be missing.
+        // A broker's new run is saved at once, so that the history shows a gap if that broker crashes.
+        // Without the topic, there is no history in which the run could be missing.
         let has_new_run = incarnations.iter().any(|id| !self.saved_incarnations.contains(id));
         let is_urgent = has_new_run && topic_id(&image).is_some();
         if !is_urgent && self.saved_at.elapsed() < SAVE_INTERVAL {
@@ -158,7 +158,7 @@ impl Service {
     }
 
     async fn save(&mut self, occasion: Occasion) -> anyhow::Result<()> {
-        // Totals without the earlier runs would overwrite those.
+        // The records hold totals. Written before the earlier runs are loaded, they would overwrite those.
         self.maybe_load().await?;
 
         let sources = &self.monitor.sources;

@@ -94,7 +94,8 @@ pub(super) async fn append(
     leadership: Leadership,
     append: &Append,
 ) -> anyhow::Result<()> {
-    // Another topic of that name, or a leader that has lost records, uses the same offsets again.
+    // An event's id includes the topic id and the leader epoch, because another topic of that name, or a
+    // leader that has lost records, uses the same offsets again.
     let id = |offset| format!("{}-{METADATA_PARTITION}-{}-{offset}", leadership.topic_id, leadership.epoch);
     let batch = append.to_batch(sources.host.now().wall, CONTENT_TYPE, |event, offset| {
         encode(event, &sources.cluster_id, &id(offset))

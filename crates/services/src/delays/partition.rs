@@ -275,11 +275,14 @@ impl Host {
     /// batches are read in a job, so that they delay no other partition.
     async fn read_records(&self, mut releaser: Releaser, data: Box<PartitionData>) -> Option<Releaser> {
         let batches = data.records.as_deref().unwrap_or_default();
-        let is_plain = |header: AnyHeader| matches!(header, AnyHeader::Current(header) if !header.attributes.is_compressed());
+        let is_plain = |header: AnyHeader| match header {
+            AnyHeader::Current(header) => !header.attributes.is_compressed(),
+            AnyHeader::Legacy(_) => false,
+        };
         let is_quick =
             batches.len() <= INLINE_SIZE_MAX && complete_batches(batches).all(|(header, _)| is_plain(header));
 
-        // The responses of many topics can wait for a job at once.
+        // The response's memory is reserved, because the responses of many topics can wait for a job at once.
         let reader = self.monitor.sources.budgets.record_reader(&self.tenant(), DELAYED_BATCH_SIZE_MAX);
         let Ok(reservation) = reader.reserve(batches.len()) else {
             releaser.on_reader_busy(self.now().mono);
@@ -346,8 +349,9 @@ fn output_of<T>(joined: Result<T, JoinError>) -> Option<T> {
 
 /// Returns the approximate size of a copy in an uncompressed batch, in bytes.
 fn size_in_log(copy: &RecordCopy) -> usize {
-    /// The bytes of the lengths, the attributes and the deltas of a record, and of the lengths of a header.
+    /// The bytes of the lengths, the attributes and the deltas of a record.
     const RECORD_FRAMING: usize = 10;
+    /// The bytes of the two lengths of a header.
     const HEADER_FRAMING: usize = 2;
 
     let size = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);

@@ -37,23 +37,29 @@ pub(super) async fn reach(mirror: &Mirror) -> anyhow::Result<()> {
     brokers.try_for_each_concurrent(CONCURRENCY, connect).await
 }
 
+/// Reports what a mirror with `selection` would copy, and the problems that it would have.
+///
+/// Errors: the source does not respond, or more partitions match than the mirror's file allows.
 pub(super) async fn check(mirror: &Mirror, selection: &MirrorSelection) -> anyhow::Result<SourceCheck> {
     let source = mirror.source_with_topics().await?;
     let definition = mirror.definition()?;
     let cluster = source.cluster();
     let sources = mirror.node.sources();
+
     let excluded = either(&selection.excluded_topics, &selection.promoted_topics);
     let host = ClientHost::new(mirror);
     let remote = Cluster::new(&host, Side::Source);
     let selected = topics::matching(&host, &remote.metadata().await?, [&selection.topics, &excluded]).await?;
     let selected: Vec<_> = selected.iter().map(|topic| &*topic.name).collect();
     let matching: Vec<_> = selected.iter().filter_map(|name| cluster.topics.get(*name).cloned()).collect();
+
     let count: usize = matching.iter().map(|topic| topic.partitions.len()).sum();
     let limit = definition.partition_count_max;
     ensure!(
         count <= limit,
         "{count} partitions match, but mirror.partitions.max in the mirror's file is {limit}"
     );
+
     let mut report = SourceCheck {
         cluster_id: cluster.cluster_id.clone().unwrap_or_default(),
         broker_count: cluster.brokers.len(),
@@ -62,28 +68,34 @@ pub(super) async fn check(mirror: &Mirror, selection: &MirrorSelection) -> anyho
     let SourceCheck { problems, notes, .. } = &mut report;
     let image = sources.image();
     let mut configs = topics::describe(remote, &selected, None).await?;
+
     let is_taken = |topic: &&Arc<Topic>| {
         image.topics.by_name(&topic.name).is_some()
             && image.configs.mirror_topics().get(&topic.name).is_none_or(|name| **name != *mirror.name)
     };
     let mut add = |topics: Vec<String>, problem: &str| {
-        problems.extend((!topics.is_empty()).then(|| format!("{problem}: {}", list_partitions(&topics))));
+        if !topics.is_empty() {
+            problems.push(format!("{problem}: {}", list_partitions(&topics)));
+        }
     };
     let names =
-        |topics: &mut dyn Iterator<Item = &Arc<Topic>>| topics.map(|it| it.name.to_string()).collect();
+        |topics: &mut dyn Iterator<Item = &Arc<Topic>>| topics.map(|topic| topic.name.to_string()).collect();
+
     add(
         names(&mut matching.iter().filter(is_taken)),
         "topics of these names exist here, and will be left alone",
     );
     add(unreadable(&source, &matching).await?, "the source's user needs the operation Read on these topics");
     add(
-        names(&mut matching.iter().filter(|it| !configs.get(&*it.name).is_some_and(Result::is_ok))),
+        names(&mut matching.iter().filter(|topic| !configs.get(&*topic.name).is_some_and(Result::is_ok))),
         "the source's user needs the operation DescribeConfigs on these topics, or their copies keep all records",
     );
+
     let copies = image.configs.mirror_topics().iter().filter(|(_, name)| ***name == *mirror.name);
     let lost =
         copies.map(|(topic, _)| topic.to_string()).filter(|topic| !cluster.topics.contains_key(&**topic));
     add(lost.collect(), "the source no longer has these mirrored topics");
+
     if matching.is_empty() {
         let count = counted(cluster.topics.len(), "topic");
         problems.push(format!(
@@ -93,6 +105,7 @@ pub(super) async fn check(mirror: &Mirror, selection: &MirrorSelection) -> anyho
     if !definition.unused_keys.is_empty() {
         notes.push(format!("these keys of the file have no effect: {}", definition.unused_keys.join(", ")));
     }
+
     check_access(mirror, &source, selection, &mut report).await?;
     match schemas::review(mirror, &source).await {
         Ok(remarks) => report.notes.extend(remarks),
@@ -110,7 +123,7 @@ pub(super) async fn check(mirror: &Mirror, selection: &MirrorSelection) -> anyho
         record_count: record_counts.get(&topic.name).copied().flatten(),
         size_bytes: sizes.as_ref().map(|sizes| sizes.get(&topic.name).copied().unwrap_or(0)),
         cleanup_policy:
-            configs.remove(&*topic.name).and_then(|it| it.ok()?.followed.remove("cleanup.policy")),
+            configs.remove(&*topic.name).and_then(|configs| configs.ok()?.followed.remove("cleanup.policy")),
     }));
     Ok(report)
 }
@@ -163,19 +176,26 @@ async fn check_access(
     Ok(())
 }
 
+/// Returns the names of those of `topics` that the source's user may not read.
 async fn unreadable(source: &Client, topics: &[Arc<Topic>]) -> anyhow::Result<Vec<String>> {
-    let topic =
-        |it: &Arc<Topic>| MetadataRequestTopic { name: Some(it.name.to_string()), ..Default::default() };
+    let topic = |topic: &Arc<Topic>| MetadataRequestTopic {
+        name: Some(topic.name.to_string()),
+        ..Default::default()
+    };
     let request = MetadataRequest {
         topics: Some(topics.iter().map(topic).collect()),
         allow_auto_topic_creation: false,
         include_topic_authorized_operations: true,
         ..Default::default()
     };
+
     // A source that does not report the operations sends the lowest number.
     let is_denied = |operations: i32| operations != i32::MIN && operations & READ == 0;
     let topics = source.send_to_any(&request).await?.topics.into_iter();
-    Ok(topics.filter(|it| is_denied(it.topic_authorized_operations)).filter_map(|it| it.name).collect())
+    Ok(topics
+        .filter(|topic| is_denied(topic.topic_authorized_operations))
+        .filter_map(|topic| topic.name)
+        .collect())
 }
 
 fn partitions(topics: &[Arc<Topic>], spec: OffsetSpec) -> Vec<(TopicPartition, OffsetSpec)> {
@@ -192,10 +212,16 @@ async fn record_counts(source: &Client, topics: &[Arc<Topic>]) -> BTreeMap<Arc<s
         source.admin().list_offsets(&partitions(topics, spec), IsolationLevel::ReadUncommitted).await
     };
     let (starts, ends) = tokio::join!(list(OffsetSpec::Earliest), list(OffsetSpec::Latest));
+
     let mut counts = BTreeMap::new();
     for ((partition, start), (_, end)) in starts.into_iter().zip(ends) {
         let sum = counts.entry(partition.topic).or_insert(Some(0u64));
-        *sum = (|| Some((*sum)?.saturating_add(end.ok()?.offset?.0.abs_diff(start.ok()?.offset?.0))))();
+        let start = start.ok().and_then(|listed| listed.offset);
+        let end = end.ok().and_then(|listed| listed.offset);
+        *sum = match (*sum, start, end) {
+            (Some(sum), Some(start), Some(end)) => Some(sum.saturating_add(end.0.abs_diff(start.0))),
+            _ => None,
+        };
     }
     counts
 }
@@ -206,7 +232,7 @@ async fn sizes(source: &Client) -> Option<BTreeMap<Arc<str>, u64>> {
     let mut sizes = BTreeMap::<_, u64>::new();
     for id in cluster.brokers.keys() {
         let dirs = source.admin().describe_log_dirs(*id).await.ok().filter(|dirs| !dirs.is_empty())?;
-        for replica in dirs.into_iter().flat_map(|dir| dir.replicas).filter(|it| !it.is_future) {
+        for replica in dirs.into_iter().flat_map(|dir| dir.replicas).filter(|replica| !replica.is_future) {
             let TopicPartition { topic, partition } = replica.partition;
             if cluster.leader(&topic, partition).is_some_and(|leader| leader.id == *id) {
                 let sum = sizes.entry(topic).or_default();
@@ -252,8 +278,11 @@ pub(super) fn source_topic(mirror: &Mirror, source: &Client, name: &str) -> anyh
     let cluster = source.cluster();
     let image = mirror.node.sources().image();
     let topic = cluster.topics.get(name).with_context(|| format!("the source has no topic {name}"))?;
-    let copied =
-        image.configs.get(&ConfigResource::topic(name)).and_then(|it| SourceId::parse(it.get(SOURCE)?));
+
+    let copied = image
+        .configs
+        .get(&ConfigResource::topic(name))
+        .and_then(|configs| SourceId::parse(configs.get(SOURCE)?));
     let is_same =
         copied.is_none_or(|id| id.is_of(cluster.cluster_id.as_deref().unwrap_or_default(), topic.id));
     ensure!(is_same, "the source's topic {name} is not the one that was mirrored");

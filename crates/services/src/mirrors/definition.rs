@@ -22,27 +22,33 @@ const FILE_KEYS: [&str; 2] = ["ssl.keystore.location", "ssl.truststore.location"
 
 /// The contents of `NAME.properties`.
 pub(super) struct Definition {
-    /// `bootstrap.servers`, as a list and parsed.
+    /// `bootstrap.servers`, as text.
     pub bootstrap: String,
+    /// The same addresses, parsed. There is at least one.
     pub addresses: Vec<Address>,
     pub options: ClientOptions,
-    /// `mirror.follow.log.start`.
+    /// Set if records are deleted when the source deletes them (`mirror.follow.log.start`).
     pub follows_log_start: bool,
-    /// `mirror.refresh.interval.ms`.
+    /// The time between two synchronizations (`mirror.refresh.interval.ms`), at least 100 ms.
     pub refresh_interval: Duration,
-    /// `mirror.partitions.max`.
+    /// Maximum number of partitions of all copies together (`mirror.partitions.max`).
     pub partition_count_max: usize,
-    /// `mirror.principal.map`.
+    /// The local principal for each of the source's that is renamed (`mirror.principal.map`).
     pub principals: BTreeMap<String, String>,
-    /// `mirror.schema.registry.url`.
+    /// The registry from which schemas are imported (`mirror.schema.registry.url`).
     pub registry: Option<Registry>,
     /// The keys that have no effect.
     pub unused_keys: Vec<String>,
     version: Version,
 }
 
-/// The values, and the modification times of the files that they name.
-type Version = (BTreeMap<String, String>, [Option<SystemTime>; 2]);
+/// The inputs of a definition. It is parsed again only if they change.
+#[derive(Clone, PartialEq)]
+struct Version {
+    values: BTreeMap<String, String>,
+    /// The modification time of the file that each of the [`FILE_KEYS`] names.
+    modified_at: [Option<SystemTime>; 2],
+}
 
 impl PartialEq for Definition {
     fn eq(&self, other: &Self) -> bool {
@@ -51,12 +57,15 @@ impl PartialEq for Definition {
 }
 
 /// The values, with a record of the keys that were looked up.
-struct Properties<'a>(&'a BTreeMap<String, String>, RefCell<BTreeSet<String>>);
+struct Properties<'a> {
+    values: &'a BTreeMap<String, String>,
+    used_keys: RefCell<BTreeSet<String>>,
+}
 
 impl Configs for Properties<'_> {
     fn get(&self, key: &str) -> Option<Config> {
-        self.1.borrow_mut().insert(key.to_owned());
-        Configs::get(self.0, key)
+        self.used_keys.borrow_mut().insert(key.to_owned());
+        Configs::get(self.values, key)
     }
 }
 
@@ -87,6 +96,7 @@ impl Definition {
             "the broker has no ottla.mirror.config.dir, the directory of {name}.properties"
         );
         let path = std::path::absolute(Path::new(dir).join(format!("{name}.properties")))?;
+
         let read = || {
             ensure!(
                 path.try_exists()?,
@@ -94,23 +104,28 @@ impl Definition {
             );
 
             let values = parse_properties(&properties_text(std::fs::read(&path)?))?.into_iter().collect_map();
-            let modified = |key| std::fs::metadata(values.get(key)?.trim()).and_then(|it| it.modified()).ok();
-            let times = FILE_KEYS.map(modified);
-            let version = (values, times);
-            known
-                .filter(|known| known.version == version)
-                .map_or_else(|| Self::parse(&version).map(Arc::new), Ok)
+            let modified = |key| std::fs::metadata(values.get(key)?.trim()).ok()?.modified().ok();
+            let modified_at = FILE_KEYS.map(modified);
+            let version = Version { values, modified_at };
+
+            match known {
+                Some(known) if known.version == version => Ok(known),
+                _ => Self::parse(&version).map(Arc::new),
+            }
         };
         read().with_context(|| format!("cannot use {}", path.display()))
     }
 
     fn parse(version: &Version) -> anyhow::Result<Self> {
-        let properties = Properties(&version.0, RefCell::default());
+        let properties = Properties { values: &version.values, used_keys: RefCell::default() };
+
         // An unresolved placeholder would be sent as the password.
         ensure!(properties.get("config.providers").is_none(), "config.providers is not supported");
+
         let list = properties.text("bootstrap.servers").context("bootstrap.servers is missing")?;
         let list = BootstrapList::parse(&list, BootstrapList::DEFAULT_PORT).ok();
         let list = list.context("bootstrap.servers must be a list of HOST:PORT")?;
+
         let mut connection = ConnectionOptions {
             client_id: properties.text("client.id").unwrap_or_else(|| MIRROR_CLIENT_ID.to_owned()),
             request_timeout: properties.millis("request.timeout.ms", 30_000)?.max(Duration::from_secs(1)),
@@ -123,15 +138,18 @@ impl Definition {
             connection.tls.is_some() || !list.requires_tls,
             "bootstrap.servers asks for TLS: set security.protocol"
         );
+
         let pair = |item: &str| {
             item.split_once("->").map(|(from, to)| (from.trim().to_owned(), to.trim().to_owned()))
         };
         let principals = properties.text("mirror.principal.map").unwrap_or_default();
         let principals =
             principals.split(';').filter(|item| !item.trim().is_empty()).map(pair).collect::<Option<_>>();
+
         let ca_file = properties.text("mirror.schema.registry.ca.file");
         let registry = properties.text("mirror.schema.registry.url");
         let registry = registry.map(|url| Registry::at_url(&url, ca_file.as_deref().map(Path::new)));
+
         let api_timeout = super::API_TIMEOUT;
         let unknown_topic_wait = Duration::ZERO;
         let mut definition = Self {
@@ -155,15 +173,22 @@ impl Definition {
             unused_keys: Vec::new(),
             version: version.clone(),
         };
-        // A line of a broken value is parsed as a key, and may be a secret.
-        let is_key =
-            |key: &&String| key.contains('.') && key.bytes().all(|it| it.is_ascii_lowercase() || it == b'.');
-        let used = properties.1.take();
+
+        // A line of a broken value is parsed as a key, and may be a secret. So only what looks like a key is
+        // reported.
+        let is_key = |key: &&String| {
+            key.contains('.') && key.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'.')
+        };
+        let used = properties.used_keys.take();
         definition.unused_keys =
-            version.0.keys().filter(is_key).filter(|key| !used.contains(*key)).cloned().collect();
-        // A misspelled `security.protocol` would send records in plain text.
+            version.values.keys().filter(is_key).filter(|key| !used.contains(*key)).cloned().collect();
+
+        // Some unused keys are errors. For example, a misspelled `security.protocol` would send records in
+        // plain text.
         let is_vital = |key: &&String| {
-            ["mirror.", "security.", "ssl.truststore.", "sasl.jaas."].iter().any(|it| key.starts_with(it))
+            ["mirror.", "security.", "ssl.truststore.", "sasl.jaas."]
+                .iter()
+                .any(|prefix| key.starts_with(prefix))
         };
         if let Some(key) = definition.unused_keys.iter().find(is_vital) {
             bail!("{key} has no effect: check its spelling, and security.protocol");

@@ -53,6 +53,7 @@ struct Host<'a> {
     configs: RefCell<Option<Connection>>,
     /// The brokers of the last Metadata response. All bootstrap addresses may be gone by now.
     brokers: RefCell<Vec<Address>>,
+    /// Number of connections to any broker so far, which selects the next address.
     attempt_count: std::cell::Cell<usize>,
     jobs: Semaphore,
     checks: Semaphore,
@@ -69,19 +70,22 @@ pub(super) async fn run(mirror: Rc<Mirror>) {
         jobs: Semaphore::new(JOBS_MAX),
         checks: Semaphore::new(CHECKS_MAX),
     };
+
     let mut assignments = mirror.assignments.subscribe();
     let mut definition = mirror.definition.subscribe();
     assignments.mark_changed();
+
     let mut fetcher = Fetcher::new(&mirror.name);
     let mut calls = FuturesUnordered::new();
     let mut failed = BTreeSet::new();
     let mut reports = interval(REPORT_INTERVAL);
     reports.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         let now = mirror.node.sources().host.now();
         fetcher.configure(Settings {
             bytes_per_second: mirror.settings.borrow().bytes_per_second,
-            follows_log_start: definition.borrow().as_ref().is_ok_and(|it| it.follows_log_start),
+            follows_log_start: definition.borrow().as_ref().is_ok_and(|file| file.follows_log_start),
             refresh_interval: definition
                 .borrow()
                 .as_ref()
@@ -91,6 +95,7 @@ pub(super) async fn run(mirror: Rc<Mirror>) {
             let host = &host;
             calls.push(async move { (ticket, host.perform(call).await) });
         }
+
         let wait = fetcher.poll_deadline(now.mono).max(now.mono).since(now.mono);
         tokio::select! {
             Some((ticket, result)) = calls.next() => fetcher.on_result(ticket, result, mirror.node.sources().host.now()),
@@ -119,12 +124,17 @@ fn report(mirror: &Mirror, fetcher: &Fetcher, failed: &mut BTreeSet<PartitionId>
     let partitions = fetcher.statuses(now).map(|status: PartitionStatus| {
         let topic = status.topic;
         let partition = status.id.partition;
-        if let Some(failure) = status.failure.as_ref().filter(|_| failed.insert(status.id) && !known.contains(&status.id)) {
-            let mirror = &mirror.name;
-            let reason = &failure.detail;
-            tracing::error!(mirror, %topic, partition, reason, "mirrored partition has failed; its records are kept");
+        if let Some(failure) = &status.failure {
+            failed.insert(status.id);
+            if !known.contains(&status.id) {
+                let mirror = &mirror.name;
+                let reason = &failure.detail;
+                tracing::error!(mirror, %topic, partition, reason, "mirrored partition has failed; its records are kept");
+            }
         }
-        let lag_ms = status.complete_at.map(|at| if status.is_caught_up { 0 } else { (now.wall.0 - at.0).max(0) });
+
+        let lag_ms =
+            status.complete_at.map(|at| if status.is_caught_up { 0 } else { (now.wall.0 - at.0).max(0) });
         MirrorPartition {
             topic,
             partition,
@@ -133,7 +143,10 @@ fn report(mirror: &Mirror, fetcher: &Fetcher, failed: &mut BTreeSet<PartitionId>
             lag_seconds: lag_ms.map(|ms| ms as f64 / 1e3),
             is_caught_up: status.is_caught_up,
             has_open_transaction: status.has_open_transaction,
-            failure: status.failure.map(|it| MirrorFailure { reason: it.detail, is_skippable: it.kind.is_skippable() }),
+            failure: status.failure.map(|failure| MirrorFailure {
+                reason: failure.detail,
+                is_skippable: failure.kind.is_skippable(),
+            }),
             error: status.error,
         }
     });
@@ -146,7 +159,7 @@ fn report(mirror: &Mirror, fetcher: &Fetcher, failed: &mut BTreeSet<PartitionId>
         progress.partitions = partitions;
         progress.fetched_bytes = fetcher.fetched_size();
         progress.definition_error = mirror.definition.borrow().as_ref().err().cloned();
-        progress.imports_schemas = mirror.definition().is_ok_and(|it| it.registry.is_some());
+        progress.imports_schemas = mirror.definition().is_ok_and(|file| file.registry.is_some());
     });
 }
 
@@ -160,8 +173,8 @@ impl Host<'_> {
             Call::Shard(operations) => self.operate(operations).await.map(Reply::Shard),
             Call::Metadata(request) => self.call_source(None, &request).await.map(|response| {
                 let brokers = response.brokers.iter().take(ottla_mirror::BROKERS_MAX);
-                let addresses =
-                    brokers.filter_map(|it| Some(Address::new(&*it.host, it.port.try_into().ok()?)));
+                let addresses = brokers
+                    .filter_map(|broker| Some(Address::new(&*broker.host, broker.port.try_into().ok()?)));
                 self.brokers.replace(addresses.collect());
                 Reply::Metadata(response)
             }),
@@ -191,6 +204,7 @@ impl Host<'_> {
     ) -> anyhow::Result<R::Response> {
         let definition = self.mirror.definition()?;
         let _turn = self.checks.acquire().await?;
+
         let known = self.idle.borrow_mut().remove(&broker).filter(|connection| !connection.is_closed());
         let connection = match (known, &broker) {
             (Some(connection), _) => connection,
@@ -200,8 +214,11 @@ impl Host<'_> {
             (None, None) => self.connect_to_any().await?,
         };
         let response = connection.send(request).await?;
+
         let mut idle = self.idle.borrow_mut();
-        // A broker that is cut off from its cluster would return the same stale metadata forever.
+
+        // A connection to any broker is not kept: a broker that is cut off from its cluster would return the
+        // same stale metadata forever.
         if broker.is_some() && idle.len() < CHECKS_MAX && self.mirror.definition()? == definition {
             idle.insert(broker, connection);
         }
@@ -216,7 +233,8 @@ impl Host<'_> {
         Ok(Connection::connect(&addresses[index], definition.options.connection.clone()).await?)
     }
 
-    /// Stays with a broker that responds, because each attempt at a dead address ends the cleanup leases.
+    /// Reads the source's configs. It stays with a broker that responds, because each attempt at a dead
+    /// address ends the cleanup leases.
     async fn read_configs(
         &self,
         request: &DescribeConfigsRequest,
@@ -243,15 +261,21 @@ impl Host<'_> {
     ) -> anyhow::Result<FetchResponse> {
         let definition = self.mirror.definition()?;
         let known = self.streams.borrow_mut().remove(&stream);
-        let connection =
-            match known.filter(|it| it.is_closed() || it.options().response_size_max == response_size_max) {
-                Some(connection) => connection,
-                None => {
-                    let options =
-                        ConnectionOptions { response_size_max, ..definition.options.connection.clone() };
-                    Connection::connect(&address(&stream.endpoint), options).await?
-                }
-            };
+
+        // A closed connection is used too, so that the call fails, as `Call::Fetch` requires. Only another
+        // size limit replaces a connection.
+        let is_kept = |connection: &Connection| {
+            connection.is_closed() || connection.options().response_size_max == response_size_max
+        };
+        let connection = match known.filter(is_kept) {
+            Some(connection) => connection,
+            None => {
+                let options =
+                    ConnectionOptions { response_size_max, ..definition.options.connection.clone() };
+                Connection::connect(&address(&stream.endpoint), options).await?
+            }
+        };
+
         // From version 9 on, the source checks the leader epoch.
         let version = connection.versions().pick_within::<FetchRequest>(9, version_max)?;
         let response = connection
@@ -259,6 +283,7 @@ impl Host<'_> {
             .await?
             .response()
             .await?;
+
         if self.mirror.definition()? == definition {
             self.streams.borrow_mut().insert(stream, connection);
         }
@@ -314,7 +339,8 @@ impl Host<'_> {
         Ok(results)
     }
 
-    /// Waits for the shards without a timeout: a late operation must not overlap the next.
+    /// Validates the operations, and passes them to their shards. It waits without a timeout, because a late
+    /// operation must not overlap the next one of its partition.
     async fn call_shards(
         &self,
         operations: Vec<Operation>,
@@ -322,23 +348,32 @@ impl Host<'_> {
         let is_quick = operations.iter().map(Operation::size).sum::<usize>() <= INLINE_SIZE_MAX
             && !operations.iter().any(Operation::is_compressed);
         let prepare = move || operations.into_iter().map(Operation::prepare).collect::<Vec<_>>();
-        let prepared = match is_quick {
-            true => prepare(),
-            false => (self.jobs.acquire().await?, tokio::task::spawn_blocking(prepare).await?).1,
+        let prepared = if is_quick {
+            prepare()
+        } else {
+            let _turn = self.jobs.acquire().await?;
+            tokio::task::spawn_blocking(prepare).await?
         };
+
         let sources = self.mirror.node.sources();
         let mut results = Vec::new();
         let image = sources.image();
         let mut by_shard = BTreeMap::<_, Vec<(usize, MirrorRequest)>>::new();
         for request in prepared {
-            let rejected = request.map(|request| {
-                if let Some(topic) = image.topics.by_id(request.partition.topic_id) {
-                    let shard = sources.shard_of(&topic.name, request.partition.partition);
-                    by_shard.entry(shard).or_default().push((results.len(), request));
+            let request = match request {
+                Ok(request) => request,
+                Err(invalid) => {
+                    results.push(Err(invalid));
+                    continue;
                 }
-                ShardError::Rejected(ErrorCode::NOT_LEADER_OR_FOLLOWER)
-            });
-            results.push(Err(rejected.unwrap_or_else(|invalid| invalid)));
+            };
+            if let Some(topic) = image.topics.by_id(request.partition.topic_id) {
+                let shard = sources.shard_of(&topic.name, request.partition.partition);
+                by_shard.entry(shard).or_default().push((results.len(), request));
+            }
+
+            // This error remains if the topic is gone, or if the shard returns no result.
+            results.push(Err(ShardError::Rejected(ErrorCode::NOT_LEADER_OR_FOLLOWER)));
         }
 
         let calls = by_shard.into_iter().map(|(shard, requests)| async move {

@@ -42,7 +42,9 @@ impl<'a> ClientHost<'a> {
 
     async fn connect_to_source(&self) -> anyhow::Result<Client> {
         let mirror = self.mirror()?;
-        // The client would keep the brokers of a source that was replaced.
+
+        // After a failure the client is dropped, because it would keep the brokers of a source that was
+        // replaced.
         with_brokers(mirror.source().await?).await.inspect_err(|_| drop(mirror.source.take()))
     }
 

@@ -17,12 +17,20 @@ pub(super) async fn run(node: Rc<Node>) {
     loop {
         let image = images.borrow_and_update().clone();
         let mut is_stopping = false;
-        for name in image.configs.mirrors().into_iter().filter(|_| node.is_synchronizer()) {
-            let ended = end_promotions(&ClientHost::without_source(&node), name).await;
-            is_stopping |= ended
-                .inspect_err(|error| tracing::debug!(%error, "failed to end a promotion; retrying"))
-                .unwrap_or(true);
+        for name in image.configs.mirrors() {
+            if !node.is_synchronizer() {
+                continue;
+            }
+            match end_promotions(&ClientHost::without_source(&node), name).await {
+                Ok(has_stopping_topics) => is_stopping |= has_stopping_topics,
+                Err(error) => {
+                    tracing::debug!(%error, "failed to end a promotion; retrying");
+                    is_stopping = true;
+                }
+            }
         }
+
+        // Only a change of the metadata can begin a promotion, so without one in progress, wait for that.
         sleep(INTERVAL).await;
         if !is_stopping && images.changed().await.is_err() {
             return;

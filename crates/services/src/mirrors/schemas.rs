@@ -28,8 +28,9 @@ use super::Mirror;
 
 /// Number of versions or settings in one response.
 const PAGE_SIZE: usize = 500;
-/// Maximum estimated memory in bytes of the versions of one registry, and of its settings.
+/// Maximum estimated memory in bytes of the versions of one registry.
 const VERSIONS_SIZE_MAX: usize = 256 << 20;
+/// Maximum estimated memory in bytes of the settings of one registry.
 const SETTINGS_SIZE_MAX: usize = 64 << 20;
 /// Maximum number of concurrent requests for settings.
 const READS_MAX: usize = 12;

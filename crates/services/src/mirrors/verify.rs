@@ -22,37 +22,45 @@ use super::{Mirror, check};
 
 /// Time after which a step returns.
 const STEP_TIME: Duration = Duration::from_secs(2);
-/// Size of a fetch in bytes, and the maximum of its response, whose first batch is whole.
+/// Maximum size in bytes that one fetch asks for.
 const FETCH_SIZE: u64 = 4 << 20;
+/// Maximum size in bytes of a response, whose first batch is whole whatever the fetch asks for.
 const RESPONSE_SIZE_MAX: usize = 128 << 20;
 /// Maximum decompressed size in bytes of a batch whose records are compared. Two are open at once.
 const DECOMPRESSED_SIZE_MAX: usize = 64 << 20;
 /// The versions of Fetch that name topics.
 const VERSIONS: (i16, i16) = (4, 12);
 
+/// Compares `range` from its start for about [`STEP_TIME`], or up to the first difference. The result has the
+/// offset from which the next step continues.
 pub(super) async fn verify(mirror: &Mirror, range: &VerifyRange) -> anyhow::Result<Verified> {
     let sources = mirror.node.sources();
     let name = &*range.topic;
     let started = Instant::now();
     let source = mirror.source().await?;
     let local = mirror.node.client().await?;
+
     let image = sources.image();
     ensure!(
-        image.configs.mirror_topics().get(name).is_some_and(|it| **it == *mirror.name),
+        image.configs.mirror_topics().get(name).is_some_and(|owner| **owner == *mirror.name),
         "it is not mirrored"
     );
     let is_compacted =
         EffectiveTopicConfig::of_topic(name, &image, &sources.config).topic.cleanup_policy.compact;
-    if !source.cluster().topics.contains_key(name) || (range.partition, range.end) == (0, None) {
+
+    let is_first_step = range.partition == 0 && range.end.is_none();
+    if is_first_step || !source.cluster().topics.contains_key(name) {
         source.refresh(&[name], AutoCreate::Forbidden).await?;
     }
     check::source_topic(mirror, &source, name)?;
+
     let partition = TopicPartition::new(name, range.partition);
     // The source's end is read last, so it cannot be below the copy's.
     let (own_start, own_end) = bounds(&local, &partition).await?;
     let (their_start, their_end) = bounds(&source, &partition).await?;
     let start = Offset(range.offset).max(own_start).max(their_start);
     let end = range.end.map_or(own_end, Offset);
+
     let mut result = Verified { start: start.0, offset: start.0, end: end.0, ..Verified::default() };
     if their_end < end {
         result.difference = Some(format!("the copy ends at offset {end}, and the source at {their_end}"));
@@ -60,11 +68,13 @@ pub(super) async fn verify(mirror: &Mirror, range: &VerifyRange) -> anyhow::Resu
     if start >= end || result.difference.is_some() {
         return Ok(result);
     }
+
     let theirs = connect(&source, &partition).await?;
     let own = connect(&local, &partition).await?;
     let rate = mirror.settings.borrow().bytes_per_second;
     let mut fetched_size = 0;
     let size = rate.map_or(FETCH_SIZE, |rate| rate.min(FETCH_SIZE));
+
     while result.offset < end.0
         && result.difference.is_none()
         && (fetched_size == 0 || started.elapsed() < STEP_TIME)
@@ -75,6 +85,7 @@ pub(super) async fn verify(mirror: &Mirror, range: &VerifyRange) -> anyhow::Resu
             fetch(&own, &partition, offset, size)
         )?;
         fetched_size += theirs.len() as u64;
+
         let reader = sources.budgets.record_reader(&Tenant::Topic(name.into()), DECOMPRESSED_SIZE_MAX);
         let compared =
             tokio::task::spawn_blocking(move || compare(&theirs, &own, (offset, end), is_compacted, &reader))
@@ -86,11 +97,14 @@ pub(super) async fn verify(mirror: &Mirror, range: &VerifyRange) -> anyhow::Resu
             compared.end > offset || compared.difference.is_some(),
             "a side has no batch at offset {offset}"
         );
+
         result.equal_count += compared.equal_count;
         result.equal_bytes += compared.equal_size;
         result.compacted_count += compared.compacted_count;
         result.offset = compared.end.0;
         result.difference = compared.difference;
+
+        // The mirror's throttle applies to the comparison too.
         if let Some(rate) = rate {
             sleep_until(
                 started + Duration::from_secs_f64(fetched_size as f64 / rate as f64).min(2 * STEP_TIME),
@@ -120,6 +134,7 @@ pub(super) async fn has_only_releases(mirror: &Mirror, range: &VerifyRange) -> a
     Ok(true)
 }
 
+/// Returns the log start offset and the high watermark of a partition.
 async fn bounds(client: &Client, partition: &TopicPartition) -> anyhow::Result<(Offset, Offset)> {
     let list = async |spec| {
         let listed = client.admin().list_offset(partition, spec, IsolationLevel::ReadUncommitted).await?;
