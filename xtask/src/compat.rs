@@ -242,7 +242,7 @@ const SUITES: &[Suite] = &[
         "ruff",
         5,
         "lint and format of the Python code",
-        &["ruff check compat", "ruff format --check compat"],
+        &["ruff check compat packages/python", "ruff format --check compat packages/python"],
     ),
 ];
 

@@ -234,7 +234,7 @@ pub const SUITES: &[Suite] = &[
     ),
     long(
         "dist",
-        "completions, man pages, the release archive, `cargo install`, and the service under a real systemd (needs root)",
+        "completions, man pages, the release archive, the wheel, the npm package, `cargo install`, and the service under a real systemd (needs root)",
         &["pytest compat/ottla_compat/packaging -m full"],
     ),
     long(

@@ -58,7 +58,7 @@ enum Task {
     Compat(compat::Options),
     /// Crash logs on a simulated disk, a million times.
     Crashes(crashes::Options),
-    /// Build the release archive: the binary, completions, man pages, licenses and the systemd unit.
+    /// Build the release archive, and the packages for Python and Node.js.
     Dist(dist::Options),
     /// Generate the reference pages from tables in the code.
     Docs,

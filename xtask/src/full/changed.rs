@@ -77,6 +77,7 @@ const COVERAGE: &[(&str, &str)] = &[
     ("xtask/src/optimized.rs", "fuzz planted-bugs"),
     ("xtask/src/sim.rs", "planted-bugs"),
     ("xtask/src/dist", "dist"),
+    ("packages/", "dist"),
     ("xtask/src/example", "examples engines"),
     ("Dockerfile", "image helm dist"),
     (".dockerignore", "image"),
