@@ -68,10 +68,9 @@ impl Log {
         if matches!(context.on_corruption, OnCorruption::Keep { .. }) {
             // Ottla's cleaner keeps the base offset of the first segment. So a late start is suspect even in
             // a compacted log, provided that no other program has opened it.
-            if self.seals.has_guard() || !self.may_have_gaps(context) {
-                if let Some(offsets) = self.find_late_start(entries, context) {
-                    holes.push((offsets, SealState::Suspected(Suspicion::LateStart)));
-                }
+            let expects_same_start = self.seals.has_guard() || !self.may_have_gaps(context);
+            if expects_same_start && let Some(offsets) = self.find_late_start(entries, context) {
+                holes.push((offsets, SealState::Suspected(Suspicion::LateStart)));
             }
 
             for offsets in self.find_unexplained_gaps(context)? {
