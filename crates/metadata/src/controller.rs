@@ -167,30 +167,36 @@ impl Controller {
     /// `now`.
     #[must_use]
     pub fn new(config: ControllerConfig, image: &MetadataImage, now: Now) -> Self {
-        let tokens =
-            DelegationTokenConfig::resolve(&ConfigLayers::of_static(Arc::clone(&config.static_config)));
+        let static_layers = ConfigLayers::of_static(Arc::clone(&config.static_config));
+        let token_config = DelegationTokenConfig::resolve(&static_layers);
+
+        // The image does not contain the offset at which a broker was fenced. The image's own offset is at or
+        // after it.
+        let catch_up_offsets = image
+            .cluster
+            .brokers
+            .values()
+            .filter(|broker| broker.fenced && broker.is_ottla())
+            .map(|broker| (broker.id, image.provenance.last_contained_offset))
+            .collect_map();
+
         let mut controller = Self {
             config,
             latest: image.clone(),
             before_transaction: None,
             colliding_names: BTreeMap::new(),
             heartbeats: Heartbeats::default(),
-            catch_up_offsets: image
-                .cluster
-                .brokers
-                .values()
-                .filter(|broker| broker.fenced && broker.is_ottla())
-                .map(|broker| (broker.id, image.provenance.last_contained_offset))
-                .collect_map(),
+            catch_up_offsets,
             maintenance: NumberSet::default(),
             tasks: PeriodicTasks::NONE,
-            tokens: DelegationTokens::new(tokens, &image.delegation_tokens, now.mono),
+            tokens: DelegationTokens::new(token_config, &image.delegation_tokens, now.mono),
             next_trash_sweep: if image.trash == TrashImage::default() {
                 Monotonic::NEVER
             } else {
                 now.mono + trash::SWEEP_BACKOFF
             },
         };
+
         controller.index_names();
         controller.begin_sessions(now.mono);
         controller.schedule_periodic_tasks(now.mono);
@@ -231,6 +237,7 @@ impl Controller {
         // but is about to be aborted.
         let before = self.before_transaction.as_ref().unwrap_or(&self.latest);
         let is_empty = before.features.metadata_version.is_none();
+
         let mut records = Vec::new();
         if self.in_transaction() {
             records.push(bootstrap::abort_transaction("Controller failover"));
@@ -267,6 +274,7 @@ impl Controller {
                 self.update_indexes(at.last_contained_offset, record, &changes);
             }
         }
+
         self.latest.provenance = at;
         Ok(())
     }
@@ -277,11 +285,20 @@ impl Controller {
         self.latest.provenance.last_contained_offset.next()
     }
 
+    /// Updates the state that the controller keeps besides the image, after the image has replayed `record`,
+    /// which is at `offset` and has caused `changes`.
     fn update_indexes(&mut self, offset: Offset, record: &MetadataRecord, changes: &MetadataChanges) {
         self.tokens.replay(record);
+        self.update_broker_state(offset, record);
+        self.update_colliding_names(record, changes);
+        self.schedule_follow_up_tasks(record, changes);
+    }
+
+    fn update_broker_state(&mut self, offset: Offset, record: &MetadataRecord) {
         if let MetadataRecord::RegisterBroker(broker) = record {
             self.catch_up_offsets.insert(BrokerId(broker.broker_id), offset);
         }
+
         // Unfencing renews the broker's lease, so the broker must first have seen its leaderships move.
         if let MetadataRecord::BrokerRegistrationChange(change) = record
             && change.fenced == 1
@@ -289,12 +306,21 @@ impl Controller {
         {
             self.catch_up_offsets.insert(BrokerId(change.broker_id), offset);
         }
+
+        if let MetadataRecord::UnregisterBroker(broker) = record {
+            self.heartbeats.remove(BrokerId(broker.broker_id));
+            self.catch_up_offsets.remove(&BrokerId(broker.broker_id));
+        }
+    }
+
+    fn update_colliding_names(&mut self, record: &MetadataRecord, changes: &MetadataChanges) {
         if let MetadataRecord::Topic(topic) = record
             && topic_name::has_collision_chars(&topic.name)
         {
             let unified = topic_name::unify_collision_chars(&topic.name);
             self.colliding_names.entry(unified).or_default().insert(topic.name.as_str().into());
         }
+
         for topic in changes.deleted_topics.values() {
             let unified = topic_name::unify_collision_chars(&topic.name);
             if let Some(names) = self.colliding_names.get_mut(&unified) {
@@ -304,6 +330,10 @@ impl Controller {
                 }
             }
         }
+    }
+
+    /// Schedules the periodic tasks for which `record` may have created work.
+    fn schedule_follow_up_tasks(&mut self, record: &MetadataRecord, changes: &MetadataChanges) {
         let partition_id = match record {
             MetadataRecord::Partition(partition) => Some((partition.topic_id, partition.partition_id)),
             MetadataRecord::PartitionChange(change) => Some((change.topic_id, change.partition_id)),
@@ -314,6 +344,7 @@ impl Controller {
         if let Some(partition) = partition {
             self.tasks.partition_changed(partition);
         }
+
         let is_internal = |id: &TopicId| {
             self.latest.topics.by_id(*id).is_some_and(|topic| topic_name::is_listed_as_internal(&topic.name))
         };
@@ -323,27 +354,20 @@ impl Controller {
         if may_allow_growth && self.has_growing_topics() {
             self.tasks.check_internal_topics();
         }
-        if let MetadataRecord::Config(config) = record
-            && config.name == "unclean.leader.election.enable"
-        {
+
+        let MetadataRecord::Config(config) = record else { return };
+        if config.name == "unclean.leader.election.enable" {
             self.tasks.expedite_unclean_election();
         }
-        if let MetadataRecord::Config(config) = record
-            && (config.name == MAINTENANCE_BROKERS || config.name == SUSPECT_CLOCK_BROKERS)
-        {
+        if config.name == MAINTENANCE_BROKERS || config.name == SUSPECT_CLOCK_BROKERS {
             self.update_maintenance();
         }
-        if let MetadataRecord::Config(config) = record
-            && (topic_of_record(config).is_some() || config.name == PARTITIONS_MAX)
-        {
+        if topic_of_record(config).is_some() || config.name == PARTITIONS_MAX {
             self.next_trash_sweep = Monotonic(0);
-        }
-        if let MetadataRecord::UnregisterBroker(broker) = record {
-            self.heartbeats.remove(BrokerId(broker.broker_id));
-            self.catch_up_offsets.remove(&BrokerId(broker.broker_id));
         }
     }
 
+    /// Rebuilds `colliding_names` from the latest image.
     fn index_names(&mut self) {
         self.colliding_names.clear();
         for topic in self.latest.topics.iter().filter(|topic| topic_name::has_collision_chars(&topic.name)) {
@@ -361,7 +385,8 @@ impl Controller {
         self.latest.configs.get_or_empty(&ConfigResource::topic(name))
     }
 
-    /// Returns the effective value of a topic config, parsed as the key's type.
+    /// Returns the effective value of a topic config, parsed as the key's type. If that value is missing or
+    /// does not parse, returns the key's default.
     fn topic_config(&self, layers: &ConfigLayers, topic: &str, key: &str) -> Option<ConfigValue> {
         let def = topic_def(key)?;
         let text = layers.topic_value(def, &self.topic_overrides(topic)).value;

@@ -66,6 +66,7 @@ impl Controller {
         {
             return Outcome::unchanged(reject_delete_acls(request, &error));
         }
+
         let mut removed = BTreeSet::new();
         let mut search = DeletionSearch::new(&self.latest.acls);
         let mut filter_results = Vec::new();
@@ -79,6 +80,7 @@ impl Controller {
                 Err(error) => filter_error(&error),
             });
         }
+
         let records = removed.into_iter().map(|id| RemoveAccessControlEntryRecord { id }.into()).collect();
         Outcome::atomic(records, DeleteAclsResponse { throttle_time_ms: 0, filter_results })
     }
@@ -92,6 +94,7 @@ impl Controller {
         if request.creations.iter().any(has_filter_value) {
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR.into());
         }
+
         let mut missing = BTreeSet::new();
         let mut results = Vec::new();
         for creation in &request.creations {
@@ -103,9 +106,12 @@ impl Controller {
                 Err(error) => creation_error(&error),
             });
         }
+
+        // An ACL that already exists needs no record.
         for acl in self.latest.acls.by_id().values() {
             missing.remove(&**acl);
         }
+
         let mut random = Random::new(seed);
         let records: Vec<_> = missing.iter().map(|acl| acl.record(random.uuid()).into()).collect();
         check_record_count(&records)?;
@@ -131,18 +137,23 @@ impl<'a> DeletionSearch<'a> {
         Self { comparisons_left: COMPARISONS_MAX.max(acls.len()), acls, matches_left, bytes_left }
     }
 
+    /// Returns the ACLs that match `filter`, ordered by id, and charges the search to the request's limits.
     fn find(&mut self, filter: &Filter<'_>) -> Result<Vec<(Uuid, &'a StandardAcl)>, ApiError> {
         filter.check()?;
+
+        // A filter with an exact name needs to visit only the ACLs with that name, which are adjacent.
         let mut candidates = &self.acls[..];
         if let Some(name) = filter.exact_name() {
             candidates = &candidates[candidates.partition_point(|(_, acl)| *acl.resource_name < *name)..];
             candidates = &candidates[..candidates.partition_point(|(_, acl)| acl.resource_name == name)];
         }
+
         let too_large =
             || ApiError::invalid_request("Too many filters or matches in a single delete operation.");
         // A comparison with long strings takes longer.
         let comparisons = candidates.len() * (1 + filter.text_bytes() / 256);
         self.comparisons_left = self.comparisons_left.checked_sub(comparisons).ok_or_else(too_large)?;
+
         let matches = candidates.iter().copied().filter(|(_, acl)| filter.matches(acl));
         let mut found: Vec<_> = matches.take(self.matches_left + 1).collect();
         if found.len() > self.matches_left {
@@ -150,10 +161,12 @@ impl<'a> DeletionSearch<'a> {
                 "Cannot remove more than {RECORDS_PER_REQUEST_MAX} acls in a single delete operation."
             )));
         }
+
         let bytes =
             found.iter().map(|(_, acl)| acl.resource_name.len() + acl.principal.len() + acl.host.len());
         self.bytes_left = self.bytes_left.checked_sub(bytes.sum()).ok_or_else(too_large)?;
         self.matches_left -= found.len();
+
         found.sort_unstable_by_key(|(id, _)| *id);
         Ok(found)
     }
@@ -172,6 +185,7 @@ pub fn describe_acls(
         let error_message = Some("No Authorizer is configured on the broker".to_owned());
         return DescribeAclsResponse { error_code: error.code.into(), error_message, ..Default::default() };
     }
+
     let mut resources = BTreeMap::<_, Vec<_>>::new();
     for (_, acl) in Filter::from(request).find(acls) {
         let resource = (acl.resource_type, &acl.resource_name, acl.pattern_type);
@@ -182,6 +196,7 @@ pub fn describe_acls(
             permission_type: acl.permission_type,
         });
     }
+
     let resources = resources.into_iter().map(|((resource_type, name, pattern_type), acls)| {
         DescribeAclsResource { resource_type, resource_name: name.clone(), pattern_type, acls }
     });
@@ -208,6 +223,7 @@ fn check_authorizer(config: &StaticConfig) -> Result<(), ApiError> {
     }
 }
 
+/// Returns `true` if a field has a value that is valid only in a filter: `ANY` or `MATCH`.
 fn has_filter_value(creation: &AclCreation) -> bool {
     let AclCreation { resource_type, resource_pattern_type, operation, permission_type, .. } = *creation;
     [resource_type, resource_pattern_type, operation, permission_type].contains(&ANY)
@@ -217,37 +233,44 @@ fn has_filter_value(creation: &AclCreation) -> bool {
 fn validate_creation(creation: &AclCreation, version: MetadataVersion) -> Result<StandardAcl, ApiError> {
     let AclCreation { resource_type, resource_pattern_type, operation, permission_type, .. } = *creation;
     let AclCreation { resource_name, principal, host, .. } = creation.clone();
-    let reason = if resource_type == CLUSTER.0 && resource_name != CLUSTER.1 {
-        "The only valid name for the CLUSTER resource is kafka-cluster"
-    } else if resource_name.is_empty() {
-        "Invalid empty resource name"
-    } else if !RESOURCE_TYPES.contains(&resource_type) {
-        "Invalid resourceType UNKNOWN"
-    } else if ![LITERAL, PREFIXED].contains(&resource_pattern_type) {
-        "Invalid patternType UNKNOWN"
-    } else if !OPERATIONS.contains(&operation) {
-        "Invalid operation UNKNOWN"
-    } else if !PERMISSIONS.contains(&permission_type) {
-        "Invalid permissionType UNKNOWN"
-    } else if !principal.contains(':') {
-        &format!(
+    let reject = |reason: &str| Err(ApiError::invalid_request(reason));
+
+    if resource_type == CLUSTER.0 && resource_name != CLUSTER.1 {
+        return reject("The only valid name for the CLUSTER resource is kafka-cluster");
+    }
+    if resource_name.is_empty() {
+        return reject("Invalid empty resource name");
+    }
+    if !RESOURCE_TYPES.contains(&resource_type) {
+        return reject("Invalid resourceType UNKNOWN");
+    }
+    if ![LITERAL, PREFIXED].contains(&resource_pattern_type) {
+        return reject("Invalid patternType UNKNOWN");
+    }
+    if !OPERATIONS.contains(&operation) {
+        return reject("Invalid operation UNKNOWN");
+    }
+    if !PERMISSIONS.contains(&permission_type) {
+        return reject("Invalid permissionType UNKNOWN");
+    }
+    if !principal.contains(':') {
+        return reject(&format!(
             "Could not parse principal from `{principal}` (no colon is present separating the principal type from the \
              principal name)"
-        )
-    } else {
-        host::validate(&host, version)?;
-        let pattern_type = resource_pattern_type;
-        return Ok(StandardAcl {
-            resource_type,
-            resource_name,
-            pattern_type,
-            principal,
-            host,
-            operation,
-            permission_type,
-        });
-    };
-    Err(ApiError::invalid_request(reason))
+        ));
+    }
+    host::validate(&host, version)?;
+
+    let pattern_type = resource_pattern_type;
+    Ok(StandardAcl {
+        resource_type,
+        resource_name,
+        pattern_type,
+        principal,
+        host,
+        operation,
+        permission_type,
+    })
 }
 
 fn matching_acl(acl: &StandardAcl) -> DeleteAclsMatchingAcl {

@@ -16,6 +16,13 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicId};
 use super::{Controller, Outcome, RequestContext};
 use crate::image::{BrokerEpoch, LeaderRecoveryState, PartitionRegistration, TopicImage, merge_partition};
 
+/// A member of the ISR that a leader proposes.
+struct ProposedMember {
+    id: BrokerId,
+    /// The broker epoch that the leader knows for the member, or `BrokerEpoch::UNKNOWN`.
+    epoch: BrokerEpoch,
+}
+
 impl Controller {
     /// Handles an AlterPartition request. Each partition succeeds or fails independently.
     #[must_use]
@@ -28,6 +35,7 @@ impl Controller {
             let response = AlterPartitionResponse { error_code: code.into(), ..Default::default() };
             return Outcome::unchanged(response);
         }
+
         let leader = BrokerId(request.broker_id);
         let mut records = Vec::new();
         let mut seen = BTreeSet::new();
@@ -67,53 +75,68 @@ impl Controller {
         let recovery = LeaderRecoveryState::from_value(requested.leader_recovery_state).unwrap_or_default();
         check_epochs(leader, partition, requested)?;
         self.check_isr(partition, &isr, recovery)?;
+
         let layers = self.layers();
         let min_isr = self.configured_min_isr(topic, &layers);
         let is_acceptable =
             |id: BrokerId| self.latest.cluster.is_active(id) && self.has_online_replica(partition, id);
         let mut change = self.partition_change(topic.id, index, partition, min_isr, &is_acceptable);
         change.set_election(self.automatic_election(topic, &layers));
-        change.set_isr(isr.into_iter().map(|(id, _)| id).collect());
+        change.set_isr(isr.into_iter().map(|member| member.id).collect());
         change.set_recovery_state(recovery);
         let Some(record) = change.build() else { return Ok(PartitionRegistration::clone(partition)) };
+
         // The builder keeps replicas and directories consistent, so the merge cannot fail.
         let after =
             merge_partition(topic.id, partition, &record).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
         let leader_moves = record.leader != leader.0 && record.leader != super::leadership::NO_LEADER_CHANGE;
         records.push(record.into());
+
         // The new ISR may complete a reassignment that moves the leadership. This is the only error that
         // comes with a record.
         if leader_moves { Err(ErrorCode::NEW_LEADER_ELECTED) } else { Ok(after) }
     }
 
+    /// Checks the ISR and the recovery state that a leader proposes.
+    ///
+    /// Errors: `INVALID_REQUEST` if they are not valid for the partition; `INELIGIBLE_REPLICA` if a member is
+    /// not active, or has registered with another epoch.
     fn check_isr(
         &self,
         partition: &PartitionRegistration,
-        isr: &[(BrokerId, BrokerEpoch)],
+        isr: &[ProposedMember],
         recovery: LeaderRecoveryState,
     ) -> Result<(), ErrorCode> {
-        let is_assigned = |(index, (id, _)): (usize, &(BrokerId, BrokerEpoch))| {
-            partition.replicas.contains(id) && !isr[..index].iter().any(|(other, _)| other == id)
-        };
-        let has_leader = isr.iter().any(|(id, _)| *id == partition.leader);
-        // Unlike in Kafka, a leader may resign in favor of the rest of its ISR (docs/decisions/0034).
-        let resigns = isr.len() + 1 == partition.isr.len()
-            && isr
-                .iter()
-                .all(|(id, _)| partition.isr.contains(id) && self.has_online_replica(partition, *id));
-        let recovers = recovery == LeaderRecoveryState::Recovering;
-        let was_recovered = partition.leader_recovery_state == LeaderRecoveryState::Recovered;
-        if isr.is_empty()
-            || !isr.iter().enumerate().all(is_assigned)
-            || !(has_leader || resigns)
-            || (recovers && (isr.len() > 1 || was_recovered))
-        {
+        if isr.is_empty() {
             return Err(ErrorCode::INVALID_REQUEST);
         }
-        let is_eligible = |(id, epoch): &(BrokerId, BrokerEpoch)| {
-            let broker = self.latest.cluster.broker(*id);
-            broker.is_some_and(|broker| {
-                broker.is_active() && (*epoch == BrokerEpoch::UNKNOWN || *epoch == broker.epoch)
+        for (index, member) in isr.iter().enumerate() {
+            let is_duplicate = isr[..index].iter().any(|earlier| earlier.id == member.id);
+            if !partition.replicas.contains(&member.id) || is_duplicate {
+                return Err(ErrorCode::INVALID_REQUEST);
+            }
+        }
+
+        // Unlike in Kafka, a leader may resign in favor of the rest of its ISR (docs/decisions/0034).
+        let has_leader = isr.iter().any(|member| member.id == partition.leader);
+        let can_take_over = |member: &ProposedMember| {
+            partition.isr.contains(&member.id) && self.has_online_replica(partition, member.id)
+        };
+        let resigns = isr.len() + 1 == partition.isr.len() && isr.iter().all(can_take_over);
+        if !has_leader && !resigns {
+            return Err(ErrorCode::INVALID_REQUEST);
+        }
+
+        // A recovering leader is alone in its ISR, and only an unclean election starts a recovery.
+        let is_recovering = recovery == LeaderRecoveryState::Recovering;
+        let was_recovered = partition.leader_recovery_state == LeaderRecoveryState::Recovered;
+        if is_recovering && (isr.len() > 1 || was_recovered) {
+            return Err(ErrorCode::INVALID_REQUEST);
+        }
+
+        let is_eligible = |member: &ProposedMember| {
+            self.latest.cluster.broker(member.id).is_some_and(|broker| {
+                broker.is_active() && (member.epoch == BrokerEpoch::UNKNOWN || member.epoch == broker.epoch)
             })
         };
         if isr.iter().all(is_eligible) || has_bug(Bug::ForgetFence) {
@@ -135,14 +158,25 @@ impl Controller {
 }
 
 /// Returns the proposed ISR with broker epochs. Requests before version 3 carry no epochs.
-fn proposed_isr(requested: &RequestedPartition, api_version: i16) -> Vec<(BrokerId, BrokerEpoch)> {
+fn proposed_isr(requested: &RequestedPartition, api_version: i16) -> Vec<ProposedMember> {
     if api_version < 3 {
-        return requested.new_isr.iter().map(|id| (BrokerId(*id), BrokerEpoch::UNKNOWN)).collect();
+        return requested
+            .new_isr
+            .iter()
+            .map(|id| ProposedMember { id: BrokerId(*id), epoch: BrokerEpoch::UNKNOWN })
+            .collect();
     }
+
     let members = requested.new_isr_with_epochs.iter();
-    members.map(|member| (BrokerId(member.broker_id), BrokerEpoch(member.broker_epoch))).collect()
+    members
+        .map(|member| ProposedMember {
+            id: BrokerId(member.broker_id),
+            epoch: BrokerEpoch(member.broker_epoch),
+        })
+        .collect()
 }
 
+/// Checks that the request comes from the partition's leader, and is based on the partition's current state.
 fn check_epochs(
     leader: BrokerId,
     partition: &PartitionRegistration,
@@ -153,6 +187,7 @@ fn check_epochs(
     if requested_epoch > partition.leader_epoch || requested.partition_epoch > partition.partition_epoch {
         return Err(ErrorCode::NOT_CONTROLLER);
     }
+
     if requested_epoch < partition.leader_epoch {
         return Err(ErrorCode::FENCED_LEADER_EPOCH);
     }

@@ -26,6 +26,7 @@ impl Controller {
         if replicas.is_empty() {
             return reject("The manual partition assignment includes an empty replica list.".into());
         }
+
         let mut sorted = replicas.to_vec();
         sorted.sort_unstable();
         let mut previous = None;
@@ -42,6 +43,7 @@ impl Controller {
             }
             previous = Some(id);
         }
+
         match replication_factor {
             Some(factor) if factor != replicas.len() => reject(format!(
                 "The manual partition assignment includes a partition with {} replica(s), but this is not consistent \
@@ -52,13 +54,15 @@ impl Controller {
         }
     }
 
-    /// Builds a new partition. The active replicas form the ISR, and the first of them is the leader. Returns
-    /// `None` if no replica is active.
+    /// Builds a new partition. The active replicas form the ISR. The leader is the first of them that is not
+    /// in maintenance, or the first if all are. Returns `None` if no replica is active.
     pub(super) fn new_partition(&self, replicas: Vec<BrokerId>) -> Option<PartitionRegistration> {
         let isr: Vec<_> = replicas.iter().copied().filter(|id| self.latest.cluster.is_active(*id)).collect();
+        let leader = *isr.iter().find(|id| !self.maintenance.contains(id.0)).or(isr.first())?;
+
         Some(PartitionRegistration {
             directories: replicas.iter().map(|id| self.default_directory(*id)).collect(),
-            leader: *isr.iter().find(|id| !self.maintenance.contains(id.0)).or(isr.first())?,
+            leader,
             isr,
             replicas,
             leader_recovery_state: LeaderRecoveryState::Recovered,
@@ -87,12 +91,15 @@ impl Controller {
     /// Source: Kafka `BrokerHeartbeatManager.usableBrokers`, `touch`.
     pub(super) fn usable_brokers(&self) -> impl Iterator<Item = UsableBroker> {
         self.uncordoned_brokers().filter(|usable| {
-            self.latest.cluster.broker(usable.id).is_some_and(|it| it.fenced || !it.in_controlled_shutdown)
+            self.latest
+                .cluster
+                .broker(usable.id)
+                .is_some_and(|broker| broker.fenced || !broker.in_controlled_shutdown)
         })
     }
 
-    /// Returns the registered brokers that have an uncordoned log directory. Brokers in controlled shutdown
-    /// are reported as fenced.
+    /// Returns the registered brokers that are not listed in [`CORDONED_BROKERS`] and have an uncordoned log
+    /// directory. Brokers in controlled shutdown are reported as fenced.
     pub(super) fn uncordoned_brokers(&self) -> impl Iterator<Item = UsableBroker> {
         let with_cordoned = self.metadata_version().is_cordoned_log_dirs_supported();
         let listed = self.broker_set(CORDONED_BROKERS);

@@ -27,38 +27,47 @@ const BROKER_LISTS: &[&str] =
 
 impl Controller {
     /// Returns the record that pins these partitions of `topic`, if the balancer is enabled and they are not
-    /// pinned yet. `pinned` are those that are.
+    /// pinned yet. `pinned` are the topic's partitions that are already pinned.
     pub(super) fn pin(
         &self,
         topic: &str,
         pinned: &NumberSet,
         partitions: impl IntoIterator<Item = RangeInclusive<i32>>,
     ) -> Option<MetadataRecord> {
-        let all = Some(pinned.clone().with(partitions))
-            .filter(|all| all != pinned && self.is_balancer_enabled())?;
-        let text = Some(all.to_string()).filter(|text| text.len() <= PINNED_SIZE_MAX);
+        let all = pinned.clone().with(partitions);
+        if all == *pinned || !self.is_balancer_enabled() {
+            return None;
+        }
+
+        let mut text = all.to_string();
+        if text.len() > PINNED_SIZE_MAX {
+            text = format!("0-{}", i32::MAX);
+        }
+
         let record = ConfigRecord {
             resource_type: ConfigResource::topic(topic).kind.id(),
             resource_name: topic.to_owned(),
             name: PINNED_PARTITIONS.to_owned(),
-            value: Some(text.unwrap_or_else(|| format!("0-{}", i32::MAX))),
+            value: Some(text),
         };
         Some(record.into())
     }
 
-    /// Removes the brokers whose disks are nearly full, if the others suffice for `factor` replicas in as
-    /// many racks.
+    /// Removes the brokers whose disks are nearly full, unless a partition with `factor` replicas would then
+    /// get fewer replicas, fewer unfenced replicas or fewer racks.
     pub(super) fn avoid_full_brokers(&self, brokers: Vec<UsableBroker>, factor: i16) -> Vec<UsableBroker> {
         let full = self.broker_set(FULL_BROKERS);
         if full.is_empty() || !self.is_balancer_enabled() {
             return brokers;
         }
+
         let factor = usize::try_from(factor).unwrap_or(0);
         let spread = |brokers: &[UsableBroker]| {
             let running = || brokers.iter().filter(|broker| !broker.is_fenced);
             let racks = running().map(|broker| &broker.rack).collect_set().len();
             (brokers.len().min(factor), running().count().min(factor), racks.min(factor))
         };
+
         let others: Vec<_> = brokers.iter().filter(|broker| !full.contains(broker.id.0)).cloned().collect();
         if spread(&others) == spread(&brokers) { others } else { brokers }
     }
@@ -84,7 +93,7 @@ impl Controller {
             let listed = self.latest.configs.listed_brokers(key);
             if listed.contains(broker.id.0) {
                 let others = listed.without(broker.id.0);
-                let value = (!others.is_empty()).then(|| others.to_string());
+                let value = list_value(&others);
                 records.push(record(&ConfigResource::cluster_default(), key, value));
             }
         }
@@ -117,7 +126,7 @@ impl Controller {
             resource_type: resource.kind.id(),
             resource_name: resource.name.to_string(),
             name: SUSPECT_CLOCK_BROKERS.to_owned(),
-            value: (!after.is_empty()).then(|| after.to_string()),
+            value: list_value(&after),
         };
         Outcome::in_order(vec![record.into()], ())
     }
@@ -136,10 +145,17 @@ impl Controller {
             == Some(ConfigValue::Boolean(true))
     }
 
+    /// Returns the broker ids in the effective value of the config `key`.
     pub(super) fn broker_set(&self, key: &str) -> NumberSet {
         match broker_def(key).and_then(|def| self.layers().value(def)) {
             Some(ConfigValue::List(items)) => NumberSet::parse(items),
             _ => NumberSet::default(),
         }
     }
+}
+
+/// Returns the value of a config that lists `brokers`, or `None`, which deletes the config, if there are
+/// none.
+fn list_value(brokers: &NumberSet) -> Option<String> {
+    if brokers.is_empty() { None } else { Some(brokers.to_string()) }
 }

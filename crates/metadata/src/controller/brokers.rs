@@ -100,6 +100,7 @@ impl Controller {
         })
     }
 
+    /// Validates a registration. Returns its records and the broker's epoch.
     fn registration_records(
         &self,
         request: &BrokerRegistrationRequest,
@@ -108,6 +109,7 @@ impl Controller {
     ) -> Result<(Vec<MetadataRecord>, BrokerEpoch), ApiError> {
         let id = BrokerId(request.broker_id);
         let existing = self.latest.cluster.broker(id);
+
         if request.cluster_id != self.config.cluster_id {
             let expected = &self.config.cluster_id;
             let got = &request.cluster_id;
@@ -129,13 +131,16 @@ impl Controller {
             self.check_directories(id, &request.log_dirs)?;
         }
         self.check_features(request)?;
+
         let mut records = Vec::new();
         let mut record = registration_record(request, with_directories);
-        if let Some(broker) = existing.filter(|_| same_incarnation) {
+        if same_incarnation && let Some(broker) = existing {
+            // A process that registers again keeps its epoch and its state.
             record.fenced = broker.fenced;
             record.in_controlled_shutdown = broker.in_controlled_shutdown;
             record.broker_epoch = broker.epoch.0;
         } else {
+            // A broker that shut down cleanly reports the epoch that it had then.
             let is_clean = existing.is_some_and(|broker| broker.epoch.0 == request.previous_broker_epoch);
             records = if existing.is_none() && self.latest.is_zookeeper_rollback_enabled() {
                 self.takeover_records(id)
@@ -144,11 +149,13 @@ impl Controller {
             };
             record.broker_epoch = next_offset.0;
 
-            // The partitions in the trash do not change, so their restore needs to know this.
+            // The records above do not change the partitions in the trash, so a later restore of a topic
+            // needs its own record that this broker may have lost data.
             if !is_clean && !self.latest.trash.is_empty() {
                 records.push(crate::trash::unclean_broker_record(id, BrokerEpoch(record.broker_epoch)));
             }
         }
+
         let epoch = BrokerEpoch(record.broker_epoch);
         records.push(record.into());
         Ok((records, epoch))
@@ -162,10 +169,12 @@ impl Controller {
         if log_dirs.iter().any(|directory| directory.as_u128() < 100) {
             return reject("Reserved directory ID in request".into());
         }
+
         let distinct = log_dirs.iter().collect_set();
         if distinct.len() != log_dirs.len() {
             return reject("Duplicate directory ID in request".into());
         }
+
         let others = self.latest.cluster.brokers.values().filter(|broker| broker.id != id);
         for other in others {
             let taken = other.log_dirs.iter().find(|directory| distinct.contains(&directory.0));
@@ -187,10 +196,13 @@ impl Controller {
                 max: feature.max_supported_version,
             })
         };
+
+        // A feature that the broker lists and the cluster has not finalized is at level 0.
         let mut finalized: BTreeMap<String, i16> = self.latest.features.finalized();
         for feature in &request.features {
             finalized.entry(feature.name.clone()).or_insert(0);
         }
+
         if range(METADATA_VERSION).is_none() {
             let reason = format!("Request features do not contain '{METADATA_VERSION}'");
             return Err(ApiError::new(ErrorCode::INVALID_REGISTRATION, reason));
@@ -255,18 +267,23 @@ impl Controller {
         let Some(broker) = self.latest.cluster.broker(id).cloned() else {
             return reject(ErrorCode::STALE_BROKER_EPOCH);
         };
+
         let metadata_offset = Offset(request.current_metadata_offset);
         let catch_up_offset = self.catch_up_offsets.get(&id).copied().unwrap_or(Offset(broker.epoch.0));
         let is_caught_up = metadata_offset >= catch_up_offset;
         let current = current_state(&broker);
         let next = self.next_state(&broker, current, request, is_caught_up);
-        // The previous controller may have failed partway through a controlled shutdown.
+
+        // The previous controller may have failed partway through a controlled shutdown. The broker then
+        // still leads partitions, so the records of the transition are needed although its state stays the
+        // same.
         let is_shutdown_incomplete = next == BrokerState::ControlledShutdown && self.has_leaderships(id);
         let mut records = if next == current && !is_shutdown_incomplete {
             Vec::new()
         } else {
             self.transition_records(&broker, next)
         };
+
         self.heartbeats.touch(id, broker.epoch, metadata_offset, context.now.mono);
         if next == BrokerState::ControlledShutdown {
             // Brokers report the last offset that they have replayed, not the next one.
@@ -277,7 +294,9 @@ impl Controller {
             // End the session now. In Kafka, the next incarnation has to wait for the session to time out.
             self.heartbeats.remove(id);
         }
+
         self.directory_records(&broker, request, &mut records);
+
         let is_fenced = matches!(next, BrokerState::Fenced | BrokerState::ShutdownNow);
         let should_shut_down = next == BrokerState::ShutdownNow;
         let response =
@@ -285,6 +304,7 @@ impl Controller {
         Outcome::in_order(records, response)
     }
 
+    /// Returns the state of the broker after the heartbeat `request`.
     fn next_state(
         &self,
         broker: &BrokerRegistration,
@@ -297,8 +317,9 @@ impl Controller {
             BrokerState::Fenced if !request.want_fence && is_caught_up => BrokerState::Unfenced,
             BrokerState::Fenced => BrokerState::Fenced,
             BrokerState::Unfenced if request.want_fence && request.want_shut_down => BrokerState::ShutdownNow,
-            // Ottla's brokers want that only while they are fenced, so the request is late, and the broker
-            // may have got a lease since (docs/decisions/0058).
+            // Only the request of an Apache Kafka broker, which has no `ottla_quorum_epoch`, is followed. An
+            // Ottla broker sets `want_fence` only while it is fenced, so its request is a late one, and the
+            // broker may have got a lease since it sent it (docs/decisions/0058).
             BrokerState::Unfenced if request.want_fence && request.ottla_quorum_epoch < 0 => {
                 BrokerState::Fenced
             }
@@ -306,6 +327,8 @@ impl Controller {
             BrokerState::Unfenced if self.has_leaderships(broker.id) => BrokerState::ControlledShutdown,
             BrokerState::Unfenced => BrokerState::ShutdownNow,
             BrokerState::ControlledShutdown => {
+                // The broker waits until all other active brokers have replayed the records that moved its
+                // leaderships.
                 let known_by_all =
                     self.heartbeats.controlled_shutdown_offset(broker.id).is_none_or(|offset| {
                         self.lowest_active_offset(broker.id).is_none_or(|lowest| offset <= lowest)
@@ -335,6 +358,8 @@ impl Controller {
         others.map(|broker| self.heartbeats.metadata_offset(broker.id)).min()
     }
 
+    /// Returns the records that put the broker into the state `next`, with the resulting leader and ISR
+    /// changes.
     fn transition_records(&self, broker: &BrokerRegistration, next: BrokerState) -> Vec<MetadataRecord> {
         match next {
             BrokerState::Fenced | BrokerState::ShutdownNow => self.fence_records(broker),
@@ -375,25 +400,30 @@ impl Controller {
         records: &mut Vec<MetadataRecord>,
     ) {
         let version = self.metadata_version();
+
         let is_offline = |directory: &DirectoryId| request.offline_log_dirs.contains(&directory.0);
         if version.is_directory_assignment_supported() && broker.log_dirs.iter().any(is_offline) {
             let transition = BrokerTransition { removed: Some(broker.id), ..Default::default() };
             records.extend(self.leader_and_isr_updates(transition, |_, partition| {
                 partition.directory(broker.id).is_some_and(|directory| is_offline(&directory))
             }));
-            let online =
-                broker.log_dirs.iter().filter(|directory| !is_offline(directory)).map(|d| d.0).collect();
+            let online = broker
+                .log_dirs
+                .iter()
+                .filter(|directory| !is_offline(directory))
+                .map(|directory| directory.0)
+                .collect();
             records.push(change(broker, |record| record.log_dirs = online));
         }
-        let Some(cordoned) =
-            request.cordoned_log_dirs.as_ref().filter(|_| version.is_cordoned_log_dirs_supported())
-        else {
+
+        if !version.is_cordoned_log_dirs_supported() {
             return;
-        };
-        let set = |ids: &[Uuid]| ids.iter().copied().collect_set();
+        }
+        let Some(cordoned) = &request.cordoned_log_dirs else { return };
+        let after = cordoned.iter().copied().collect_set();
         let before = broker.cordoned_log_dirs.as_deref().unwrap_or_default();
         let before = before.iter().map(|directory| directory.0).collect_set();
-        if set(cordoned) != before || broker.cordoned_log_dirs.is_none() {
+        if after != before || broker.cordoned_log_dirs.is_none() {
             records.push(change(broker, |record| record.cordoned_log_dirs = Some(cordoned.clone())));
         }
     }
@@ -443,11 +473,13 @@ impl Controller {
                 ..Default::default()
             });
         };
+
         // Any later broker may register with this id, so it must not stay eligible to lead.
         let transition = BrokerTransition { unclean_shutdown: Some(id), ..Default::default() };
         let mut records = self.leader_and_isr_updates(transition, |_, partition| {
             partition.isr.contains(&id) || partition.elr.contains(&id)
         });
+
         records.extend(self.forget_broker(broker));
         records.push(UnregisterBrokerRecord { broker_id: id.0, broker_epoch: broker.epoch.0 }.into());
         Outcome::in_order(records, UnregisterBrokerResponse::default())
@@ -468,6 +500,7 @@ impl Controller {
                 ..Default::default()
             });
         }
+
         let record = RegisterControllerRecord {
             controller_id: request.controller_id,
             incarnation_id: request.incarnation_id,
@@ -507,22 +540,28 @@ impl Controller {
         request: &UnregisterControllerRequest,
     ) -> Outcome<UnregisterControllerResponse> {
         let id = BrokerId(request.controller_id);
-        let (code, message) = if id == self.config.node_id {
-            (ErrorCode::INVALID_REQUEST, "Controller cannot unregister itself while it is active.".into())
-        } else if !self.metadata_version().is_controller_unregistration_supported() {
-            let message = "The current MetadataVersion is too old to support controller unregistration.";
-            (ErrorCode::UNSUPPORTED_VERSION, message.into())
-        } else if !self.latest.cluster.controllers.contains_key(&id) {
-            let message = format!("Controller ID {id} is not currently registered.");
-            (ErrorCode::CONTROLLER_ID_NOT_REGISTERED, message)
-        } else {
-            let record = UnregisterControllerRecord { controller_id: id.0 };
-            return Outcome::atomic(vec![record.into()], UnregisterControllerResponse::default());
+        let reject = |code: ErrorCode, message: &str| {
+            Outcome::unchanged(UnregisterControllerResponse {
+                error_message: Some(message.to_owned()),
+                ..UnregisterControllerResponse::from_error(code)
+            })
         };
-        Outcome::unchanged(UnregisterControllerResponse {
-            error_message: Some(message),
-            ..UnregisterControllerResponse::from_error(code)
-        })
+
+        if id == self.config.node_id {
+            let message = "Controller cannot unregister itself while it is active.";
+            return reject(ErrorCode::INVALID_REQUEST, message);
+        }
+        if !self.metadata_version().is_controller_unregistration_supported() {
+            let message = "The current MetadataVersion is too old to support controller unregistration.";
+            return reject(ErrorCode::UNSUPPORTED_VERSION, message);
+        }
+        if !self.latest.cluster.controllers.contains_key(&id) {
+            let message = format!("Controller ID {id} is not currently registered.");
+            return reject(ErrorCode::CONTROLLER_ID_NOT_REGISTERED, &message);
+        }
+
+        let record = UnregisterControllerRecord { controller_id: id.0 };
+        Outcome::atomic(vec![record.into()], UnregisterControllerResponse::default())
     }
 
     /// Backdates the session of the broker that was the previous quorum leader to `last_contact`, so that the
@@ -530,6 +569,7 @@ impl Controller {
     /// because it may be this node that was disconnected.
     pub fn backdate_session(&mut self, id: BrokerId, last_contact: Monotonic, now: Monotonic) {
         if let Some(broker) = self.latest.cluster.broker(id).filter(|broker| !broker.fenced) {
+            // For example, with a timeout of 9 s, a last contact 6 s ago counts as one 4.5 s ago.
             let excess = now.since(last_contact).saturating_sub(self.session_timeout() / 2);
             self.heartbeats.register(id, broker.epoch, last_contact + excess);
         }
@@ -554,6 +594,8 @@ fn current_state(broker: &BrokerRegistration) -> BrokerState {
     }
 }
 
+/// Returns a `BrokerRegistrationChangeRecord` for `broker`, with the changes that `fill` sets. In the field
+/// `fenced`, 1 fences the broker, -1 unfences it, and 0 leaves it as it is.
 fn change(
     broker: &BrokerRegistration,
     fill: impl FnOnce(&mut BrokerRegistrationChangeRecord),

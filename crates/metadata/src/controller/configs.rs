@@ -99,6 +99,7 @@ impl Controller {
         let keys =
             request.resources.iter().map(|resource| (resource.resource_type, &*resource.resource_name));
         let repeated = repeated(keys);
+
         let mut records = Vec::new();
         let mut responses = Vec::new();
         for resource in &request.resources {
@@ -108,6 +109,7 @@ impl Controller {
                 self.alter_one(resource, context, &layers, &mut checker)
                     .map(|altered| records.extend(altered))
             };
+
             let (error_code, error_message) = code_and_message(&result);
             responses.push(AlterConfigsResourceResponse {
                 error_code,
@@ -116,6 +118,7 @@ impl Controller {
                 resource_name: resource.resource_name.clone(),
             });
         }
+
         records.extend(self.clear_elr_records(&records));
         if request.validate_only {
             records.clear();
@@ -136,6 +139,7 @@ impl Controller {
         let keys =
             request.resources.iter().map(|resource| (resource.resource_type, &*resource.resource_name));
         let repeated = repeated(keys);
+
         let mut records = Vec::new();
         let mut responses = Vec::new();
         for resource in &request.resources {
@@ -149,6 +153,7 @@ impl Controller {
                     })
                     .map(|altered| records.extend(altered))
             };
+
             let (error_code, error_message) = code_and_message(&result);
             responses.push(LegacyResourceResponse {
                 error_code,
@@ -157,6 +162,7 @@ impl Controller {
                 resource_name: resource.resource_name.clone(),
             });
         }
+
         records.extend(self.clear_elr_records(&records));
         if request.validate_only {
             records.clear();
@@ -193,6 +199,7 @@ impl Controller {
         Ok(to_records(resource, values))
     }
 
+    /// Returns the records for one resource of an IncrementalAlterConfigs request.
     fn alter_one(
         &self,
         request: &AlterConfigsResource,
@@ -204,15 +211,18 @@ impl Controller {
         let changes = changes_of(request)?;
         let existing = self.latest.configs.get_or_empty(&resource);
         let values = new_values(&resource, &changes, &existing)?;
+
         if let Some(ending) = self.end_promotion(&resource, &existing, &values, context)? {
             return Ok(to_records(&resource, ending));
         }
+
         let values = self.accept(&resource, &existing, values, context, layers)?;
         self.check_exists(&resource)?;
         self.check_config_policies(&resource, &values, context.access, checker)?;
         Ok(self.change_records(&resource, &existing, values))
     }
 
+    /// Returns the records for one resource of an AlterConfigs request.
     fn replace_all(
         &self,
         resource: &ConfigResource,
@@ -227,13 +237,11 @@ impl Controller {
             let reason = format!("Null value not supported for : {}", nulls.join(", "));
             return Err(ApiError::invalid_request(reason));
         }
+
+        // The request deletes the keys that it omits, except for four that only an explicit change may
+        // remove: the rollback to ZooKeeper, the user and the scope of a flow that continues, and the memo of
+        // a table.
         let existing = self.latest.configs.get_or_empty(resource);
-        let unchanged = |name: &String, value: &Option<String>| {
-            resource.kind != ConfigResourceType::Broker
-                && existing.get(name.as_str()).map(|text| &**text) == value.as_deref()
-        };
-        // Only an explicit change gives up the rollback, the user or the scope of a flow that continues,
-        // or the memo of a table.
         let is_kept =
             |name: &str| [ZOOKEEPER_ROLLBACK_ENABLE, FLOW_USER, LINK_SCOPE, tables::MEMO].contains(&name);
         let deleted = existing
@@ -241,16 +249,26 @@ impl Controller {
             .filter(|name| !requested.contains_key(&***name) && !is_kept(name))
             .map(|name| (name.to_string(), None));
         let mut values: NewValues = deleted.collect_map();
-        values.extend(requested.into_iter().filter(|(name, value)| !unchanged(name, value)));
+
+        // As in `new_values`, the configs of a broker are written even if they are unchanged.
+        let is_unchanged = |name: &String, value: &Option<String>| {
+            resource.kind != ConfigResourceType::Broker
+                && existing.get(name.as_str()).map(|text| &**text) == value.as_deref()
+        };
+        values.extend(requested.into_iter().filter(|(name, value)| !is_unchanged(name, value)));
+
         let values = self.accept(resource, &existing, values, context, layers)?;
         self.check_exists(resource)?;
         self.check_config_policies(resource, &values, context.access, checker)?;
         Ok(self.change_records(resource, &existing, values))
     }
 
-    /// Returns the records of a validated change. A topic whose remote segments are no longer discarded
-    /// begins new leader epochs, which fence the leaders that still delete them (docs/decisions/0053). Apache
-    /// Kafka does not.
+    /// Returns the records of a validated change.
+    ///
+    /// A topic discards its remote segments while `remote.storage.enable` is false and
+    /// `remote.log.delete.on.disable` is true. A change that ends this also bumps the leader epoch of every
+    /// partition, which fences the leaders that still delete segments (docs/decisions/0053). Apache Kafka
+    /// does not do that.
     fn change_records(
         &self,
         resource: &ConfigResource,
@@ -258,27 +276,30 @@ impl Controller {
         values: NewValues,
     ) -> Vec<MetadataRecord> {
         let was_set = |name: &str| existing.get(name).is_some_and(|value| validate::is_true(value));
-        let is_set = |name: &str| {
-            values.get(name).map_or(was_set(name), |it| it.as_deref().is_some_and(validate::is_true))
+        let is_set = |name: &str| match values.get(name) {
+            Some(new) => new.as_deref().is_some_and(validate::is_true),
+            None => was_set(name),
         };
         let discards = |is_set: &dyn Fn(&str) -> bool| {
             !is_set("remote.storage.enable") && is_set("remote.log.delete.on.disable")
         };
-        let is_ended = resource.kind == ConfigResourceType::Topic && discards(&was_set) && !discards(&is_set);
+        let stops_discarding =
+            resource.kind == ConfigResourceType::Topic && discards(&was_set) && !discards(&is_set);
+
         let mut records = self.release_followed_groups(resource, &values);
         records.extend(to_records(resource, values));
-        if let Some(topic) = self.latest.topics.by_name(&resource.name).filter(|_| is_ended) {
-            records.extend(topic.partitions.iter().map(|(index, partition)| {
-                let partition_id = *index;
-                let topic_id = topic.id.0;
-                let leader = partition.leader.0;
-                MetadataRecord::from(PartitionChangeRecord {
-                    partition_id,
-                    topic_id,
-                    leader,
+
+        if stops_discarding && let Some(topic) = self.latest.topics.by_name(&resource.name) {
+            for (index, partition) in &topic.partitions {
+                // A record that names a leader bumps the epoch, even if it names the current one.
+                let record = PartitionChangeRecord {
+                    partition_id: *index,
+                    topic_id: topic.id.0,
+                    leader: partition.leader.0,
                     ..Default::default()
-                })
-            }));
+                };
+                records.push(record.into());
+            }
         }
         records
     }
@@ -319,6 +340,7 @@ impl Controller {
         let validated = existing.iter().filter(|(name, value)| is_validated(name, value));
         let mut all: validate::Configs =
             validated.map(|(name, value)| (name.to_string(), value.to_string())).collect_map();
+
         for (name, value) in values {
             self.check_value(resource, existing, name, value.as_deref(), context.is_forwarded)?;
             if value.as_deref().is_some_and(|value| queues::needs_ottla(resource.kind, name, value)) {
@@ -329,6 +351,7 @@ impl Controller {
                 None => all.remove(name),
             };
         }
+
         let name = &*resource.name;
         match resource.kind {
             ConfigResourceType::Topic => {
@@ -385,6 +408,7 @@ impl Controller {
         Ok(())
     }
 
+    /// Checks the new `value` of one key on its own. `None` deletes the key.
     fn check_value(
         &self,
         resource: &ConfigResource,
@@ -395,23 +419,25 @@ impl Controller {
     ) -> Result<(), ApiError> {
         let reject = |reason: String| Err(ApiError::invalid_config(reason));
         let is_broker = resource.kind == ConfigResourceType::Broker;
+        let is_changed = |value: &str| existing.get(name).is_none_or(|old| **old != *value);
+
         // The broker that forwards a change of its own configs has validated it, and may be Apache Kafka. Any
         // other change can reach an Ottla broker, which would ignore it and then fail its next start.
         if is_broker
             && (resource.name.is_empty() || !is_forwarded)
-            && let Some(value) = value.filter(|value| existing.get(name).is_none_or(|old| **old != **value))
+            && let Some(value) = value
+            && is_changed(value)
         {
             crate::config::support::check_dynamic(name, value).map_err(ApiError::invalid_config)?;
         }
-        if is_broker
-            && name == ZOOKEEPER_ROLLBACK_ENABLE
-            && value.is_some_and(|value| existing.get(name).is_none_or(|old| **old != *value))
-        {
+
+        if is_broker && name == ZOOKEEPER_ROLLBACK_ENABLE && value.is_some_and(is_changed) {
             return reject(format!(
                 "{name} is set only by the takeover of a ZooKeeper-based cluster. `ottla migrate finalize` \
                  deletes it."
             ));
         }
+
         if is_broker && name == MIN_INSYNC_REPLICAS && self.latest.features.is_elr_enabled() {
             if !resource.name.is_empty() {
                 return reject(
@@ -424,6 +450,7 @@ impl Controller {
                 );
             }
         }
+
         if is_broker && name == CORDONED_LOG_DIRS {
             if !self.metadata_version().is_cordoned_log_dirs_supported() {
                 let needed = MetadataVersion::from_level(30).map_or("", MetadataVersion::name);
@@ -440,6 +467,7 @@ impl Controller {
                 );
             }
         }
+
         if value.is_some_and(|value| value.len() > VALUE_LENGTH_MAX) {
             return reject(format!(
                 "The configuration value cannot be added because it exceeds the maximum value size of \
@@ -450,27 +478,25 @@ impl Controller {
     }
 
     fn check_exists(&self, resource: &ConfigResource) -> Result<(), ApiError> {
-        let exists = match resource.kind {
-            ConfigResourceType::Topic => self.latest.topics.by_name(&resource.name).is_some(),
+        match resource.kind {
+            ConfigResourceType::Topic if self.latest.topics.by_name(&resource.name).is_none() => {
+                let reason = format!("The topic '{}' does not exist.", resource.name);
+                Err(ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, reason))
+            }
             ConfigResourceType::Broker if !resource.name.is_empty() => {
                 // The name has already been validated as a number.
                 let id = resource.name.parse().map(BrokerId);
-                let known = id.is_ok_and(|id| {
+                let is_known = id.is_ok_and(|id| {
                     self.latest.cluster.broker(id).is_some() || self.config.quorum_node_ids.contains(&id)
                 });
-                if !known {
+                if !is_known {
                     let reason = format!("No node with id {} found.", resource.name);
                     return Err(ApiError::new(ErrorCode::BROKER_ID_NOT_REGISTERED, reason));
                 }
-                true
+                Ok(())
             }
-            _ => true,
-        };
-        if exists {
-            return Ok(());
+            _ => Ok(()),
         }
-        let reason = format!("The topic '{}' does not exist.", resource.name);
-        Err(ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, reason))
     }
 
     /// Returns the records that clear ELRs if `records` change `min.insync.replicas`, which invalidates the
@@ -480,12 +506,14 @@ impl Controller {
     /// and without the ELR they could not elect one again. Apache Kafka clears those too.
     fn clear_elr_records(&self, records: &[MetadataRecord]) -> Vec<MetadataRecord> {
         let mut cleared = self.cleared_elrs(records);
+
         // ELRs outlive the feature until their partitions have recovered.
         let mut partitions = self.latest.topics.iter().flat_map(|topic| topic.partitions.values());
         let mut has_elr = || partitions.any(|partition| !partition.elr.is_empty());
         if cleared.is_empty() || !(self.latest.features.is_elr_enabled() || has_elr()) {
             return Vec::new();
         }
+
         let names: BTreeSet<&str> = cleared
             .iter()
             .filter_map(|record| match record {
@@ -499,6 +527,7 @@ impl Controller {
         } else {
             names.iter().filter_map(|name| self.latest.topics.by_name(name)).collect()
         };
+
         let kept = topics.into_iter().flat_map(|topic| {
             let leaderless = topic.partitions.iter().filter(|(_, partition)| partition.isr.is_empty());
             leaderless.map(|(index, partition)| {
@@ -517,6 +546,8 @@ impl Controller {
         cleared
     }
 
+    /// Returns a `ClearElrRecord` for each change of `min.insync.replicas` in `records`. For a change of a
+    /// broker config, its topic name is empty, which means all topics.
     fn cleared_elrs(&self, records: &[MetadataRecord]) -> Vec<MetadataRecord> {
         let cleared = records.iter().filter_map(|record| match record {
             MetadataRecord::Config(config) if config.name == MIN_INSYNC_REPLICAS => {
@@ -541,6 +572,7 @@ pub fn check_broker_changes(
     let resource = resource_of(request.resource_type, &request.resource_name)?;
     let per_broker = !resource.name.is_empty();
     let existing = if per_broker { layers.broker() } else { layers.cluster_default() };
+
     let mut all: validate::Configs =
         existing.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect_map();
     for (name, value) in new_values(&resource, &changes_of(request)?, existing)? {
@@ -549,14 +581,19 @@ pub fn check_broker_changes(
             None => all.remove(&name),
         };
     }
-    validate::broker_update(layers, &all, per_broker).map(|()| all)
+
+    validate::broker_update(layers, &all, per_broker)?;
+    Ok(all)
 }
 
+/// Parses the changes of one resource. Errors: a key is repeated, an operation is unknown, or a value is
+/// missing.
 fn changes_of(request: &AlterConfigsResource) -> Result<Vec<ConfigChange>, ApiError> {
     let mut names = BTreeSet::new();
     if !request.configs.iter().all(|config| names.insert(config.name.as_str())) {
         return Err(ApiError::invalid_request("Error due to duplicate config keys"));
     }
+
     let mut changes = Vec::with_capacity(request.configs.len());
     let mut nulls = Vec::new();
     for config in &request.configs {
@@ -568,6 +605,7 @@ fn changes_of(request: &AlterConfigsResource) -> Result<Vec<ConfigChange>, ApiEr
         }
         changes.push(ConfigChange { name: config.name.clone(), operation, value: config.value.clone() });
     }
+
     if !nulls.is_empty() {
         let reason = format!("Null value not supported for : {}", nulls.join(", "));
         return Err(ApiError::invalid_request(reason));
@@ -575,6 +613,7 @@ fn changes_of(request: &AlterConfigsResource) -> Result<Vec<ConfigChange>, ApiEr
     Ok(changes)
 }
 
+/// Returns the resources, as type and name, that occur more than once in `keys`.
 fn repeated<'a>(keys: impl Iterator<Item = (i8, &'a str)>) -> BTreeSet<(i8, &'a str)> {
     let mut seen = BTreeSet::new();
     keys.filter(|key| !seen.insert(*key)).collect_set()
@@ -589,10 +628,14 @@ fn resource_of(resource_type: i8, name: &str) -> Result<ConfigResource, ApiError
     }
 }
 
-/// Returns the values that change. Broker configs are included even if they are unchanged, because rewriting
-/// them makes brokers reload files. So is the target of a flow, because naming it again replaces the flow's
-/// user, and so is a user that the same request names instead, the list of the followed values, and the
-/// scope of a link. A synchronizer epoch is included so that a second claim of it fails.
+/// Applies `changes` to the `existing` configs, and returns the values that change.
+///
+/// These are included even if they are unchanged:
+/// * Broker configs, because rewriting them makes brokers reload files.
+/// * The target of a flow, because naming it again replaces the flow's user, and a user that the same request
+///   names instead.
+/// * The list of the followed values, which marks a write of a mirror, and the scope of a link.
+/// * A synchronizer epoch, so that a second claim of the same epoch fails.
 fn new_values(
     resource: &ConfigResource,
     changes: &[ConfigChange],
@@ -609,6 +652,7 @@ fn new_values(
                 Some(altered_list(resource, change, current.as_deref(), requested)?)
             }
         };
+
         let key = change.name.as_str();
         let decides_user = new.is_some() && (key == FLOW_USER || flows::is_key_with_user(resource.kind, key));
         let marks_mirror_write = new.is_some() && [FOLLOWED, LINK_SCOPE, mirrors::EPOCH].contains(&key);
@@ -620,6 +664,8 @@ fn new_values(
     Ok(values)
 }
 
+/// Returns the list after an APPEND or SUBTRACT of the comma-separated items `requested`. If the key is not
+/// set, the operation applies to its default.
 fn altered_list(
     resource: &ConfigResource,
     change: &ConfigChange,
@@ -634,17 +680,29 @@ fn altered_list(
             change.name
         )));
     }
+
     let current = current.or_else(|| def.and_then(|def| def.default_text())).unwrap_or_default();
     let mut items: Vec<&str> = current.split(',').filter(|item| !item.is_empty()).collect();
-    let mut counts = BTreeMap::<&str, usize>::new();
+
     if change.operation == AlterOperation::Append {
-        counts.extend(items.iter().map(|item| (*item, 1)));
-        items.extend(requested.split(',').filter(|item| counts.insert(item, 1).is_none()));
+        let mut present: BTreeSet<&str> = items.iter().copied().collect_set();
+        for item in requested.split(',') {
+            if present.insert(item) {
+                items.push(item);
+            }
+        }
     } else {
-        // Each given item removes the first remaining occurrence.
-        requested.split(',').for_each(|item| *counts.entry(item).or_default() += 1);
-        items.retain(|item| {
-            counts.get_mut(item).filter(|count| **count > 0).map(|count| *count -= 1).is_none()
+        // Each given item removes the first remaining occurrence: `a,b,a` without `a` is `b,a`.
+        let mut removals = BTreeMap::<&str, usize>::new();
+        for item in requested.split(',') {
+            *removals.entry(item).or_default() += 1;
+        }
+        items.retain(|item| match removals.get_mut(item) {
+            Some(count) if *count > 0 => {
+                *count -= 1;
+                false
+            }
+            _ => true,
         });
     }
     Ok(items.join(","))

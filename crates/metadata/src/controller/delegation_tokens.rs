@@ -69,8 +69,9 @@ impl DelegationTokens {
     pub(super) fn replay(&mut self, record: &MetadataRecord) {
         match record {
             MetadataRecord::DelegationToken(token) => {
-                let entry = self.key(&token.token_id).map(|key| (key, token.token_id.as_str().into()));
-                self.ids.extend(entry);
+                if let Some(key) = self.key(&token.token_id) {
+                    self.ids.insert(key, token.token_id.as_str().into());
+                }
             }
             MetadataRecord::RemoveDelegationToken(token) => {
                 if let Some(key) = self.key(&token.token_id) {
@@ -81,6 +82,7 @@ impl DelegationTokens {
         }
     }
 
+    /// Returns the key of the token `id` in `ids`, or `None` if no secret key is configured.
     fn key(&self, id: &str) -> Option<Vec<u8>> {
         Some(digest(&self.config.secret.as_ref()?.hmac(id)))
     }
@@ -109,6 +111,7 @@ impl Controller {
             Ok(created) => created,
             Err(code) => return Outcome::unchanged(reject_token_creation(request, requester, code)),
         };
+
         let token_id = Random::new(context.seed).uuid().to_string();
         let records = vec![token.record(&token_id).into()];
         let response = CreateDelegationTokenResponse {
@@ -140,6 +143,7 @@ impl Controller {
             check_renewer(token, requester)?;
             Ok(expire_at(id, token, now_ms.saturating_add(period_ms)))
         });
+
         match renewed {
             Ok((record, expiry_timestamp_ms)) => Outcome::atomic(
                 vec![record],
@@ -169,6 +173,7 @@ impl Controller {
             check_unexpired(token, now_ms)?;
             Ok(expire_at(id, token, now_ms.saturating_add(period_ms)))
         });
+
         match expired {
             Ok((record, expiry_timestamp_ms)) => Outcome::atomic(
                 vec![record],
@@ -189,6 +194,7 @@ impl Controller {
         if self.token_sweep_deadline() > now.mono {
             return Outcome::unchanged(());
         }
+
         let tokens = self.latest.delegation_tokens.by_id.iter();
         let expired = tokens.filter(|(_, token)| check_unexpired(token, now.wall.0).is_err());
         let records: Vec<_> = expired.take(REMOVALS_PER_STEP_MAX).map(|(id, _)| removal(id)).collect();
@@ -204,14 +210,21 @@ impl Controller {
         requester: &str,
         now_ms: i64,
     ) -> Result<DelegationToken, ErrorCode> {
-        let user = |(principal_type, name): (&str, &str)| match format!("{principal_type}:{name}") {
-            _ if principal_type != USER => Err(ErrorCode::INVALID_PRINCIPAL_TYPE),
-            principal if principal.len() > PRINCIPAL_LENGTH_MAX => Err(ErrorCode::INVALID_REQUEST),
-            principal => Ok(principal),
+        let user = |(principal_type, name): (&str, &str)| {
+            if principal_type != USER {
+                return Err(ErrorCode::INVALID_PRINCIPAL_TYPE);
+            }
+            let principal = format!("{principal_type}:{name}");
+            if principal.len() > PRINCIPAL_LENGTH_MAX {
+                return Err(ErrorCode::INVALID_REQUEST);
+            }
+            Ok(principal)
         };
+
         let config = &self.tokens.config;
         let max_timestamp = now_ms.saturating_add(at_most(request.max_lifetime_ms, config.lifetime_ms_max));
-        let renewers = request.renewers.iter().map(|it| user((&it.principal_type, &it.principal_name)));
+        let renewers =
+            request.renewers.iter().map(|renewer| user((&renewer.principal_type, &renewer.principal_name)));
         let token = DelegationToken {
             owner: user(token_owner(request, requester))?,
             requester: user((USER, requester))?,
@@ -220,8 +233,10 @@ impl Controller {
             max_timestamp,
             expiration_timestamp: max_timestamp.min(now_ms.saturating_add(config.renew_period_ms_max)),
         };
+
         let tokens = self.latest.delegation_tokens.by_id.values();
-        let used: usize = tokens.filter(|it| it.requester == token.requester).map(|it| token_size(it)).sum();
+        let of_requester = tokens.filter(|other| other.requester == token.requester);
+        let used: usize = of_requester.map(|other| token_size(other)).sum();
         if used + token_size(&token) > REQUESTER_BYTES_MAX {
             return Err(ErrorCode::POLICY_VIOLATION);
         }
@@ -230,8 +245,10 @@ impl Controller {
 
     fn token_secret(&self) -> Result<&TokenSecret, ErrorCode> {
         let secret = self.tokens.config.secret.as_ref().ok_or(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED)?;
-        let is_supported = self.metadata_version().is_delegation_token_supported();
-        is_supported.then_some(secret).ok_or(ErrorCode::UNSUPPORTED_VERSION)
+        if !self.metadata_version().is_delegation_token_supported() {
+            return Err(ErrorCode::UNSUPPORTED_VERSION);
+        }
+        Ok(secret)
     }
 
     fn token_with_hmac(&self, hmac: &[u8]) -> Result<(&str, &DelegationToken), ErrorCode> {
@@ -265,10 +282,12 @@ pub fn reject_token_creation(
     code: ErrorCode,
 ) -> CreateDelegationTokenResponse {
     let (owner_type, owner_name) = token_owner(request, requester);
+
     // Kafka's broker reports -1, and its controller, which returns these two errors, reports 0.
     let is_from_controller =
         matches!(code, ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED | ErrorCode::UNSUPPORTED_VERSION);
     let timestamp_ms = if is_from_controller { 0 } else { -1 };
+
     CreateDelegationTokenResponse {
         principal_type: owner_type.into(),
         principal_name: owner_name.into(),
@@ -294,6 +313,7 @@ pub fn describe_token(secret: &TokenSecret, id: &str, token: &DelegationToken) -
         let (principal_type, principal_name) = split(renewer);
         DescribedDelegationTokenRenewer { principal_type, principal_name }
     });
+
     DescribedDelegationToken {
         principal_type,
         principal_name,
@@ -320,14 +340,14 @@ fn at_most(requested_ms: i64, limit_ms: i64) -> i64 {
 
 fn check_unexpired(token: &DelegationToken, now_ms: i64) -> Result<(), ErrorCode> {
     let is_valid = now_ms <= token.expiration_timestamp.min(token.max_timestamp);
-    is_valid.then_some(()).ok_or(ErrorCode::DELEGATION_TOKEN_EXPIRED)
+    if is_valid { Ok(()) } else { Err(ErrorCode::DELEGATION_TOKEN_EXPIRED) }
 }
 
 /// Accepts the owner and the renewers, but not a requester that created the token for another owner.
 fn check_renewer(token: &DelegationToken, user: &str) -> Result<(), ErrorCode> {
     let principal = format!("{USER}:{user}");
     let is_renewer = token.owner == principal || token.renewers.contains(&principal);
-    is_renewer.then_some(()).ok_or(ErrorCode::DELEGATION_TOKEN_OWNER_MISMATCH)
+    if is_renewer { Ok(()) } else { Err(ErrorCode::DELEGATION_TOKEN_OWNER_MISMATCH) }
 }
 
 /// Returns the record that moves a token's expiry, within its maximum lifetime, and the new expiry.

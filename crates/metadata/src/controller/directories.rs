@@ -33,41 +33,50 @@ impl Controller {
         if let Err(code) = self.check_broker_epoch(request.broker_id, request.broker_epoch) {
             return reject(code);
         }
+
         let id = BrokerId(request.broker_id);
         let mut records = Vec::new();
         let mut offline = BTreeSet::new();
         let mut seen = BTreeSet::new();
-        let directories = request.directories.iter().map(|requested| {
+        let mut directories = Vec::new();
+        for requested in &request.directories {
             let directory = DirectoryId(requested.id);
             let is_online =
                 self.latest.cluster.broker(id).is_some_and(|broker| broker.has_online_dir(directory));
-            let topics = requested.topics.iter().map(|topic| {
-                let partitions = topic.partitions.iter().map(|partition| {
-                    let partition = PartitionId {
-                        topic_id: TopicId(topic.topic_id),
-                        partition: partition.partition_index,
-                    };
+
+            let mut topics = Vec::new();
+            for topic in &requested.topics {
+                let mut partitions = Vec::new();
+                for listed in &topic.partitions {
+                    let partition_index = listed.partition_index;
+                    let partition =
+                        PartitionId { topic_id: TopicId(topic.topic_id), partition: partition_index };
+
                     // A second record would be based on a state that the first one has replaced.
                     let assigned = if seen.insert(partition) {
                         self.assign_replica(id, directory, partition)
                     } else {
                         Err(ErrorCode::INVALID_REQUEST)
                     };
+
                     let error_code = assigned.as_ref().err().map_or(0, |code| code.0);
-                    if !is_online && assigned.is_ok() {
-                        offline.insert(partition);
+                    if let Ok(record) = assigned {
+                        records.extend(record);
+                        if !is_online {
+                            offline.insert(partition);
+                        }
                     }
-                    records.extend(assigned.ok().flatten());
-                    PartitionData { partition_index: partition.partition, error_code }
-                });
-                TopicData { topic_id: topic.topic_id, partitions: partitions.collect() }
-            });
-            DirectoryData { id: requested.id, topics: topics.collect() }
-        });
-        let directories = directories.collect();
+                    partitions.push(PartitionData { partition_index, error_code });
+                }
+                topics.push(TopicData { topic_id: topic.topic_id, partitions });
+            }
+            directories.push(DirectoryData { id: requested.id, topics });
+        }
+
         if !offline.is_empty() {
             let transition = BrokerTransition { removed: Some(id), ..Default::default() };
-            records.extend(self.leader_and_isr_updates(transition, |id, _| offline.contains(&id)));
+            records
+                .extend(self.leader_and_isr_updates(transition, |partition, _| offline.contains(&partition)));
         }
         Outcome::in_order(records, AssignReplicasToDirsResponse { directories, ..Default::default() })
     }
@@ -84,23 +93,33 @@ impl Controller {
         let partition = topic.partition(index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         let replica_index = partition.replicas.iter().position(|replica| *replica == id);
         let replica_index = replica_index.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+
         let min_isr = self.configured_min_isr(topic, &self.layers());
         let is_lost = partition.directory(id) == Some(DirectoryId::LOST) && partition.replicas.len() > 1;
         let is_dir_online =
             self.latest.cluster.broker(id).is_some_and(|broker| broker.has_online_dir(directory));
+
         // A broker withdraws a replica's assignment if its log may be incomplete (docs/decisions/0019). The
         // replica then leaves the ISR and ELR if another replica is electable. The last electable replica
         // stays, so that the partition can get a leader.
         let is_withdrawn = directory == DirectoryId::UNASSIGNED && partition.directory(id) != Some(directory);
-        let successor = partition.other_electable_replica(id).filter(|_| is_withdrawn);
-        let has_replica = |other: BrokerId| match other == id {
-            true if successor.is_some() => false,
-            true => (is_dir_online && !is_lost) || self.has_online_replica(partition, id),
-            false => self.has_online_replica(partition, other),
+        let successor = if is_withdrawn { partition.other_electable_replica(id) } else { None };
+
+        // The image has the replica's old directory, so the new one must be considered here.
+        let has_replica = |candidate: BrokerId| {
+            if candidate != id {
+                return self.has_online_replica(partition, candidate);
+            }
+            if successor.is_some() {
+                return false;
+            }
+            (is_dir_online && !is_lost) || self.has_online_replica(partition, id)
         };
         let is_acceptable = |other: BrokerId| self.latest.cluster.is_active(other) && has_replica(other);
+
         let mut change = self.partition_change(topic.id, index, partition, min_isr, &is_acceptable);
         change.set_directory(replica_index, directory);
+
         if is_lost && !partition.has_leader() {
             // The new directory erases the only record of the loss. An unclean election takes the first live
             // replica, so this one moves to the end, or it would truncate the others (docs/decisions/0021).
@@ -108,26 +127,32 @@ impl Controller {
             change.set_replicas(others.chain([id]).collect(), |_| directory);
             change.set_directory(partition.replicas.len() - 1, directory);
         }
+
         if is_lost {
             // The broker has reported the log as lost, so the replica restarts empty and is no longer
             // electable. A sole replica is exempt, because no other copy exists.
             change.set_unclean_shutdown(id);
         }
+
         if successor.is_some() {
             change.set_isr(partition.isr.iter().copied().filter(|member| *member != id).collect());
             change.set_unclean_shutdown(id);
         }
-        let mut record = change.build();
-        if let Some((record, successor)) = record.as_mut().zip(successor) {
+
+        let Some(mut record) = change.build() else { return Ok(None) };
+
+        // The last known leader can be elected even if it is in neither the ISR nor the ELR, so a replica
+        // that is withdrawn or lost must not be the last known leader.
+        if let Some(successor) = successor {
             let becomes_last_known = record.last_known_elr.as_ref().is_some_and(|ids| ids.contains(&id.0));
             let stays_last_known = record.last_known_elr.is_none() && partition.last_known_elr.contains(&id);
             if becomes_last_known || stays_last_known {
                 record.last_known_elr = Some(vec![successor.0]);
             }
         }
-        if let Some(record) = record.as_mut().filter(|_| is_lost && partition.last_known_elr.contains(&id)) {
+        if is_lost && partition.last_known_elr.contains(&id) {
             record.last_known_elr = Some(Vec::new());
         }
-        Ok(record.map(MetadataRecord::from))
+        Ok(Some(record.into()))
     }
 }

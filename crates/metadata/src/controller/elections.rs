@@ -13,6 +13,7 @@ use super::leadership::Election;
 use super::{Controller, Outcome};
 use crate::api_error::{ApiError, code_and_message};
 
+// The values of the request's `ElectionType`.
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
@@ -29,16 +30,24 @@ impl Controller {
                 return Outcome::unchanged(ElectLeadersResponse { error_code, ..Default::default() });
             }
         };
+
         let mut records = Vec::new();
         let mut elected = BTreeSet::new();
         let mut elect = |topic: &str, index: i32| {
-            let result = self.elect_one(topic, index, election).map(|record| {
-                // A partition that is listed more than once gets only one record.
-                records.extend(elected.insert((topic.to_owned(), index)).then_some(record));
-            });
+            let result = match self.elect_one(topic, index, election) {
+                Ok(record) => {
+                    // A partition that is listed more than once gets only one record.
+                    if elected.insert((topic.to_owned(), index)) {
+                        records.push(record);
+                    }
+                    Ok(())
+                }
+                Err(error) => Err(error),
+            };
             let (error_code, error_message) = code_and_message(&result);
             PartitionResult { partition_id: index, error_code, error_message }
         };
+
         let replica_election_results = match &request.topic_partitions {
             Some(topics) => topics
                 .iter()
@@ -66,6 +75,7 @@ impl Controller {
                 })
                 .collect(),
         };
+
         Outcome::in_order(records, ElectLeadersResponse { replica_election_results, ..Default::default() })
     }
 
@@ -75,15 +85,21 @@ impl Controller {
             self.latest.topics.by_name(topic).ok_or_else(|| unknown(format!("No such topic as {topic}")))?;
         let partition =
             image.partition(index).ok_or_else(|| unknown(format!("No such partition as {topic}-{index}")))?;
-        let (not_needed, unavailable) = match election {
-            Election::Preferred => {
-                (partition.leader == partition.preferred_leader(), ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE)
-            }
-            _ => (partition.has_leader(), ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE),
+
+        let is_preferred = election == Election::Preferred;
+        let is_needed = if is_preferred {
+            partition.leader != partition.preferred_leader()
+        } else {
+            !partition.has_leader()
         };
-        if not_needed {
+        if !is_needed {
             return Err(ErrorCode::ELECTION_NOT_NEEDED.into());
         }
-        self.elect_leader(image, index, election).ok_or_else(|| unavailable.into())
+
+        match self.elect_leader(image, index, election) {
+            Some(record) => Ok(record),
+            None if is_preferred => Err(ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE.into()),
+            None => Err(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE.into()),
+        }
     }
 }

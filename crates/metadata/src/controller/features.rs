@@ -22,6 +22,7 @@ use crate::features::{
 };
 use crate::image::{ConfigResource, ConfigResourceType};
 
+// The values of the request's `UpgradeType`.
 const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
@@ -45,32 +46,35 @@ impl Controller {
         kraft: &KRaftFeature,
         context: &RequestContext<'_>,
     ) -> Outcome<UpdateFeaturesResponse> {
-        let mut records = Vec::new();
+        // Dependencies between features are checked against the levels after all updates of the request.
         let mut proposed = self.latest.features.finalized();
         proposed.insert(METADATA_VERSION.to_string(), self.metadata_version().level());
         proposed.extend(
             request.feature_updates.iter().map(|update| (update.feature.clone(), update.max_version_level)),
         );
+
+        let mut records = Vec::new();
         for update in &request.feature_updates {
             match self.update_feature(update, kraft, context.api_version, &proposed) {
                 Ok(record) => records.extend(record),
                 Err(error) => return error_outcome(&error),
             }
         }
+
         let enables_elr = |update: &FeatureUpdateKey| {
             update.feature == ELIGIBLE_LEADER_REPLICAS_VERSION && update.max_version_level > 0
         };
         if request.feature_updates.iter().any(enables_elr) {
-            let mut safe = self.elr_safety_records();
-            safe.append(&mut records);
-            records = safe;
+            // These records must precede the one that enables ELR.
+            records.splice(..0, self.elr_safety_records());
         }
         if request.validate_only {
             records.clear();
         }
+
         // From version 2 on, the response has only the top-level error code.
-        let shown = request.feature_updates.iter().filter(|_| context.api_version <= 1);
-        let results = shown.map(|update| UpdatableFeatureResult {
+        let shown = if context.api_version <= 1 { request.feature_updates.as_slice() } else { &[] };
+        let results = shown.iter().map(|update| UpdatableFeatureResult {
             feature: update.feature.clone(),
             error_code: 0,
             error_message: None,
@@ -83,6 +87,8 @@ impl Controller {
         self.config.quorum_node_ids = ids;
     }
 
+    /// Validates one update, and returns its record if it needs one. `proposed` are the levels after the
+    /// request.
     fn update_feature(
         &self,
         update: &FeatureUpdateKey,
@@ -96,6 +102,7 @@ impl Controller {
             let message = format!("Invalid update version {level} for feature {name}. {reason}");
             Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message))
         };
+
         // Version 0 has only the `allow_downgrade` flag.
         let upgrade_type = match (api_version, update.allow_downgrade) {
             (0, true) => SAFE_DOWNGRADE,
@@ -111,6 +118,7 @@ impl Controller {
         if let Some(reason) = self.reason_not_supported(name, level) {
             return reject(&reason);
         }
+
         let is_kraft_version = name == KRAFT_VERSION;
         let current = if is_kraft_version { kraft.level } else { self.latest.features.level(name) };
         if level < current && upgrade_type == UPGRADE {
@@ -128,17 +136,19 @@ impl Controller {
                  migrate finalize` first.",
             );
         }
+
         if is_kraft_version {
             return match upgrade_type {
-                // Write a `NoOpRecord`, so that the response has a commit to wait for.
-                UPGRADE => kraft
-                    .rejection
-                    .as_ref()
-                    .map_or_else(|| Ok(Some(NoOpRecord::default().into())), |reason| reject(reason)),
+                UPGRADE => match &kraft.rejection {
+                    Some(reason) => reject(reason),
+                    // Write a `NoOpRecord`, so that the response has a commit to wait for.
+                    None => Ok(Some(NoOpRecord::default().into())),
+                },
                 _ if level == current => Ok(None),
                 _ => reject("Can't downgrade the version of this feature."),
             };
         }
+
         if name == METADATA_VERSION {
             self.check_metadata_version(level, upgrade_type)?;
         } else {
@@ -152,6 +162,8 @@ impl Controller {
         Ok(Some(FeatureLevelRecord { name: name.to_string(), feature_level: level }.into()))
     }
 
+    /// Checks a new level of `metadata.version`. A downgrade must not cross a change of the metadata's
+    /// format.
     fn check_metadata_version(&self, level: i16, upgrade_type: i8) -> Result<(), ApiError> {
         let reject = |message: String| Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message));
         let current = self.metadata_version();
@@ -165,6 +177,7 @@ impl Controller {
         if new >= current || !new.format_changed_between(current) {
             return Ok(());
         }
+
         let reason = if upgrade_type == UNSAFE_DOWNGRADE {
             "Unsafe metadata downgrade is not supported in this version."
         } else {
@@ -184,24 +197,31 @@ impl Controller {
         if let Some(reason) = reason_out_of_range(&local, own, level) {
             return Some(reason);
         }
-        let brokers = self.latest.cluster.brokers.values();
-        for broker in brokers {
+
+        for broker in self.latest.cluster.brokers.values() {
             let range = broker.features.get(name).copied();
             if let Some(reason) = reason_out_of_range(&format!("Broker {}", broker.id), range, level) {
                 return Some(reason);
             }
         }
+
         if !self.metadata_version().is_controller_registration_supported() {
             return None;
         }
-        let others = || self.latest.cluster.controllers.values().filter(|c| c.id != self.config.node_id);
-        for controller in others() {
+        let others = self
+            .latest
+            .cluster
+            .controllers
+            .values()
+            .filter(|controller| controller.id != self.config.node_id);
+        for controller in others {
             let range = controller.features.get(name).copied();
             if let Some(reason) = reason_out_of_range(&format!("Controller {}", controller.id), range, level)
             {
                 return Some(reason);
             }
         }
+
         let known =
             |id: &BrokerId| *id == self.config.node_id || self.latest.cluster.controllers.contains_key(id);
         let missing = self.config.quorum_node_ids.iter().find(|id| !known(id))?;
@@ -212,11 +232,13 @@ impl Controller {
     /// cluster-wide and not per broker.
     fn elr_safety_records(&self) -> Vec<MetadataRecord> {
         const KEY: &str = "min.insync.replicas";
+
         let mut records = Vec::new();
         let cluster = self.latest.configs.get(&ConfigResource::cluster_default());
         if cluster.is_none_or(|configs| !configs.contains_key(KEY)) {
             records.push(cluster_min_insync_replicas(self.static_min_insync_replicas()));
         }
+
         let of_brokers = self.latest.configs.iter().filter(|(resource, configs)| {
             resource.kind == ConfigResourceType::Broker
                 && !resource.name.is_empty()

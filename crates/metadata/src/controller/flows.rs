@@ -38,8 +38,8 @@ impl Controller {
             }
         }
 
-        // The user belongs to the flow that the resource has after the change. Without one, any row removes
-        // it.
+        // The user belongs to the flow that the resource has after the change. If it has none, `next_user`
+        // returns no user for any of the rows, so the first row serves to remove the stored one.
         let with_user = || changes.iter().filter(|change| change.config.has_user);
         let Some(change) = with_user().find(|change| change.other_end().is_some()).or(with_user().next())
         else {
@@ -97,6 +97,8 @@ impl FlowChange<'_> {
         })
     }
 
+    /// Returns the other ends whose rights must be checked: the only one, or those that the change adds to a
+    /// list.
     fn names_to_authorize(&self) -> Vec<&str> {
         let Some(value) = self.other_end() else { return Vec::new() };
         if !validate::is_list(describe::def_of(self.config.kind, self.config.key)) {
@@ -112,7 +114,9 @@ impl FlowChange<'_> {
     fn next_user(&self, access: &dyn TopicAccess) -> Result<Option<String>, ApiError> {
         let key = self.config.key;
         let old = self.old_value(FLOW_USER);
-        // An empty value is the default, and so the same as a deletion.
+
+        // `None` if the change leaves the user alone, and `Some(None)` if it deletes the user. An empty value
+        // is the default, and so the same as a deletion.
         let requested =
             self.values.get(FLOW_USER).map(|user| user.as_deref().filter(|user| !user.is_empty()));
 
@@ -158,7 +162,8 @@ fn sender(access: &dyn TopicAccess) -> Result<Option<String>, ApiError> {
     Ok(user)
 }
 
-/// A super user may name any user, or none, as a restore does.
+/// Returns the value to store for a `user` that a super user has named. It may name any user, or none, as a
+/// restore does.
 fn user_named_by_super_user(user: &str) -> Result<Option<String>, ApiError> {
     if user == NO_FLOW_USER {
         return Ok(None);
@@ -170,7 +175,7 @@ fn user_named_by_super_user(user: &str) -> Result<Option<String>, ApiError> {
     Ok(Some(user.to_owned()))
 }
 
-/// Any other user may name only itself.
+/// Returns the value to store for a `user` that any other sender has named. It may name only itself.
 fn user_named_by_tenant(user: &str, access: &dyn TopicAccess) -> Result<Option<String>, ApiError> {
     let own = sender(access)?.unwrap_or_default();
     if user != own {

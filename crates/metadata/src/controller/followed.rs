@@ -28,6 +28,8 @@ impl Controller {
         access: &dyn TopicAccess,
     ) -> Result<(), ApiError> {
         let result = match values.get(FOLLOWED) {
+            // A mirror writes the list of the followed values together with those values. The list names the
+            // mirror, so the old list is used if the change deletes it.
             Some(list) if access.is_mirror_service() => {
                 let list = list.as_deref().or_else(|| existing.get(FOLLOWED).map(|old| &**old));
                 let mirror = mirror_in(list.unwrap_or_default());
@@ -124,6 +126,7 @@ pub(super) fn update_link_scope(existing: &ConfigMap, values: &mut NewValues, ac
     }
 }
 
+/// Checks that `values` change none of the [`LINK_KEYS`].
 fn check_same_links(existing: &ConfigMap, values: &NewValues) -> Result<(), String> {
     for key in LINK_KEYS {
         if values.get(key).is_some_and(|new| new.as_deref() != existing.get(key).map(|old| &**old)) {

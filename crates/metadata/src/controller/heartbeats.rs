@@ -34,10 +34,12 @@ impl Heartbeats {
             metadata_offset: Offset::UNKNOWN,
             controlled_shutdown_offset: None,
         });
+
         if session.epoch != epoch {
             session.metadata_offset = Offset::UNKNOWN;
             session.controlled_shutdown_offset = None;
         }
+
         session.epoch = epoch;
         session.last_contact = now;
     }

@@ -17,9 +17,10 @@ impl Controller {
             MetadataRecord::RegisterBroker(broker) => {
                 let previous = image.cluster.broker(BrokerId(broker.broker_id));
                 debug_assert!(
-                    previous
-                        .is_none_or(|it| it.epoch.0 < broker.broker_epoch
-                            || it.incarnation_id == broker.incarnation_id),
+                    previous.is_none_or(|previous| {
+                        previous.epoch.0 < broker.broker_epoch
+                            || previous.incarnation_id == broker.incarnation_id
+                    }),
                     "a new incarnation gets a higher broker epoch: {record:?}"
                 );
             }
@@ -58,6 +59,7 @@ fn assert_valid(partition: &PartitionRegistration) {
         partition;
     let is_set = |ids: &[BrokerId]| ids.iter().enumerate().all(|(index, id)| !ids[..index].contains(id));
     let are_replicas = |ids: &[BrokerId]| is_set(ids) && ids.iter().all(|id| replicas.contains(id));
+
     assert!(!replicas.is_empty() && is_set(replicas), "the replicas are distinct: {partition:?}");
     assert!(are_replicas(isr), "the ISR consists of replicas: {partition:?}");
     assert!(!partition.has_leader() || isr.contains(leader), "the leader is in the ISR: {partition:?}");

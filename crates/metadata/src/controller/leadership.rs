@@ -41,16 +41,22 @@ pub(super) struct BrokerTransition {
 }
 
 /// Builder for the `PartitionChangeRecord` of one partition.
+///
+/// `partition` is the current state. The fields from `isr` on are the target state, which starts as a copy of
+/// the current one. The record contains the differences.
 pub(super) struct PartitionChange<'a> {
     partition: &'a PartitionRegistration,
     id: PartitionId,
     metadata_version: MetadataVersion,
+    /// The topic's `min.insync.replicas`, which may exceed the number of replicas.
     min_isr: usize,
     elr_enabled: bool,
     election: Election,
+    /// Whether a broker is active and its replica is online, regardless of the ISR.
     is_acceptable_leader: &'a dyn Fn(BrokerId) -> bool,
     /// The brokers that lead only if no other replica can.
     maintenance: &'a NumberSet,
+    /// A broker whose replica may have lost data, and so is excluded from the ELR.
     unclean_shutdown: Option<BrokerId>,
     isr: Vec<BrokerId>,
     replicas: Vec<BrokerId>,
@@ -58,11 +64,15 @@ pub(super) struct PartitionChange<'a> {
     adding: Vec<BrokerId>,
     elr: Vec<BrokerId>,
     recovery_state: LeaderRecoveryState,
+    /// The log directory of each of `replicas`, in the same order.
     directories: Vec<DirectoryId>,
 }
 
+/// The result of an election.
 struct Elected {
+    /// The leader, which may be the current one, or `BrokerId::NONE`.
     leader: BrokerId,
+    /// Whether the leader may lack committed records.
     is_unclean: bool,
 }
 
@@ -122,29 +132,36 @@ impl PartitionChange<'_> {
             topic_id: self.id.topic_id.0,
             ..Default::default()
         };
+
         self.complete_reassignment();
         self.update_elr();
         self.elect(&mut record);
         self.bump_epoch_for_reassignment(&mut record);
+
+        // `record_elr` must come before the ISR is recorded: it takes an ISR in the record as the sign of an
+        // unclean election.
         self.record_elr(&mut record);
-        if record.isr.is_none()
-            && (!self.isr.is_empty() || self.elr_enabled)
-            && self.isr != self.partition.isr
-        {
+
+        // Without ELR, the last member stays in the ISR, because nothing else would record which replica can
+        // lead.
+        let is_isr_allowed = !self.isr.is_empty() || self.elr_enabled;
+        if record.isr.is_none() && is_isr_allowed && self.isr != self.partition.isr {
             record.isr = Some(ids(&self.isr));
         }
         self.bump_epoch_for_isr_shrink(&mut record);
+
         self.record_last_known_leader(&mut record);
         self.record_assignment(&mut record);
         if self.recovery_state != self.partition.leader_recovery_state {
             record.leader_recovery_state = self.recovery_state.value();
         }
+
         let unchanged = PartitionChangeRecord {
             partition_id: record.partition_id,
             topic_id: record.topic_id,
             ..Default::default()
         };
-        (record != unchanged).then_some(record)
+        if record == unchanged { None } else { Some(record) }
     }
 
     /// Completes the reassignment if all adding replicas are in the ISR and the ISR would not become empty.
@@ -154,21 +171,25 @@ impl PartitionChange<'_> {
         if self.removing.is_empty() && self.adding.is_empty() {
             return;
         }
+
         let without_removed = |ids: &[BrokerId]| -> Vec<BrokerId> {
             ids.iter().copied().filter(|id| !self.removing.contains(id)).collect()
         };
         let isr = without_removed(&self.isr);
         let replicas = without_removed(&self.replicas);
+
         let none_remain = !self.removing.is_empty() && (isr.is_empty() || replicas.is_empty());
         let all_added = self.adding.iter().all(|id| isr.contains(id));
         let shrinks = self.adding.len() < self.removing.len();
         if none_remain || !all_added || (shrinks && !replicas.iter().all(|id| isr.contains(id))) {
             return;
         }
+
         // The removed replicas delete their logs, so enough copies of the acknowledged records must stay.
         if !self.removing.is_empty() && isr.len() < self.min_isr.min(replicas.len()) {
             return;
         }
+
         let directory = |id: &BrokerId| {
             let index = self.replicas.iter().position(|replica| replica == id);
             index.and_then(|index| self.directories.get(index)).copied().unwrap_or(DirectoryId::UNASSIGNED)
@@ -193,6 +214,7 @@ impl PartitionChange<'_> {
             self.elr.clear();
             return;
         }
+
         let candidates = self.partition.elr.iter().chain(&self.partition.isr).copied();
         // A removed replica deletes its log, and starts empty if it is added again, so it must leave the ELR.
         // Apache Kafka keeps it there.
@@ -210,40 +232,55 @@ impl PartitionChange<'_> {
         eligible && (self.is_acceptable_leader)(id)
     }
 
+    /// Chooses the leader for the target state.
     fn elected(&self) -> Elected {
         let clean = |leader| Elected { leader, is_unclean: false };
-        let preferred = self.replicas.first().copied().filter(|_| self.election == Election::Preferred);
+
+        // The candidates in order of priority: the preferred replica if the election asks for it, the current
+        // leader, and then all replicas. A broker in maintenance leads only if no other candidate is valid.
+        let preferred =
+            if self.election == Election::Preferred { self.replicas.first().copied() } else { None };
         let candidates =
             preferred.into_iter().chain([self.partition.leader]).chain(self.replicas.iter().copied());
         let mut valid = candidates.filter(|id| self.is_valid_leader(*id));
-        if let Some(leader) =
-            valid.clone().find(|id| !self.maintenance.contains(id.0)).or_else(|| valid.next())
-        {
+        let outside_maintenance = valid.clone().find(|id| !self.maintenance.contains(id.0));
+        if let Some(leader) = outside_maintenance.or_else(|| valid.next()) {
             return clean(leader);
         }
+
         // The last known leader has more data than any other replica, but may still lack committed records.
-        let last_known = match *self.partition.last_known_elr {
-            [only] if self.elr_enabled && self.elr.is_empty() && self.isr.is_empty() => {
-                Some(only).filter(|_| self.unclean_shutdown != Some(only))
-            }
-            _ => None,
-        };
-        let any = self.replicas.iter().copied().filter(|_| self.election == Election::Unclean);
-        match last_known.into_iter().chain(any).find(|id| (self.is_acceptable_leader)(*id)) {
-            Some(leader) => Elected { leader, is_unclean: true },
-            None => clean(BrokerId::NONE),
+        if let [last_known] = *self.partition.last_known_elr
+            && self.elr_enabled
+            && self.elr.is_empty()
+            && self.isr.is_empty()
+            && self.unclean_shutdown != Some(last_known)
+            && (self.is_acceptable_leader)(last_known)
+        {
+            return Elected { leader: last_known, is_unclean: true };
         }
+
+        if self.election == Election::Unclean
+            && let Some(leader) = self.replicas.iter().copied().find(|id| (self.is_acceptable_leader)(*id))
+        {
+            return Elected { leader, is_unclean: true };
+        }
+
+        clean(BrokerId::NONE)
     }
 
+    /// Runs the election, and writes a change of the leader to `record`.
     fn elect(&mut self, record: &mut PartitionChangeRecord) {
         let Elected { leader, is_unclean } = self.elected();
         if leader == self.partition.leader {
             return;
         }
+
+        // A leader from the ELR becomes the only member of the ISR.
         if self.elr.contains(&leader) {
             self.isr = vec![leader];
             self.elr.retain(|id| *id != leader);
         }
+
         debug_assert!(
             leader == BrokerId::NONE || (self.is_acceptable_leader)(leader),
             "only an active broker is elected"
@@ -252,6 +289,7 @@ impl PartitionChange<'_> {
             is_unclean || leader == BrokerId::NONE || self.isr.contains(&leader),
             "a clean leader has all records"
         );
+
         record.leader = leader.0;
         if is_unclean {
             record.isr = Some(vec![leader.0]);
@@ -261,7 +299,8 @@ impl PartitionChange<'_> {
         }
     }
 
-    /// Bumps the leader epoch if replicas are removed, so that they notice even if the leader is unchanged.
+    /// Bumps the leader epoch if replicas are removed, so that they notice even if the leader is unchanged. A
+    /// record that names a leader bumps the epoch, even if it names the current one.
     fn bump_epoch_for_reassignment(&self, record: &mut PartitionChangeRecord) {
         let all_stay = self.partition.replicas.iter().all(|id| self.replicas.contains(id));
         if record.leader == NO_LEADER_CHANGE && !all_stay {
@@ -277,6 +316,7 @@ impl PartitionChange<'_> {
         {
             return;
         }
+
         let shrinks = record
             .isr
             .as_ref()
@@ -286,7 +326,9 @@ impl PartitionChange<'_> {
         }
     }
 
+    /// Writes a change of the ELR to `record`. An unclean election empties the ELR.
     fn record_elr(&mut self, record: &mut PartitionChangeRecord) {
+        // At this point of `build`, only an unclean election has set the record's ISR.
         let is_unclean = record.isr.is_some();
         if is_unclean || !self.elr_enabled {
             self.elr.clear();
@@ -301,6 +343,7 @@ impl PartitionChange<'_> {
         if !self.elr_enabled {
             return;
         }
+
         let is_known = !self.partition.last_known_elr.is_empty();
         if record.leader == BrokerId::NONE.0 && !is_known {
             record.last_known_elr = Some(vec![self.partition.leader.0]);
@@ -319,6 +362,7 @@ impl PartitionChange<'_> {
                 record.replicas = Some(ids(&self.replicas));
             }
         }
+
         if self.removing != self.partition.removing_replicas {
             record.removing_replicas = Some(ids(&self.removing));
         }
@@ -341,6 +385,11 @@ impl Controller {
         is_affected: impl Fn(PartitionId, &PartitionRegistration) -> bool,
     ) -> Vec<MetadataRecord> {
         let layers = self.layers();
+        let is_lost = |id: BrokerId| [transition.removed, transition.unclean_shutdown].contains(&Some(id));
+        let is_up = |id: BrokerId| {
+            !is_lost(id) && (transition.added == Some(id) || self.latest.cluster.is_active(id))
+        };
+
         let mut records = Vec::new();
         for topic in self.latest.topics.iter() {
             let is_selected = |(index, partition): &(&i32, &Arc<PartitionRegistration>)| {
@@ -350,20 +399,15 @@ impl Controller {
             if affected.peek().is_none() {
                 continue;
             }
+
             let min_isr = self.configured_min_isr(topic, &layers);
             let election = self.automatic_election(topic, &layers);
             for (index, partition) in affected {
-                let is_up = |id: BrokerId| {
-                    let lost = [transition.removed, transition.unclean_shutdown].contains(&Some(id));
-                    !lost && (transition.added == Some(id) || self.latest.cluster.is_active(id))
-                };
                 let is_acceptable = |id: BrokerId| is_up(id) && self.has_online_replica(partition, id);
                 let mut change = self.partition_change(topic.id, *index, partition, min_isr, &is_acceptable);
                 change.election = election;
                 change.unclean_shutdown = transition.unclean_shutdown;
-                change
-                    .isr
-                    .retain(|id| ![transition.removed, transition.unclean_shutdown].contains(&Some(*id)));
+                change.isr.retain(|id| !is_lost(*id));
                 records.extend(change.build().map(MetadataRecord::from));
             }
         }
@@ -381,6 +425,7 @@ impl Controller {
         let min_isr = self.configured_min_isr(topic, &self.layers());
         let is_acceptable =
             |id: BrokerId| self.latest.cluster.is_active(id) && self.has_online_replica(partition, id);
+
         let mut change = self.partition_change(topic.id, index, partition, min_isr, &is_acceptable);
         change.election = election;
         change.build().map(MetadataRecord::from)
@@ -393,6 +438,7 @@ impl Controller {
         broker.zip(directory).is_some_and(|(broker, directory)| broker.has_online_dir(directory))
     }
 
+    /// Returns a builder whose target state is the current state of `partition`.
     pub(super) fn partition_change<'a>(
         &'a self,
         topic_id: TopicId,
@@ -434,6 +480,8 @@ impl Controller {
         }
     }
 
+    /// Returns the type of the elections that the controller starts by itself, which depends on the topic's
+    /// `unclean.leader.election.enable`.
     pub(super) fn automatic_election(&self, topic: &TopicImage, layers: &ConfigLayers) -> Election {
         match self.topic_config(layers, &topic.name, "unclean.leader.election.enable") {
             Some(ConfigValue::Boolean(true)) => Election::Unclean,

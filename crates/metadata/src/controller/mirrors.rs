@@ -31,6 +31,7 @@ impl Controller {
     ) -> Result<(), ApiError> {
         let is_service = context.access.is_mirror_service();
         let Some((mirror, state)) = existing.get(NAME).zip(MirrorState::of(existing)) else {
+            // The topic is no mirror topic. It can become one only when a running mirror creates it.
             let is_new = self.latest.topics.by_name(name).is_none();
             let is_started = |mirror| !MirrorSettings::of(&self.latest.configs, mirror).topics.is_empty();
             return match values.get(NAME).and_then(Option::as_deref) {
@@ -44,21 +45,25 @@ impl Controller {
                 None => Ok(()),
             };
         };
+
         if values.contains_key(NAME) || values.contains_key(SOURCE) {
             return Err(violation(format!(
                 "{NAME} and {SOURCE} cannot be changed. To make the topic writable, run `ottla mirror promote \
                  {mirror} --topic {name}`."
             )));
         }
+
         if state == MirrorState::Stopping && values.contains_key(STATE) {
             return Err(violation(format!("The promotion of {name} has begun, and cannot be taken back.")));
         }
-        if let Some(key) = FOLLOWED_KEYS.into_iter().find(|key| values.contains_key(*key) && !is_service) {
+
+        if !is_service && let Some(key) = FOLLOWED_KEYS.into_iter().find(|key| values.contains_key(*key)) {
             return Err(violation(format!(
                 "{key} of a mirror topic follows its source. To override it, run `ottla mirror start {mirror} \
                  --config {key}=VALUE`."
             )));
         }
+
         if TOPIC_KEYS.iter().any(|key| values.contains_key(*key)) && !context.access.may_control_mirrors() {
             let reason =
                 "To change the state of a mirror topic, the user must be allowed to alter the cluster.";
@@ -84,6 +89,7 @@ impl Controller {
         if !configs.mirrors().contains(mirror) {
             return Err(violation(format!("The mirror {mirror} has ended.")));
         }
+        // `None` is below every epoch, so a claim that is no number always fails.
         if claimed.parse::<i64>().ok() <= synchronizer_epoch(configs, mirror) {
             return Err(violation(format!("The mirror {mirror} has already reached the epoch {claimed}.")));
         }
@@ -110,6 +116,7 @@ impl Controller {
         values: &NewValues,
         context: &RequestContext<'_>,
     ) -> Result<Option<NewValues>, ApiError> {
+        // The value of `STOPPED` is the id of the topic whose promotion ends.
         let Some(id) = values.get(STOPPED) else { return Ok(None) };
         let topic = self.latest.topics.by_name(&resource.name);
         if !context.access.is_mirror_service()
@@ -118,6 +125,7 @@ impl Controller {
         {
             return Err(violation(format!("Only the nodes set {STOPPED}, at the end of a promotion.")));
         }
+
         let keys = TOPIC_KEYS.into_iter().filter(|key| existing.contains_key(*key));
         let mut changes: NewValues = keys.map(|key| (key.to_owned(), None)).collect_map();
 

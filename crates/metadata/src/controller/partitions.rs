@@ -32,6 +32,7 @@ impl Controller {
         for topic in &request.topics {
             *counts.entry(&topic.name).or_default() += 1;
         }
+
         let policies = Policies::of(&self.layers());
         let mut checker = policies.checker();
         let mut random = Random::new(context.seed);
@@ -43,6 +44,7 @@ impl Controller {
             let error_message = error.and_then(|error| error.message);
             results.push(CreatePartitionsTopicResult { name: name.to_string(), error_code, error_message });
         };
+
         for (name, _) in counts.iter().filter(|(_, count)| **count > 1) {
             respond(name, Err(ApiError::invalid_request("Duplicate topic name.")));
         }
@@ -52,14 +54,23 @@ impl Controller {
             } else {
                 Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED.into())
             };
-            respond(&topic.name, result.map(|added| records.extend(added)));
+            match result {
+                Ok(added) => {
+                    records.extend(added);
+                    respond(&topic.name, Ok(()));
+                }
+                Err(error) => respond(&topic.name, Err(error)),
+            }
         }
+
         if request.validate_only {
             records.clear();
         }
         Outcome::atomic(records, CreatePartitionsResponse { throttle_time_ms: 0, results })
     }
 
+    /// Returns the records that grow one topic. `earlier_records` is the number of records for the request's
+    /// earlier topics, which count toward the same limit.
     fn add_partitions(
         &self,
         request: &CreatePartitionsTopic,
@@ -70,6 +81,7 @@ impl Controller {
     ) -> Result<Vec<MetadataRecord>, ApiError> {
         let topic = self.latest.topics.by_name(&request.name);
         let topic = topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+
         // Kafka allows this, and loses the groups and transactions whose ids hash to another partition
         // afterwards.
         if topic_name::is_internal(&request.name) {
@@ -93,16 +105,21 @@ impl Controller {
             )));
         }
         self.check_mirror_growth(&request.name, context)?;
+
         let first = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let additional = additional_count(request, first)?;
         check_count(earlier_records + additional)?;
-        topic_name::validate_partition_count(&request.name, topic.partitions.len() + additional)
+
+        let total = topic.partitions.len() + additional;
+        topic_name::validate_partition_count(&request.name, total)
             .map_err(|reason| ApiError::new(ErrorCode::INVALID_PARTITIONS, reason))?;
-        policies::check_growth(&request.name, topic.partitions.len() + additional, context.access, checker)?;
+        policies::check_growth(&request.name, total, context.access, checker)?;
         context.quota.charge(additional).map_err(quota_exceeded)?;
+
         let replica_lists = match &request.assignments {
             Some(assignments) => {
-                let lists: Vec<&[i32]> = assignments.iter().map(|a| a.broker_ids.as_slice()).collect();
+                let lists: Vec<&[i32]> =
+                    assignments.iter().map(|assignment| assignment.broker_ids.as_slice()).collect();
                 self.check_added_assignments(topic, &lists, additional)?;
                 lists.into_iter().map(|list| list.iter().copied().map(BrokerId).collect()).collect()
             }
@@ -113,6 +130,7 @@ impl Controller {
                     .map_err(|reason| ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, reason))?
             }
         };
+
         let is_manual = request.assignments.is_some();
         let mut records = Vec::with_capacity(additional);
         for (index, replicas) in (first..).zip(replica_lists) {
@@ -121,6 +139,8 @@ impl Controller {
                 self.new_partition(replicas).ok_or_else(|| no_active_replica(is_manual, index, factor))?;
             records.push(partition_record(topic.id, index, &partition).into());
         }
+
+        // The balancer must not move replicas that the user has placed.
         if is_manual {
             let pinned = self.latest.configs.pinned_partitions(&topic.name);
             records.extend(self.pin(&topic.name, &pinned, [first..=request.count - 1]));
@@ -143,6 +163,7 @@ impl Controller {
                 ),
             ));
         }
+
         let factor = usize::try_from(replication_factor(topic)?).unwrap_or(0);
         lists.iter().try_for_each(|list| self.check_manual_assignment(list, Some(factor)))
     }
@@ -179,8 +200,8 @@ fn replication_factor(topic: &TopicImage) -> Result<i16, ApiError> {
         let reason = format!("Invalid state: topic {} appears to have no partitions.", topic.name);
         ApiError::new(ErrorCode::UNKNOWN_SERVER_ERROR, reason)
     })?;
-    Ok(i16::try_from(first.replicas.iter().filter(|id| !first.removing_replicas.contains(id)).count())
-        .unwrap_or(i16::MAX))
+    let remaining = first.replicas.iter().filter(|id| !first.removing_replicas.contains(id));
+    Ok(i16::try_from(remaining.count()).unwrap_or(i16::MAX))
 }
 
 fn no_active_replica(is_manual: bool, index: i32, factor: usize) -> ApiError {

@@ -96,10 +96,14 @@ impl Controller {
         if response.is_some() {
             return Outcome::in_order(records, true);
         }
+
         if self.tasks.preferred.due() <= now {
             let records = self.elections(|_, partition| {
                 (partition.leader != partition.preferred_leader()).then_some(Election::Preferred)
             });
+
+            // After a full round the task stays due, so that the next step continues with the other
+            // partitions.
             if records.len() < ELECTIONS_PER_ROUND_MAX {
                 self.tasks.preferred.not_before = self.next_preferred_round(now);
                 self.tasks.preferred.is_needed =
@@ -107,30 +111,37 @@ impl Controller {
             }
             return Outcome::in_order(records, true);
         }
+
         if self.tasks.unclean.due() <= now {
             let layers = self.layers();
             let records = self.elections(|topic, partition| {
                 let is_allowed = || self.automatic_election(topic, &layers) == Election::Unclean;
                 (!partition.has_leader() && is_allowed()).then_some(Election::Unclean)
             });
+
             if records.len() < ELECTIONS_PER_ROUND_MAX {
                 self.tasks.unclean.not_before = self.next_unclean_round(now);
                 self.tasks.unclean.is_needed = self.has_partition(|partition| !partition.has_leader());
             }
             return Outcome::in_order(records, true);
         }
+
         if self.tasks.maintenance.due() <= now {
-            let records =
-                self.elections(|_, it| self.maintenance.contains(it.leader.0).then_some(Election::Online));
+            let records = self.elections(|_, partition| {
+                self.maintenance.contains(partition.leader.0).then_some(Election::Online)
+            });
+
             // A controller whose disk is full must not retry in a busy loop.
             self.tasks.maintenance =
                 Schedule { is_needed: !records.is_empty(), not_before: now + MAINTENANCE_DELAY };
             return Outcome::in_order(records, true);
         }
+
         if self.tasks.growth.due() <= now {
             self.tasks.growth.is_needed = false;
             return Outcome::in_order(self.grow_internal_topics(), true);
         }
+
         Outcome::unchanged(false)
     }
 
@@ -148,6 +159,7 @@ impl Controller {
         preferred.due().min(unclean.due()).min(growth.due()).min(maintenance.due())
     }
 
+    /// Schedules the first round of each task, for a controller that becomes active at `now`. O(partitions).
     pub(super) fn schedule_periodic_tasks(&mut self, now: Monotonic) {
         self.tasks = PeriodicTasks {
             preferred: Schedule { is_needed: false, not_before: self.next_preferred_round(now) },
@@ -155,6 +167,7 @@ impl Controller {
             growth: Schedule { is_needed: self.has_growing_topics(), not_before: now + GROWTH_DELAY },
             maintenance: Schedule { is_needed: false, not_before: now + MAINTENANCE_DELAY },
         };
+
         self.update_maintenance();
         for partition in self.latest.topics.iter().flat_map(|topic| topic.partitions.values()) {
             self.tasks.partition_changed(partition);
@@ -185,7 +198,8 @@ impl Controller {
         now + self.duration("leader.imbalance.check.interval.seconds", 1000)
     }
 
-    /// Returns the value of a duration key whose unit is `unit_ms` milliseconds.
+    /// Returns the value of a duration key whose unit is `unit_ms` milliseconds, or five minutes if it has
+    /// none.
     fn duration(&self, key: &str, unit_ms: u64) -> Duration {
         let units = match broker_def(key).and_then(|def| self.layers().value(def)) {
             Some(ConfigValue::Long(units)) => units.max(1).unsigned_abs(),

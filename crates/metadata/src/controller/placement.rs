@@ -26,6 +26,7 @@ pub(super) fn place(
     random: &mut Random,
 ) -> Result<Vec<Vec<BrokerId>>, String> {
     let mut racks = RackList::new(brokers, random);
+
     let Ok(replica_count @ 1..) = usize::try_from(replication_factor) else {
         return Err(format!(
             "Invalid replication factor {replication_factor}: the replication factor must be positive."
@@ -41,16 +42,22 @@ pub(super) fn place(
             racks.total_count
         ));
     }
+
     Ok((0..partition_count).map(|_| racks.place(replica_count, random)).collect())
 }
 
-/// The fenced or the unfenced brokers of one rack. In each epoch the iteration restarts, one broker later
-/// than in the previous epoch.
+/// The fenced or the unfenced brokers of one rack.
+///
+/// An *epoch* is the placement of one partition. In each epoch the iteration restarts, one broker later than
+/// in the previous epoch: for example `1, 2, 3`, then `2, 3, 1`.
 #[derive(Debug, Default)]
 struct BrokerList {
     brokers: Vec<BrokerId>,
+    /// The epoch of the last call of `next`.
     epoch: usize,
+    /// Number of brokers that `next` has returned in this epoch.
     index: usize,
+    /// Position in `brokers` at which this epoch starts.
     offset: usize,
 }
 
@@ -62,15 +69,18 @@ impl BrokerList {
         }
     }
 
+    /// Returns the next broker for the partition of `epoch`, or `None` if that partition has had all of them.
     fn next(&mut self, epoch: usize) -> Option<BrokerId> {
         if self.brokers.is_empty() {
             return None;
         }
+
         if self.epoch != epoch {
             self.epoch = epoch;
             self.index = 0;
             self.offset = (self.offset + 1) % self.brokers.len();
         }
+
         if self.index >= self.brokers.len() {
             return None;
         }
@@ -110,11 +120,13 @@ impl RackList {
             total_count += 1;
             unfenced_count += usize::from(!broker.is_fenced);
         }
+
         let mut racks: Vec<Rack> = racks.into_values().collect();
         for rack in &mut racks {
             rack.fenced.initialize(random);
             rack.unfenced.initialize(random);
         }
+
         let offset = if racks.is_empty() { 0 } else { random.below(racks.len()) };
         Self { racks, total_count, unfenced_count, epoch: 0, offset }
     }
@@ -129,6 +141,9 @@ impl RackList {
         if self.offset == self.racks.len() {
             self.offset = 0;
         }
+
+        // The first replica is the preferred leader, so it goes to the first rack that has an unfenced
+        // broker.
         let mut replicas = Vec::with_capacity(replica_count);
         let mut first_rack = self.offset;
         loop {
@@ -138,6 +153,9 @@ impl RackList {
             }
             first_rack = (first_rack + 1) % self.racks.len();
         }
+
+        // The other replicas go to the racks in turn. A rack offers its fenced brokers after its unfenced
+        // ones.
         let mut skipped = Some(first_rack);
         let mut index = self.offset;
         while replicas.len() < replica_count {
@@ -151,6 +169,7 @@ impl RackList {
             }
             index = (index + 1) % self.racks.len();
         }
+
         self.epoch += 1;
         self.offset += 1;
         replicas

@@ -23,11 +23,13 @@ impl Controller {
         if let Err(code) = self.check_broker_epoch(request.broker_id, request.broker_epoch) {
             return reject(code);
         }
+
         let first = self.next_producer_id();
         let Some(next) = first.checked_add(i64::from(PRODUCER_ID_BLOCK_SIZE)) else {
             // No real cluster exhausts 9.2 × 10¹⁸ ids, but a forged log could claim to have.
             return reject(ErrorCode::UNKNOWN_SERVER_ERROR);
         };
+
         let record = ProducerIdsRecord {
             broker_id: request.broker_id,
             broker_epoch: request.broker_epoch,

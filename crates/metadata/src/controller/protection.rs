@@ -25,7 +25,9 @@ const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 const PINNED_KEYS: [&str; 3] = [CLEANUP_POLICY, "retention.bytes", "retention.ms"];
 
 impl Controller {
-    /// Errors: `POLICY_VIOLATION` if the topic `name` is protected, and so cannot be deleted.
+    /// Checks that the protection of the topic `name` does not forbid its deletion.
+    ///
+    /// Errors: `POLICY_VIOLATION` if the topic is protected.
     pub(super) fn check_unprotected(&self, name: &str) -> Result<(), ApiError> {
         if is_protected(&self.topic_overrides(name)) {
             return Err(violation(rejection(name, "delete it")));
@@ -111,8 +113,9 @@ impl Controller {
         let def = topic_def(key)?;
         let static_config = &self.config.static_config;
 
-        // The file of a dedicated controller usually lacks the brokers' defaults. Its seven days would delete
-        // the records of brokers that have `log.retention.hours=-1`.
+        // The configuration file of a dedicated controller usually lacks the brokers' defaults. For example,
+        // the controller would take the built-in retention of seven days, which would delete the records of
+        // brokers that have `log.retention.hours=-1`.
         let has_brokers_file =
             static_config.get("process.roles").is_none_or(|roles| roles.contains("broker"));
 
@@ -171,6 +174,7 @@ pub(super) fn applied(existing: &ConfigMap, values: &NewValues) -> ConfigMap {
     overrides
 }
 
+/// Checks a change that ends the protection. It needs `ALTER` on the cluster, and must change nothing else.
 fn check_lifting(name: &str, values: &NewValues, access: &dyn TopicAccess) -> Result<(), ApiError> {
     if !access.is_allowed(AclOperation::Alter, ResourceType::Cluster, CLUSTER_NAME) {
         let reason =

@@ -26,6 +26,11 @@ const USER: &str = "user";
 const CLIENT_ID: &str = "client-id";
 const IP: &str = "ip";
 
+// The values of `MatchType` in a component of a DescribeClientQuotas request.
+const MATCH_TYPE_EXACT: i8 = 0;
+const MATCH_TYPE_DEFAULT: i8 = 1;
+const MATCH_TYPE_SPECIFIED: i8 = 2;
+
 /// Quota keys of users and client ids, each with its maximum integer value, or `None` if it may be
 /// fractional.
 const USER_AND_CLIENT_KEYS: [(&str, Option<f64>); 4] = [
@@ -55,6 +60,7 @@ impl Controller {
             });
             let result = altered.map(|altered| records.extend(altered));
             let (error_code, error_message) = code_and_message(&result);
+
             let entity = |data: &RequestEntity| ResponseEntity {
                 entity_type: data.entity_type.clone(),
                 entity_name: data.entity_name.clone(),
@@ -62,12 +68,14 @@ impl Controller {
             let entity = entry.entity.iter().map(entity).collect();
             entries.push(ResponseEntry { error_code, error_message, entity });
         }
+
         if request.validate_only {
             records.clear();
         }
         Outcome::atomic(records, AlterClientQuotasResponse { throttle_time_ms: 0, entries })
     }
 
+    /// Returns the records for the quotas of `entity` that `entry` changes.
     fn alter_entity(
         &self,
         entity: &ClientQuotaEntity,
@@ -75,6 +83,7 @@ impl Controller {
     ) -> Result<Vec<MetadataRecord>, ApiError> {
         let keys = keys_of(entity)?;
         let current = self.latest.client_quotas.get(entity);
+
         let mut names = BTreeSet::new();
         let mut records = Vec::new();
         for op in &entry.ops {
@@ -83,6 +92,7 @@ impl Controller {
                     format!("Duplicate quota key {} not updating quota for this entity {entity:?}", op.key);
                 return Err(ApiError::invalid_request(reason));
             }
+
             let before = current.and_then(|quotas| quotas.get(op.key.as_str())).copied();
             let changes = if op.remove {
                 before.is_some()
@@ -121,12 +131,15 @@ fn checked_entity(data: &[RequestEntity]) -> Result<ClientQuotaEntity, ApiError>
             return reject(format!("Invalid client quota entity, duplicate entity entry {entity_type}"));
         }
     }
+
     if entries.is_empty() {
         return reject("Invalid empty client quota entity".into());
     }
     Ok(ClientQuotaEntity { entries })
 }
 
+/// Returns the quota keys that `entity` can have. Errors: it has an invalid IP address, or combines one with
+/// another entity type.
 fn keys_of(entity: &ClientQuotaEntity) -> Result<&'static [(&'static str, Option<f64>)], ApiError> {
     let Some(ip) = entity.entries.get(IP) else { return Ok(&USER_AND_CLIENT_KEYS) };
     if entity.entries.len() > 1 {
@@ -134,6 +147,7 @@ fn keys_of(entity: &ClientQuotaEntity) -> Result<&'static [(&'static str, Option
             "Invalid quota entity combination, IP entity shouldnot be combined with User or ClientId",
         ));
     }
+
     // Kafka resolves host names here, but the controller must not block on DNS.
     if let Some(ip) = ip.as_ref().filter(|ip| ip.parse::<IpAddr>().is_err()) {
         return Err(ApiError::invalid_request(format!("{ip} is not a valid IP or resolvable host.")));
@@ -149,6 +163,7 @@ fn check_value(keys: &[(&str, Option<f64>)], key: &str, value: f64) -> Result<()
     if value.is_nan() || value <= 0.0 {
         return reject(format!("Quota {key} must be greater than 0"));
     }
+
     let Some(max) = integer_max else { return Ok(()) };
     if value > *max {
         let kind = if *max > f64::from(i32::MAX) { "a LONG" } else { "an INT" };
@@ -194,8 +209,9 @@ pub fn describe_client_quotas(
     }
 }
 
+/// The filter of a DescribeClientQuotas request.
 struct Filter {
-    /// Entity types that must be present with exactly this name.
+    /// Entity types that must be present with exactly this name. `None` is the default entity.
     exact: BTreeMap<String, Option<String>>,
     /// Entity types that must be present, with any name.
     specified: BTreeSet<String>,
@@ -208,6 +224,7 @@ impl Filter {
         let reject = |reason: String| Err(ApiError::invalid_request(reason));
         let mut filter =
             Self { exact: BTreeMap::new(), specified: BTreeSet::new(), is_strict: request.strict };
+
         for component in &request.components {
             let entity_type = &component.entity_type;
             if entity_type.is_empty() {
@@ -222,27 +239,28 @@ impl Filter {
                 let reason = format!("Unsupported entity type {entity_type}");
                 return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, reason));
             }
+
             match (component.match_type, &component.r#match) {
-                (0, Some(name)) => {
+                (MATCH_TYPE_EXACT, Some(name)) => {
                     filter.exact.insert(entity_type.clone(), Some(name.clone()));
                 }
-                (0, None) => {
+                (MATCH_TYPE_EXACT, None) => {
                     return reject(
                         "Request specified MATCH_TYPE_EXACT, but set match string to null.".into(),
                     );
                 }
-                (1, None) => {
+                (MATCH_TYPE_DEFAULT, None) => {
                     filter.exact.insert(entity_type.clone(), None);
                 }
-                (1, Some(_)) => {
+                (MATCH_TYPE_DEFAULT, Some(_)) => {
                     return reject(
                         "Request specified MATCH_TYPE_DEFAULT, but also specified a match string.".into(),
                     );
                 }
-                (2, None) => {
+                (MATCH_TYPE_SPECIFIED, None) => {
                     filter.specified.insert(entity_type.clone());
                 }
-                (2, Some(_)) => {
+                (MATCH_TYPE_SPECIFIED, Some(_)) => {
                     return reject(
                         "Request specified MATCH_TYPE_SPECIFIED, but also specified a match string.".into(),
                     );
@@ -250,6 +268,7 @@ impl Filter {
                 (other, _) => return reject(format!("Unknown match type {other}")),
             }
         }
+
         if filter.has(IP) && (filter.has(USER) || filter.has(CLIENT_ID)) {
             return reject(
                 "Invalid entity filter component combination. IP filter component should not be used with user or \

@@ -39,11 +39,14 @@ impl Controller {
         let allow_replication_factor_change = request.allow_replication_factor_change;
         let policies = Policies::of(&self.layers());
         let mut checker = policies.checker();
+
         let mut records = Vec::new();
         let mut changed = BTreeSet::new();
-        let mut placed = BTreeMap::<_, Vec<_>>::new();
-        let responses = request.topics.iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|requested| {
+        let mut to_pin = BTreeMap::<_, Vec<_>>::new();
+        let mut responses = Vec::new();
+        for topic in &request.topics {
+            let mut partitions = Vec::new();
+            for requested in &topic.partitions {
                 let record =
                     self.reassign(&topic.name, requested, allow_replication_factor_change, &mut checker);
                 let index = requested.partition_index;
@@ -56,20 +59,29 @@ impl Controller {
                         records.push(record);
                         Ok(())
                     }
-                    unchanged => unchanged.map(drop),
+                    Ok(None) => Ok(()),
+                    Err(error) => Err(error),
                 };
+
                 if result.is_ok() && requested.replicas.is_some() && !request.ottla_is_planned {
-                    placed.entry(key.0).or_default().push(index..=index);
+                    to_pin.entry(topic.name.as_str()).or_default().push(index..=index);
                 }
+
                 let (error_code, error_message) = code_and_message(&result);
-                ReassignablePartitionResponse { partition_index: index, error_code, error_message }
-            });
-            ReassignableTopicResponse { name: topic.name.clone(), partitions: partitions.collect() }
-        });
-        let responses = responses.collect();
+                partitions.push(ReassignablePartitionResponse {
+                    partition_index: index,
+                    error_code,
+                    error_message,
+                });
+            }
+            responses.push(ReassignableTopicResponse { name: topic.name.clone(), partitions });
+        }
+
+        // The pins precede the reassignments, because a broker throttles a new replica unless its partition
+        // is pinned.
         let pin = |(topic, indexes)| self.pin(topic, &self.latest.configs.pinned_partitions(topic), indexes);
-        // A broker throttles a new replica unless it is pinned.
-        records.splice(..0, placed.into_iter().filter_map(pin));
+        records.splice(..0, to_pin.into_iter().filter_map(pin));
+
         let response = AlterPartitionReassignmentsResponse {
             allow_replication_factor_change,
             responses,
@@ -78,6 +90,7 @@ impl Controller {
         Outcome::atomic(records, response)
     }
 
+    /// Starts, replaces or cancels the reassignment of one partition. Returns `None` if nothing changes.
     fn reassign(
         &self,
         name: &str,
@@ -86,7 +99,6 @@ impl Controller {
         checker: &mut Checker<'_>,
     ) -> Result<Option<MetadataRecord>, ApiError> {
         let index = requested.partition_index;
-        let epoch = requested.ottla_partition_epoch;
         let unknown = |reason: String| ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, reason);
         let topic = self
             .latest
@@ -96,21 +108,28 @@ impl Controller {
         let partition = topic
             .partition(index)
             .ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;
-        // A balancer may have been paused or replaced since it has decided.
-        if epoch >= 0
+
+        // The balancer sends the partition epoch on which it has based its decision. It may have been paused
+        // or replaced since then, so its request applies only if the partition is unchanged and not pinned.
+        let epoch = requested.ottla_partition_epoch;
+        let is_conditional = epoch >= 0;
+        if is_conditional
             && (epoch != partition.partition_epoch
                 || self.latest.configs.pinned_partitions(name).contains(index))
         {
             return Err(ErrorCode::INVALID_UPDATE_VERSION.into());
         }
+
         match requested.replicas.as_deref() {
             None => self.cancel_reassignment(topic, index, partition),
             Some(target) => {
                 self.check_manual_assignment(target, None)?;
+
                 // A drain may have cordoned a broker since the balancer has decided.
-                if epoch >= 0 && self.adds_cordoned_broker(partition, target) {
+                if is_conditional && self.adds_cordoned_broker(partition, target) {
                     return Err(ErrorCode::INVALID_UPDATE_VERSION.into());
                 }
+
                 if !allow_replication_factor_change {
                     check_replication_factor(partition, target.len())?;
                 }
@@ -125,6 +144,11 @@ impl Controller {
         added.any(|id| self.uncordoned_brokers().all(|broker| broker.id != id))
     }
 
+    /// Returns the record that starts a reassignment to the replicas `target` and replaces any ongoing one,
+    /// or `None` if nothing changes.
+    ///
+    /// For example, a reassignment from `[1, 2, 3]` to `[2, 3, 4]` sets the replicas `[2, 3, 4, 1]`, of which
+    /// 4 is adding and 1 is removing.
     pub(super) fn change_reassignment(
         &self,
         topic: &TopicImage,
@@ -138,21 +162,25 @@ impl Controller {
             left.sort_unstable();
             left
         };
+
         let mut removing = without(&partition.replicas, &target);
         // An adding replica that is no longer in the target is dropped immediately, unless it is in the ISR
         // or ELR: otherwise it has no data that must be kept until the new replicas catch up.
         let is_complete = |id: &BrokerId| partition.isr.contains(id) || partition.elr.contains(id);
         removing.retain(|id| !partition.adding_replicas.contains(id) || is_complete(id));
+
         let mut adding = without(&target, &partition.replicas);
         // Replicas that the previous reassignment was still adding remain adding replicas.
         adding.extend(partition.adding_replicas.iter().copied().filter(|id| target.contains(id)));
         adding.sort_unstable();
+
         let replicas: Vec<_> = target.into_iter().chain(removing.iter().copied()).collect();
         let min_isr = self.configured_min_isr(topic, &self.layers());
         let is_acceptable =
             |id: BrokerId| self.latest.cluster.is_active(id) && self.has_online_replica(partition, id);
         let mut change = self.partition_change(topic.id, index, partition, min_isr, &is_acceptable);
         change.set_replicas(replicas, |id| self.default_directory(id));
+
         // Set both lists even if they are empty, to overwrite those of a replaced reassignment. Apache Kafka
         // keeps the old lists in that case, so a reassignment that is reverted by naming the original
         // replicas never completes. It also forgets replicas that are still being added, and may remove the
@@ -171,13 +199,15 @@ impl Controller {
         if !partition.is_reassigning() {
             return Err(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS.into());
         }
+
         let layers = self.layers();
         let election = self.automatic_election(topic, &layers);
-        let old = |ids: &[BrokerId]| -> Vec<BrokerId> {
+        let without_adding = |ids: &[BrokerId]| -> Vec<BrokerId> {
             ids.iter().copied().filter(|id| !partition.adding_replicas.contains(id)).collect()
         };
-        let replicas = old(&partition.replicas);
-        let mut isr = old(&partition.isr);
+        let replicas = without_adding(&partition.replicas);
+        let mut isr = without_adding(&partition.isr);
+
         if isr.is_empty() {
             // Only adding replicas are in sync, so reverting may lose records.
             let reject = |reason: String| Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, reason));
@@ -193,13 +223,15 @@ impl Controller {
             }
             isr.push(*first);
         }
+
         let min_isr = self.configured_min_isr(topic, &layers);
         if isr.len() < min_isr.min(replicas.len()) && election != Election::Unclean {
             // The adding replicas may hold acknowledged records that too few original replicas have. Remove
             // them only once the original replicas have caught up.
-            let old: Vec<i32> = replicas.iter().map(|id| id.0).collect();
-            return Ok(self.change_reassignment(topic, index, partition, &old));
+            let original: Vec<i32> = replicas.iter().map(|id| id.0).collect();
+            return Ok(self.change_reassignment(topic, index, partition, &original));
         }
+
         let is_acceptable =
             |id: BrokerId| self.latest.cluster.is_active(id) && self.has_online_replica(partition, id);
         let mut change = self.partition_change(topic.id, index, partition, min_isr, &is_acceptable);
@@ -230,13 +262,18 @@ pub fn list_partition_reassignments(
 ) -> ListPartitionReassignmentsResponse {
     let ongoing = |topic: &TopicImage, requested: Option<&[i32]>| {
         let is_requested = |index: &i32| requested.is_none_or(|indexes| indexes.contains(index));
-        let reassigning =
-            topic.partitions.iter().filter(|(index, p)| p.is_reassigning() && is_requested(index));
+        let reassigning = topic
+            .partitions
+            .iter()
+            .filter(|(index, partition)| partition.is_reassigning() && is_requested(index));
         let partitions: Vec<_> =
             reassigning.map(|(index, partition)| ongoing_partition(*index, partition)).collect();
-        (!partitions.is_empty())
-            .then(|| OngoingTopicReassignment { name: topic.name.to_string(), partitions })
+        if partitions.is_empty() {
+            return None;
+        }
+        Some(OngoingTopicReassignment { name: topic.name.to_string(), partitions })
     };
+
     let topics: Vec<_> = match &request.topics {
         None => topics.iter().filter_map(|topic| ongoing(topic, None)).collect(),
         Some(requested) => requested

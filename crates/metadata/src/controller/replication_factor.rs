@@ -19,6 +19,7 @@ impl Controller {
     /// brokers are counted, so that a topic created during an outage does not get too few replicas.
     pub(super) fn automatic_replication_factor(&self, topic: &str, layers: &ConfigLayers) -> Option<usize> {
         let max = layers.automatic_replication_factor_max(topic)?;
+
         // The first broker of a new cluster serves clients a moment before the other seeds have registered.
         let expected = match layers.value(broker_def("ottla.initial.broker.count")?) {
             Some(ConfigValue::Int(count)) => usize::try_from(count).unwrap_or(0),
@@ -44,6 +45,7 @@ impl Controller {
         records
     }
 
+    /// Adds to `records` the reassignments that raise the partitions of `topic` to `factor` replicas.
     fn grow_topic(&self, topic: &TopicImage, factor: usize, records: &mut Vec<MetadataRecord>) {
         let active: Vec<UsableBroker> =
             self.uncordoned_brokers().filter(|broker| !broker.is_fenced).collect();
@@ -51,8 +53,10 @@ impl Controller {
         for id in topic.partitions.values().flat_map(|partition| &partition.replicas) {
             *replica_counts.entry(*id).or_default() += 1;
         }
+
         // Let a reassignment that an operator started complete first.
-        let partitions = topic.partitions.iter().filter(|(_, it)| it.removing_replicas.is_empty());
+        let partitions =
+            topic.partitions.iter().filter(|(_, partition)| partition.removing_replicas.is_empty());
         for (index, partition) in partitions {
             let mut replicas = partition.replicas.clone();
             while replicas.len() < factor {
@@ -60,12 +64,18 @@ impl Controller {
                     let mut holders = replicas.iter().filter_map(|id| self.latest.cluster.broker(*id));
                     holders.any(|holder| holder.rack == broker.rack)
                 };
+
+                // Prefer a rack without a replica, and then the broker with the fewest replicas of this
+                // topic.
                 let candidates = active.iter().filter(|broker| !replicas.contains(&broker.id));
-                let best = candidates.min_by_key(|it| (shares_rack(it), replica_counts.get(&it.id).copied()));
+                let best = candidates
+                    .min_by_key(|broker| (shares_rack(broker), replica_counts.get(&broker.id).copied()));
                 let Some(best) = best else { break };
+
                 *replica_counts.entry(best.id).or_default() += 1;
                 replicas.push(best.id);
             }
+
             // Replaying the records schedules another round, which continues with the remaining partitions.
             if replicas.len() > partition.replicas.len() && records.len() < ELECTIONS_PER_ROUND_MAX {
                 let target: Vec<i32> = replicas.iter().map(|id| id.0).collect();

@@ -24,6 +24,7 @@ impl Controller {
         let Some(config) = topic.configs.iter().find(|config| config.name == RestoredTopic::KEY) else {
             return Ok(None);
         };
+
         // A restore creates the old cluster's ACLs first, which could lock any other principal out.
         if !access.is_super_user() {
             let reason = "Only a super user may restore a cluster.";
@@ -35,14 +36,17 @@ impl Controller {
                  {RESTORE_ENABLE}=true."
             )));
         }
+
         config.value.as_deref().unwrap_or_default().parse().map(Some).map_err(ApiError::invalid_config)
     }
 
     /// Returns the record that skips the producer ids of the old cluster, unless they are skipped already.
     pub(super) fn skip_producer_ids(&self, next_min: i64) -> Option<MetadataRecord> {
         let next_producer_id = next_min.max(self.next_producer_id());
-        let is_raised = self.latest.producer_ids.next_producer_id.is_none_or(|it| it.0 < next_producer_id);
-        is_raised.then(|| ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id }.into())
+        if self.latest.producer_ids.next_producer_id.is_some_and(|stored| stored.0 >= next_producer_id) {
+            return None;
+        }
+        Some(ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id }.into())
     }
 
     /// Returns the first producer id of the next block.
@@ -55,6 +59,7 @@ impl Controller {
         if !self.is_restore_enabled() {
             return next;
         }
+
         let now = self.latest.provenance.last_contained_log_timestamp;
         next.max(now.0.saturating_mul(PRODUCER_ID_BLOCK_SIZE.into()))
     }

@@ -43,6 +43,8 @@ impl Controller {
             let checked = checked.and_then(|()| check_iterations(upsertion.iterations));
             (&upsertion.name, checked.map(|()| credential(upsertion).into()))
         });
+
+        // A user that appears again keeps its first error. If it had none, the repetition is the error.
         let mut users = BTreeMap::<&String, Result<MetadataRecord, ApiError>>::new();
         for (user, altered) in deletions.chain(upsertions) {
             let altered = match users.remove(user) {
@@ -55,10 +57,18 @@ impl Controller {
             };
             users.insert(user, altered);
         }
+
         let mut records = Vec::new();
         let mut results = Vec::new();
         for (user, altered) in users {
-            let (error_code, error_message) = code_and_message(&altered.map(|record| records.push(record)));
+            let result = match altered {
+                Ok(record) => {
+                    records.push(record);
+                    Ok(())
+                }
+                Err(error) => Err(error),
+            };
+            let (error_code, error_message) = code_and_message(&result);
             results.push(AlterUserScramCredentialsResult { user: user.clone(), error_code, error_message });
         }
         Outcome::atomic(records, AlterUserScramCredentialsResponse { throttle_time_ms: 0, results })
@@ -66,13 +76,16 @@ impl Controller {
 
     fn delete_credential(&self, deletion: &ScramCredentialDeletion) -> Result<MetadataRecord, ApiError> {
         self.check_credential(&deletion.name, deletion.mechanism)?;
+
         let key = (ScramMechanism(deletion.mechanism), Arc::from(deletion.name.as_str()));
         if !self.latest.scram.credentials.contains_key(&key) {
             let text = "Attempt to delete a user credential that does not exist";
             return Err(ApiError::new(ErrorCode::RESOURCE_NOT_FOUND, text));
         }
-        Ok(RemoveUserScramCredentialRecord { name: deletion.name.clone(), mechanism: deletion.mechanism }
-            .into())
+
+        let record =
+            RemoveUserScramCredentialRecord { name: deletion.name.clone(), mechanism: deletion.mechanism };
+        Ok(record.into())
     }
 
     fn check_credential(&self, user: &str, mechanism: i8) -> Result<(), ApiError> {
@@ -91,10 +104,11 @@ impl Controller {
 }
 
 fn check_iterations(iterations: i32) -> Result<(), ApiError> {
-    let text = match iterations {
-        few if few < *ITERATIONS.start() => "Too few iterations",
-        many if many > *ITERATIONS.end() => "Too many iterations",
-        _ => return Ok(()),
-    };
-    Err(ApiError::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, text))
+    if iterations < *ITERATIONS.start() {
+        return Err(ApiError::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, "Too few iterations"));
+    }
+    if iterations > *ITERATIONS.end() {
+        return Err(ApiError::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, "Too many iterations"));
+    }
+    Ok(())
 }

@@ -36,9 +36,10 @@ use crate::{topic_name, trash};
 
 /// Maximum total number of partitions in one CreateTopics request.
 const PARTITIONS_PER_REQUEST_MAX: i64 = 10_000;
-/// Number of records from which a batch takes no further deletion, while the trash adds records to each.
+/// Number of records at which a batch of deletions is full. It then rejects further deletions that write or
+/// erase trash entries.
 pub(super) const DELETION_RECORDS_MAX: usize = 8_000;
-/// Bytes of trash entries from which a batch takes no further deletion.
+/// Total size in bytes of the trash entries at which a batch of deletions is full.
 const DELETION_BYTES_MAX: usize = 2 << 20;
 
 impl Controller {
@@ -53,6 +54,7 @@ impl Controller {
         for topic in &request.topics {
             *counts.entry(&topic.name).or_default() += 1;
         }
+
         let layers = self.layers();
         let policies = Policies::of(&layers);
         let mut creation = Creation {
@@ -64,6 +66,7 @@ impl Controller {
             restored: BTreeMap::new(),
             throttle_time_ms: 0,
         };
+
         let is_accepted = |topic: &&CreatableTopic| {
             counts[topic.name.as_str()] == 1
                 && topic.name != topic_name::CLUSTER_METADATA
@@ -78,6 +81,8 @@ impl Controller {
                 accepted.iter().map(|topic| error_result(&topic.name, &error)).collect()
             }
         };
+
+        // Add an error for each topic that was not accepted.
         for (name, _) in counts.iter().filter(|(_, count)| **count > 1) {
             topics.push(error_result(name, &ApiError::invalid_request("Duplicate topic name.")));
         }
@@ -90,6 +95,7 @@ impl Controller {
                 topics.push(error_result(name, &error));
             }
         }
+
         let throttle_time_ms = creation.throttle_time_ms;
         let records = if request.validate_only { Vec::new() } else { creation.records };
         Outcome::atomic(records, CreateTopicsResponse { throttle_time_ms, topics })
@@ -110,12 +116,14 @@ impl Controller {
             records: Vec::new(),
             entry_bytes: 0,
         };
+
         if self.is_deletion_enabled() {
             deletion.resolve(request, context);
             deletion.delete(context);
         } else {
             deletion.reject_all(request, context.api_version);
         }
+
         Random::new(context.seed).shuffle(&mut deletion.responses);
         let Deletion { records, responses, .. } = deletion;
         Outcome::atomic(records, DeleteTopicsResponse { throttle_time_ms: 0, responses })
@@ -126,13 +134,13 @@ impl Controller {
         enabled != Some(ConfigValue::Boolean(false))
     }
 
-    /// Rejects the deletion of a protected topic, and of `__remote_log_metadata` while it is in use. Kafka
-    /// allows it.
+    /// Rejects the deletion of a protected topic, of `__remote_log_metadata` while it is in use (which Kafka
+    /// allows), and of the audit topic while the audit is enabled.
     pub(super) fn check_deletable(&self, name: &str) -> Result<(), ApiError> {
         self.check_unprotected(name)?;
 
         let is_tiered =
-            |configs: &ConfigMap| configs.get("remote.storage.enable").is_some_and(|it| is_true(it));
+            |configs: &ConfigMap| configs.get("remote.storage.enable").is_some_and(|value| is_true(value));
         if name == topic_name::REMOTE_LOG_METADATA
             && (RemoteStorageConfig::is_enabled_in(&self.layers())
                 || self.latest.configs.iter().any(|(_, configs)| is_tiered(configs))
@@ -154,6 +162,7 @@ impl Controller {
     }
 }
 
+/// Returns the number of partitions that `topics` ask for. An invalid, negative count is taken as 0.
 fn total_partitions(topics: &[&CreatableTopic], default_num_partitions: i32) -> i64 {
     let count = |topic: &&CreatableTopic| match (topic.assignments.len(), topic.num_partitions) {
         (0, -1) => i64::from(default_num_partitions),
@@ -183,7 +192,9 @@ struct Creation<'a> {
     checker: Checker<'a>,
     random: Random,
     records: Vec<MetadataRecord>,
+    /// The topics of this request that `ottla restore` creates with their former ids.
     restored: BTreeMap<TopicId, RestoredTopic>,
+    /// The longest throttle time of the topics that exceeded the mutation quota.
     throttle_time_ms: i32,
 }
 
@@ -200,17 +211,23 @@ impl Creation<'_> {
             let reason = "Excessively large number of partitions per request.";
             return Err(ApiError::new(ErrorCode::POLICY_VIOLATION, reason));
         }
+
         let mut results = Vec::with_capacity(topics.len());
         for topic in topics {
             let created = self.create(topic, context);
             results.push(created.unwrap_or_else(|error| error_result(&topic.name, &error)));
             check_record_count(&self.records)?;
         }
+
+        // New producers must not get the ids that occur in the restored topics.
         let next_producer_id = self.restored.values().map(|topic| topic.next_producer_id.0).max();
-        self.records.extend(next_producer_id.and_then(|next| self.controller.skip_producer_ids(next)));
+        if let Some(next_producer_id) = next_producer_id {
+            self.records.extend(self.controller.skip_producer_ids(next_producer_id));
+        }
         Ok(results)
     }
 
+    /// Validates one topic, and adds its records. After an error, no record has been added.
     fn create(
         &mut self,
         topic: &CreatableTopic,
@@ -219,11 +236,15 @@ impl Creation<'_> {
         if has_config(topic, trash::RESTORE_KEY) {
             return self.restore_from_trash(topic, context);
         }
+
         self.check_name(&topic.name)?;
         crate::node_topics::check_creation(topic)
             .map_err(|reason| ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, reason))?;
         let restored = self.controller.restored_topic(topic, context.access, self.layers)?;
-        restored.map_or(Ok(()), |restored| self.check_id(restored.id))?;
+        if let Some(restored) = restored {
+            self.check_id(restored.id)?;
+        }
+
         let (overrides, config_records) = self.configs(topic, context)?;
         let mut partitions =
             if topic.assignments.is_empty() { self.place(topic)? } else { self.assigned(topic)? };
@@ -236,33 +257,32 @@ impl Creation<'_> {
                 &mut self.checker,
             )?;
         }
-        if let Err(exceeded) = context.quota.charge(partitions.len()) {
-            self.throttle_time_ms = self.throttle_time_ms.max(exceeded.throttle_time_ms);
-            return Err(quota_exceeded(exceeded));
-        }
+        self.charge_quota(partitions.len(), context)?;
+
         let topic_id = restored.map_or_else(|| TopicId(self.random.uuid()), |restored| restored.id);
         if let Some(restored) = restored {
-            partitions.iter_mut().for_each(|partition| partition.leader_epoch = restored.leader_epoch);
+            for partition in &mut partitions {
+                partition.leader_epoch = restored.leader_epoch;
+            }
             self.restored.insert(topic_id, restored);
         }
+
         let record = TopicRecord { name: topic.name.clone(), topic_id: topic_id.0 };
         self.records.push(record.into());
+
         // Config records precede the partition records, so that brokers open the logs with the right configs.
         self.records.extend(config_records);
         if restored.is_none() && !topic.assignments.is_empty() {
+            // The balancer must not move replicas that the user has placed.
             let all = 0..=i32::try_from(partitions.len() - 1).unwrap_or(i32::MAX);
             self.records.extend(self.controller.pin(&topic.name, &NumberSet::default(), [all]));
         }
         for (index, partition) in (0..).zip(&partitions) {
             self.records.push(partition_record(topic_id, index, partition).into());
         }
-        Ok(self.created(
-            topic,
-            topic_id,
-            &partitions,
-            &overrides,
-            context.access.may_describe_configs(&topic.name),
-        ))
+
+        let may_describe_configs = context.access.may_describe_configs(&topic.name);
+        Ok(self.created(topic, topic_id, &partitions, &overrides, may_describe_configs))
     }
 
     fn restore_from_trash(
@@ -274,10 +294,7 @@ impl Creation<'_> {
         if !has_config(topic, trash::REPLACE_KEY) {
             self.check_name(&topic.name)?;
         }
-        if let Err(exceeded) = context.quota.charge(restore.partitions.len()) {
-            self.throttle_time_ms = self.throttle_time_ms.max(exceeded.throttle_time_ms);
-            return Err(quota_exceeded(exceeded));
-        }
+        self.charge_quota(restore.partitions.len(), context)?;
 
         self.records.extend(restore.records);
         let may_describe_configs = context.access.may_describe_configs(&topic.name);
@@ -285,19 +302,34 @@ impl Creation<'_> {
         Ok(self.created(topic, entry.topic.id, &restore.partitions, &entry.configs, may_describe_configs))
     }
 
+    /// Charges new partitions to the principal's mutation quota.
+    fn charge_quota(
+        &mut self,
+        partition_count: usize,
+        context: &mut RequestContext<'_>,
+    ) -> Result<(), ApiError> {
+        if let Err(exceeded) = context.quota.charge(partition_count) {
+            self.throttle_time_ms = self.throttle_time_ms.max(exceeded.throttle_time_ms);
+            return Err(quota_exceeded(exceeded));
+        }
+        Ok(())
+    }
+
     fn check_name(&self, name: &str) -> Result<(), ApiError> {
         let invalid = |reason: String| ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, reason);
-        let existing = self.controller.latest.topics.by_name(name);
-        // An existing name also collides with itself. Kafka reports `TOPIC_ALREADY_EXISTS` in that case.
-        let already_exists =
-            || ApiError::new(ErrorCode::TOPIC_ALREADY_EXISTS, format!("Topic '{name}' already exists."));
         topic_name::validate(name).map_err(invalid)?;
-        if existing.is_some() {
-            return Err(already_exists());
+
+        // This precedes the check for collisions, because an existing name also collides with itself. Kafka
+        // reports `TOPIC_ALREADY_EXISTS` in that case.
+        if self.controller.latest.topics.by_name(name).is_some() {
+            let reason = format!("Topic '{name}' already exists.");
+            return Err(ApiError::new(ErrorCode::TOPIC_ALREADY_EXISTS, reason));
         }
+
         if trash::parse_name(name).is_some() || trash::parse_bypass_name(name).is_some() {
             return Err(invalid(format!("The topic name '{name}' is reserved for the trash.")));
         }
+
         if topic_name::has_collision_chars(name) {
             let unified = topic_name::unify_collision_chars(name);
             let colliding = self.controller.colliding_names.get(&unified).and_then(BTreeSet::first);
@@ -331,11 +363,13 @@ impl Creation<'_> {
             let reason = format!("Null value not supported for topic configs: {}", nulls.join(","));
             return Err(ApiError::invalid_config(reason));
         }
+
         let mut values: BTreeMap<&str, &str> = topic
             .configs
             .iter()
-            .map(|c| (c.name.as_str(), c.value.as_deref().unwrap_or_default()))
+            .map(|config| (config.name.as_str(), config.value.as_deref().unwrap_or_default()))
             .collect_map();
+        // This key carries the identity of a restored topic, and is not stored as a config.
         let is_restored = values.remove(RestoredTopic::KEY).is_some();
         let overrides = values.iter().map(|(name, value)| (Arc::from(*name), Arc::from(*value))).collect();
         let changes: Vec<_> = values
@@ -349,6 +383,7 @@ impl Creation<'_> {
         if changes.is_empty() {
             return Ok((overrides, Vec::new()));
         }
+
         let resource = ConfigResource::topic(&topic.name);
         let records = if is_restored {
             self.controller.restore_configs(&resource, &changes)?
@@ -377,6 +412,7 @@ impl Creation<'_> {
         factor.unwrap_or(i16::MAX)
     }
 
+    /// Returns the partitions of a topic whose request lists the replicas.
     fn assigned(&self, topic: &CreatableTopic) -> Result<Vec<PartitionRegistration>, ApiError> {
         let invalid = |reason: String| ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, reason);
         if topic.replication_factor != -1 {
@@ -389,6 +425,7 @@ impl Creation<'_> {
                 "A manual partition assignment was specified, but numPartitions was not set to -1.",
             ));
         }
+
         let mut partitions = BTreeMap::new();
         let mut replication_factor = None;
         for assignment in &topic.assignments {
@@ -398,8 +435,10 @@ impl Creation<'_> {
                     "Found multiple manual partition assignments for partition {index}"
                 )));
             }
+
             self.controller.check_manual_assignment(&assignment.broker_ids, replication_factor)?;
             replication_factor = Some(assignment.broker_ids.len());
+
             let replicas = assignment.broker_ids.iter().copied().map(BrokerId).collect();
             let partition = self.controller.new_partition(replicas).ok_or_else(|| {
                 invalid(format!(
@@ -409,12 +448,14 @@ impl Creation<'_> {
             })?;
             partitions.insert(index, partition);
         }
+
         if !partitions.keys().copied().eq((0..).take(partitions.len())) {
             return Err(invalid("partitions should be a consecutive 0-based integer sequence".into()));
         }
         Ok(partitions.into_values().collect())
     }
 
+    /// Returns the partitions of a topic whose replicas the controller chooses.
     fn place(&mut self, topic: &CreatableTopic) -> Result<Vec<PartitionRegistration>, ApiError> {
         let invalid_factor = |reason: String| ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, reason);
         if topic.replication_factor < -1 || topic.replication_factor == 0 {
@@ -428,6 +469,7 @@ impl Creation<'_> {
                 "Number of partitions was set to an invalid non-positive value.",
             ));
         }
+
         let count =
             if topic.num_partitions == -1 { self.default_num_partitions() } else { topic.num_partitions };
         let factor = match topic.replication_factor {
@@ -437,6 +479,7 @@ impl Creation<'_> {
         let unable = |reason: &str| {
             invalid_factor(format!("Unable to replicate the partition {factor} time(s): {reason}"))
         };
+
         let mut brokers: Vec<_> = self.controller.usable_brokers().collect();
         if topic.replication_factor == -1
             && self.layers.automatic_replication_factor_max(&topic.name).is_some()
@@ -446,6 +489,7 @@ impl Creation<'_> {
         }
         let count = usize::try_from(count).unwrap_or(0);
         let brokers = self.controller.avoid_full_brokers(brokers, factor);
+
         let placed = placement::place(brokers.into_iter(), count, factor, &mut self.random)
             .map_err(|reason| unable(&reason))?;
         let partitions = placed.into_iter().map(|replicas| self.controller.new_partition(replicas));
@@ -453,6 +497,7 @@ impl Creation<'_> {
         partitions.ok_or_else(|| unable("All brokers are currently fenced or in controlled shutdown."))
     }
 
+    /// Returns the response for a topic that was created.
     fn created(
         &self,
         topic: &CreatableTopic,
@@ -468,6 +513,7 @@ impl Creation<'_> {
             let topic_config_error_code = ErrorCode::TOPIC_AUTHORIZATION_FAILED.into();
             return CreatableTopicResult { topic_config_error_code, ..result };
         }
+
         let configs = describe::topic(overrides, self.layers).into_iter().map(|entry| {
             let def = entry.def.map(|def| self.layers.topic_value(def, overrides));
             CreatableTopicConfigs {
@@ -480,6 +526,7 @@ impl Creation<'_> {
                 is_sensitive: entry.is_sensitive,
             }
         });
+
         let replicas = partitions.first().map_or(0, |partition| partition.replicas.len());
         CreatableTopicResult {
             num_partitions: i32::try_from(partitions.len()).unwrap_or(i32::MAX),
@@ -519,6 +566,7 @@ impl Deletion<'_> {
         } else {
             ErrorCode::TOPIC_DELETION_DISABLED.into()
         };
+
         for name in &request.topic_names {
             self.respond(Some(name), Uuid::ZERO, Err(error.clone()));
         }
@@ -529,6 +577,7 @@ impl Deletion<'_> {
 
     /// Collects the topics to delete in `ids`, and adds an error response for each of the others.
     fn resolve(&mut self, request: &DeleteTopicsRequest, context: &RequestContext<'_>) {
+        // Count how often the request has each name and each id.
         let mut names: BTreeMap<&str, usize> = BTreeMap::new();
         let mut ids: BTreeMap<Uuid, usize> = BTreeMap::new();
         for name in &request.topic_names {
@@ -549,6 +598,7 @@ impl Deletion<'_> {
                 }
             }
         }
+
         for (id, count) in &ids {
             self.resolve_id(*id, *count, context);
         }
@@ -557,6 +607,7 @@ impl Deletion<'_> {
         }
     }
 
+    /// Resolves an `id` that the request has `count` times.
     fn resolve_id(&mut self, id: Uuid, count: usize, context: &RequestContext<'_>) {
         if count > 1 {
             return self.respond(None, id, Err(ApiError::invalid_request("Duplicate topic id.")));
@@ -564,14 +615,17 @@ impl Deletion<'_> {
         let Some(topic) = self.controller.latest.topics.by_id(TopicId(id)).cloned() else {
             return self.respond(None, id, Err(ErrorCode::UNKNOWN_TOPIC_ID.into()));
         };
+
         if context.access.may_delete(&topic.name) {
             self.ids.insert(topic.id, Arc::clone(&topic.name));
         } else {
-            let shown = context.access.may_describe(&topic.name).then_some(&*topic.name);
+            // The response must not reveal the name of a topic that the principal may not describe.
+            let shown = if context.access.may_describe(&topic.name) { Some(&*topic.name) } else { None };
             self.respond(shown, id, Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED.into()));
         }
     }
 
+    /// Resolves a `name` that the request has `count` times. `ids` are the topic ids in the request.
     fn resolve_name(
         &mut self,
         name: &str,
@@ -579,11 +633,13 @@ impl Deletion<'_> {
         ids: &BTreeMap<Uuid, usize>,
         context: &RequestContext<'_>,
     ) {
-        let reject = |error: ApiError| Err(error);
         if count > 1 {
             let error = ApiError::invalid_request("Duplicate topic name.");
-            return self.respond(Some(name), Uuid::ZERO, reject(error));
+            return self.respond(Some(name), Uuid::ZERO, Err(error));
         }
+
+        // Two forms of reserved names stand for a topic id. One erases an entry of the trash, and the other
+        // deletes a live topic without the trash.
         if let Some(id) = trash::parse_name(name) {
             let purged = self.controller.purge_records(id, context.access);
             let result = purged.and_then(|records| self.add_records(records));
@@ -592,25 +648,25 @@ impl Deletion<'_> {
         if let Some(id) = trash::parse_bypass_name(name) {
             return self.resolve_bypass(id, context);
         }
-        let denied = || reject(ErrorCode::TOPIC_AUTHORIZATION_FAILED.into());
+
+        // The permission is checked first, so that the error does not reveal whether the topic exists.
+        let denied = || Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED.into());
         if !context.access.may_describe(name) {
             return self.respond(Some(name), Uuid::ZERO, denied());
         }
         let Some(topic) = self.controller.latest.topics.by_name(name).cloned() else {
-            return self.respond(
-                Some(name),
-                Uuid::ZERO,
-                reject(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.into()),
-            );
+            return self.respond(Some(name), Uuid::ZERO, Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.into()));
         };
         if !context.access.may_delete(name) {
             return self.respond(Some(name), Uuid::ZERO, denied());
         }
+
+        // A topic that the request has both by name and by id is not deleted.
         if ids.contains_key(&topic.id.0) {
             self.ids.remove(&topic.id);
             let error =
                 ApiError::invalid_request("The provided topic name maps to an ID that was already supplied.");
-            return self.respond(Some(name), topic.id.0, reject(error));
+            return self.respond(Some(name), topic.id.0, Err(error));
         }
         self.ids.insert(topic.id, Arc::clone(&topic.name));
     }
@@ -658,6 +714,8 @@ impl Deletion<'_> {
         self.add_records(records)
     }
 
+    /// Adds the records of one deletion or purge to the batch.
+    ///
     /// Errors: `THROTTLING_QUOTA_EXCEEDED` if the entries of the trash have filled the batch. Kafka's admin
     /// client then sends another request for the remaining topics.
     fn add_records(&mut self, records: Vec<MetadataRecord>) -> Result<(), ApiError> {

@@ -59,6 +59,7 @@ impl Controller {
             expires_at: Timestamp(context.now.wall.0.saturating_add(config.retention_ms)),
             offset: self.next_offset(),
         };
+
         let weight_max = config.partitions_max.min(ENTRY_WEIGHT_MAX);
         if entry.weight() > weight_max || self.would_be_evicted(&entry, &config) {
             let name = &topic.name;
@@ -139,8 +140,11 @@ impl Controller {
         };
 
         let id = entry.topic.id;
+
+        // All partitions continue with one leader epoch, above any that the topic has had.
         let epochs = entry.topic.partitions.values().map(|partition| partition.leader_epoch.0);
         let epoch = LeaderEpoch(epochs.max().unwrap_or(0).saturating_add(1));
+
         records.extend(self.latest.trash.removal_records(id));
         records.extend(trash::restore_records(id, epoch, entry.topic.partitions.len()));
         records.push(TopicRecord { name: topic.name.clone(), topic_id: id.0 }.into());
@@ -215,6 +219,8 @@ impl Controller {
             && self.entries_without_room(Some(entry), config).contains(&entry.topic.id)
     }
 
+    /// Returns the entries to erase so that the rest, including a `new` one, fit the trash's limit of
+    /// partitions.
     fn entries_without_room(&self, new: Option<&TrashEntry>, config: &TrashConfig) -> Vec<TopicId> {
         let entries = self.latest.trash.entries().map(|entry| &**entry).chain(new);
         let occupants: Vec<_> =
@@ -259,9 +265,10 @@ impl Controller {
 
     /// Applies to a partition of the trash what has happened to its brokers since the deletion.
     ///
-    /// No record is committed in the trash, so each member of the ISR and the ELR stays eligible until an
-    /// unclean shutdown, as in a live partition. If all have had one, the active ones stay eligible: they
-    /// have checked their directories in the trash, and give way if those may lack records.
+    /// No record is committed in the trash, so each member of the ISR and the ELR stays eligible to lead
+    /// until its broker has an unclean shutdown, as in a live partition. If every member has had one, the
+    /// members on unfenced brokers stay eligible. Such a broker has checked its directories in the trash, and
+    /// gives up the leadership if they may lack records.
     fn thaw(
         &self,
         entry: &TrashEntry,
@@ -306,6 +313,8 @@ pub(super) fn has_config(topic: &CreatableTopic, key: &str) -> bool {
     topic.configs.iter().any(|config| config.name == key)
 }
 
+/// Checks that a request to restore `topic` does not define the topic.
+///
 /// Errors: the request defines partitions, replicas or configs, which a restore would ignore.
 fn check_has_no_definition(topic: &CreatableTopic) -> Result<(), ApiError> {
     let has_layout =

@@ -64,7 +64,7 @@ impl Filter<'_> {
         acls.by_id().iter().map(|(id, acl)| (*id, &**acl)).filter(|(_, acl)| self.matches(acl))
     }
 
-    /// Errors: `INVALID_REQUEST` if a field has an unknown code.
+    /// Checks the filter's codes. Errors: `INVALID_REQUEST` if a field has an unknown code.
     pub(super) fn check(&self) -> Result<(), ApiError> {
         let is_among = |code, known: RangeInclusive<i8>| code == ANY || known.contains(&code);
         if !is_among(self.resource_type, RESOURCE_TYPES) || !is_among(self.pattern_type, MATCH..=PREFIXED) {
@@ -78,7 +78,7 @@ impl Filter<'_> {
 
     /// Returns the resource name that every match must have, if there is one.
     pub(super) fn exact_name(&self) -> Option<&str> {
-        self.resource_name.filter(|_| self.pattern_type != MATCH)
+        if self.pattern_type == MATCH { None } else { self.resource_name }
     }
 
     /// Returns the total length of the filter's strings in bytes.

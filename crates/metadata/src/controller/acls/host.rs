@@ -17,12 +17,14 @@ pub(super) fn validate(host: &str, version: MetadataVersion) -> Result<(), ApiEr
     if host.is_empty() {
         return Err(ApiError::invalid_request("Host pattern cannot be null or empty"));
     }
+
     let Some((address, prefix)) = host.split_once('/') else { return Ok(()) };
     if !version.is_cidr_acl_supported() {
         let needed = MetadataVersion::IBP_4_4_IV1;
         let message = format!("CIDR-based ACL host patterns require metadata version {needed} or higher.");
         return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message));
     }
+
     let checked = if host.contains(':') { check_ipv6(address, prefix) } else { check_ipv4(address, prefix) };
     checked.map_err(|reason| ApiError::invalid_request(format!("Invalid CIDR notation '{host}': {reason}")))
 }
@@ -31,12 +33,13 @@ pub(super) fn validate(host: &str, version: MetadataVersion) -> Result<(), ApiEr
 fn check_ipv4(address: &str, prefix: &str) -> Result<(), String> {
     let number = |text: &str, digits_max: usize| {
         let is_number = text.len() <= digits_max && text.bytes().all(|byte| byte.is_ascii_digit());
-        text.parse::<u16>().ok().filter(|_| is_number)
+        if is_number { text.parse::<u16>().ok() } else { None }
     };
     let octets: Option<Vec<_>> = address.splitn(4, '.').map(|octet| number(octet, 3)).collect();
     let (Some(&[a, b, c, d]), Some(length)) = (octets.as_deref(), number(prefix, 2)) else {
         return Err(format!("Could not parse [{address}/{prefix}]"));
     };
+
     let limits = [(a, 255), (b, 255), (c, 255), (d, 255), (length, 32)];
     match limits.into_iter().find(|(value, max)| value > max) {
         Some((value, max)) => Err(format!("Value [{value}] not in range [0,{max}]")),
@@ -53,6 +56,7 @@ fn check_ipv6(address: &str, prefix: &str) -> Result<(), String> {
         Ok(_) => return reject("prefix length must be between 0 and 128"),
         Err(_) => return reject("invalid prefix length"),
     }
+
     let bare = address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(address);
     let zoned = bare.split_once('%').filter(|(_, zone)| zone.parse::<u32>().is_ok());
     match zoned.map_or(bare, |(bare, _)| bare).parse::<Ipv6Addr>() {
