@@ -58,6 +58,7 @@ impl BootstrapMetadata {
         for feature in &FEATURES {
             levels.insert(feature.name.to_string(), feature.default_level(metadata_version));
         }
+
         for (name, level) in features {
             let feature = feature_by_name(name).ok_or_else(|| {
                 let known: Vec<_> = FEATURES.iter().map(|feature| feature.name).collect();
@@ -68,12 +69,14 @@ impl BootstrapMetadata {
             }
             levels.insert(name.clone(), *level);
         }
+
         for feature in &FEATURES {
             let level = levels.get(feature.name).copied().unwrap_or(0);
             if let Some(reason) = feature.unmet_dependency(level, &levels) {
                 return Err(BootstrapError::UnmetDependency(reason));
             }
         }
+
         let first = feature_level(METADATA_VERSION, metadata_version.level());
         let others = levels.iter().filter(|(name, level)| *name != METADATA_VERSION && **level > 0);
         let records = std::iter::once(first).chain(others.map(|(name, level)| feature_level(name, *level)));
@@ -125,6 +128,7 @@ impl BootstrapMetadata {
         let version =
             MetadataVersion::from_level(self.level(METADATA_VERSION)).unwrap_or(MetadataVersion::MINIMUM);
         let in_transaction = version.is_metadata_transaction_supported();
+
         let mut records = Vec::new();
         if in_transaction {
             records.push(BeginTransactionRecord { name: Some(BOOTSTRAP_TRANSACTION.into()) }.into());

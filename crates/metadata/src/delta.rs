@@ -109,12 +109,14 @@ impl MetadataChanges {
             controllers: differing(&before.cluster.controllers, &after.cluster.controllers),
             ..Self::default()
         };
+
         for topic in before.topics.iter().filter(|topic| after.topics.by_id(topic.id).is_none()) {
             changes.deleted_topics.insert(topic.id, Arc::clone(topic));
         }
         for entry in before.trash.entries().filter(|entry| !after.trash.contains(entry.topic.id)) {
             changes.left_trash.insert(entry.topic.id, Arc::clone(&entry.topic));
         }
+
         for topic in after.topics.iter() {
             let old = before.topics.by_id(topic.id);
             if old.is_some_and(|old| Arc::ptr_eq(old, topic) || old == topic) {
@@ -125,10 +127,12 @@ impl MetadataChanges {
             let partitions = topic.partitions.keys().copied().filter(|index| differs(index)).collect();
             changes.topics.insert(topic.id, TopicChanges { is_new, partitions });
         }
+
         let resources = before.configs.iter().chain(after.configs.iter()).map(|(resource, _)| resource);
         let differs =
             |resource: &&ConfigResource| before.configs.get(resource) != after.configs.get(resource);
         changes.configs = resources.filter(differs).cloned().collect_set();
+
         let entities =
             before.client_quotas.iter().chain(after.client_quotas.iter()).map(|(entity, _)| entity);
         let differs =
@@ -138,6 +142,7 @@ impl MetadataChanges {
     }
 }
 
+/// Returns the ids that are in only one of the maps, or have different values in them.
 fn differing<V: PartialEq>(
     before: &imbl::OrdMap<BrokerId, V>,
     after: &imbl::OrdMap<BrokerId, V>,
@@ -212,6 +217,7 @@ impl MetadataDelta {
                 state.image.replay(record, &mut state.changes)?;
             }
         }
+
         self.transaction.as_mut().unwrap_or(&mut self.state).image.provenance = at;
         Ok(())
     }

@@ -48,9 +48,11 @@ pub fn is_short_for_trash(reserve: u64, total: u64, usable: u64) -> bool {
     usable < (total / 100 * 15).min(50 << 30).max(reserve.saturating_mul(2))
 }
 
-/// Returns the bytes that a trash of `trash_size` must free on such a disk. It may take no more than stays
-/// free, so a small one survives on a disk that is nearly full for other reasons. It must also leave twice
-/// the reserve free.
+/// Returns the bytes that a trash of `trash_size` must free on a disk for which [`is_short_for_trash`] holds.
+///
+/// Afterwards the trash must be no larger than the free space, so a small one survives on a disk that is
+/// nearly full for other reasons. For example, a trash of 200 bytes with 140 free gives up 30, which leaves
+/// 170 of each. The trash must also leave twice the reserve free.
 #[must_use]
 pub fn excess_of_trash(reserve: u64, usable: u64, trash_size: u64) -> u64 {
     let above_free_space = trash_size.saturating_sub(usable).div_ceil(2);

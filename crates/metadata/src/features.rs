@@ -291,6 +291,7 @@ impl FromStr for MetadataVersion {
             Some((second_dot, _)) => &text[..second_dot],
             None => text,
         };
+
         Self::all()
             .rev()
             .filter(|version| version.is_production())
@@ -338,6 +339,7 @@ impl Feature {
         if level < 1 {
             return None;
         }
+
         let metadata_version = levels.get(METADATA_VERSION).copied().unwrap_or(0);
         let name = self.name;
         if metadata_version < MetadataVersion::MINIMUM.level() {
@@ -347,12 +349,14 @@ impl Feature {
                 minimum.level()
             ));
         }
+
         let needed = self.metadata_version_needed;
-        (metadata_version < needed).then(|| {
-            format!(
+        if metadata_version < needed {
+            return Some(format!(
                 "{name} could not be set to {level} because it depends on metadata.version level {needed}"
-            )
-        })
+            ));
+        }
+        None
     }
 }
 
@@ -420,6 +424,7 @@ pub fn supported_features() -> BTreeMap<&'static str, VersionRange> {
         .iter()
         .map(|feature| (feature.name, VersionRange { min: 0, max: feature.latest }))
         .collect_map();
+
     let min = MetadataVersion::MINIMUM.level();
     let max = MetadataVersion::LATEST_PRODUCTION.level();
     supported.insert(METADATA_VERSION, VersionRange { min, max });

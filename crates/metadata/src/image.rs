@@ -104,7 +104,8 @@ impl MetadataImage {
     /// Returns `true` if the cluster can still be returned to ZooKeeper-mode Kafka.
     #[must_use]
     pub fn is_zookeeper_rollback_enabled(&self) -> bool {
-        // The version check spares most clusters the lookup, which every offset commit makes.
+        // Every offset commit calls this. The version is checked first, so that most clusters need no lookup
+        // of the config.
         self.features.metadata_version == Some(crate::features::MetadataVersion::IBP_3_9_IV0)
             && (self.configs.get(&ConfigResource::cluster_default()))
                 .is_some_and(|configs| configs.contains_key(ZOOKEEPER_ROLLBACK_ENABLE))

@@ -1,7 +1,8 @@
 //! The inventory: every kind of state that a cluster holds, and its fate in each operation that copies or
 //! deletes state (docs/decisions/0076).
 //!
-//! The commands take from it what they name as staying behind, and a planned promotion what it must prove.
+//! The commands use it to name the state that stays behind. A planned promotion uses it to find the state
+//! that it must compare with the source.
 
 mod bindings;
 pub mod markdown;

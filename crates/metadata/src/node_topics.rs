@@ -78,6 +78,8 @@ pub fn rejects_writer(topic: &str, client_id: Option<&str>) -> bool {
     find(topic).is_some_and(|definition| client_id != Some(definition.client_id))
 }
 
+/// Checks a request to create `topic`, which may be any topic.
+///
 /// Errors: the name is reserved, and the request differs from the one that a node sends.
 pub(crate) fn check_creation(topic: &CreatableTopic) -> Result<(), String> {
     let Some(definition) = find(&topic.name) else { return Ok(()) };
@@ -90,7 +92,9 @@ pub(crate) fn check_creation(topic: &CreatableTopic) -> Result<(), String> {
     Err(format!("The topic name '{}' is reserved for the nodes.", topic.name))
 }
 
-/// Errors: `topic` is node-owned, and `configs`, which are all its overrides, differ from its definition.
+/// Checks `configs`, which are all overrides of `topic`. The [`PLACEMENT_KEYS`] are ignored.
+///
+/// Errors: `topic` is node-owned, and `configs` differ from its definition.
 pub(crate) fn check_configs(
     topic: &str,
     configs: &std::collections::BTreeMap<String, String>,

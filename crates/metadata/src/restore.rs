@@ -45,11 +45,13 @@ impl FromStr for RestoredTopic {
                 next_producer_id: ProducerId(producer_id.parse().ok()?),
             })
         };
+
         let is_valid = |topic: &Self| {
             topic.id.0.as_u128() >= 100
                 && (1..i32::MAX / 2).contains(&topic.leader_epoch.0)
                 && (0..i64::MAX / 2).contains(&topic.next_producer_id.0)
         };
+
         parse().filter(is_valid).ok_or_else(|| {
             format!("Invalid value for {}: expected a topic id, a leader epoch and a producer id.", Self::KEY)
         })

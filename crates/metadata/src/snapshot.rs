@@ -24,10 +24,12 @@ use crate::image::{MetadataImage, Provenance};
 /// Errors: the records are inconsistent with each other.
 pub fn image_of(snapshot: &Snapshot, mut last_contained: Provenance) -> Result<MetadataImage, DeltaError> {
     last_contained.last_contained_log_timestamp = snapshot.last_contained_log_timestamp;
+
     let mut delta = MetadataDelta::default();
     for record in &snapshot.records {
         delta.replay(last_contained, record)?;
     }
+
     let mut image = delta.apply();
     image.provenance = last_contained;
     Ok(image)

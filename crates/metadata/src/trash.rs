@@ -1,9 +1,9 @@
 //! The trash: deleted topics that can still be restored (docs/decisions/0088).
 //!
-//! A deletion is Kafka's RemoveTopicRecord in any case. With the trash, its batch also stores a
-//! [`TrashEntry`] in the configs of the group [`name_of`] the topic's id, which Apache Kafka keeps without
-//! reading them. The brokers then keep the topic's directories, and a restore creates the topic again with
-//! its old id.
+//! Every deletion writes Kafka's RemoveTopicRecord. With the trash, its batch also stores a [`TrashEntry`] as
+//! the configs of a group, whose name [`name_of`] derives from the topic's id. Apache Kafka keeps these
+//! configs without reading them. The brokers then keep the topic's directories, and a restore creates the
+//! topic again with its old id.
 //!
 //! ```text
 //!            DeleteTopics               DeleteTopics of `name_of(id)`, expiry, or lack of room
@@ -42,11 +42,11 @@ const BYPASS_NAME_PREFIX: &str = "__ottla.purge.";
 
 /// The key that stays while a restored topic exists. Its value is the leader epoch of the restore.
 const RESTORED_EPOCH_KEY: &str = "ottla.trash.restored.epoch";
-/// The key with the number of partitions that the restore has created. It stays for as long.
+/// The key with the number of partitions that the restore has created. It also stays while the topic exists.
 const RESTORED_PARTITIONS_KEY: &str = "ottla.trash.restored.partitions";
 
-/// No topic has this id. Its keys have the epoch of each broker's last registration after an unclean
-/// shutdown.
+/// The id, which no topic has, under which the trash stores one value per broker: the epoch of the broker's
+/// last registration after an unclean shutdown.
 const UNCLEAN_BROKERS: TopicId = TopicId::ZERO;
 
 /// Bytes of configs that weigh as much as one partition.
@@ -80,7 +80,7 @@ pub fn parse_bypass_name(name: &str) -> Option<TopicId> {
 /// Parses a topic id in the one spelling in which it is displayed.
 pub(crate) fn parse_id(text: &str) -> Option<TopicId> {
     let id = TopicId(text.parse().ok()?);
-    (id.to_string() == text).then_some(id)
+    if id.to_string() == text { Some(id) } else { None }
 }
 
 /// Returns the topic whose trash entry `record` writes or removes, or `None` for any other record.
@@ -193,6 +193,8 @@ impl TrashImage {
     /// disks may then have lost writes, or be those of an earlier time.
     #[must_use]
     pub fn was_unclean_since(&self, broker: BrokerId, entry: &TrashEntry) -> bool {
+        // A broker epoch is the offset of the registration in the metadata log, so it compares with the
+        // offset of the deletion.
         let stored = self.stored.get(&UNCLEAN_BROKERS).and_then(|epochs| epochs.get(&*unclean_key(broker)));
         stored.and_then(|epoch| epoch.parse::<i64>().ok()).is_some_and(|epoch| epoch >= entry.offset.0)
     }
@@ -213,7 +215,7 @@ impl TrashImage {
         keys.map(|key| record(id, key, None)).collect()
     }
 
-    /// Returns the ids of which something is stored, although they have no entry.
+    /// Returns the ids that have stored values but no entry, such as those of restored topics.
     pub(crate) fn ids_without_entry(&self) -> impl Iterator<Item = TopicId> {
         self.stored.keys().copied().filter(|id| !self.contains(*id))
     }

@@ -62,7 +62,7 @@ pub struct Endpoint {
 /// Source: Kafka `BrokerRegistration`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerRegistration {
-    /// Node id.
+    /// The broker's `node.id`.
     pub id: BrokerId,
     /// The broker epoch, which identifies this registration.
     pub epoch: BrokerEpoch,
@@ -142,7 +142,7 @@ impl BrokerRegistration {
 /// A controller's registration (KIP-919).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerRegistration {
-    /// Node id.
+    /// The controller's `node.id`.
     pub id: BrokerId,
     /// Id of this incarnation of the controller process.
     pub incarnation_id: Uuid,

@@ -131,11 +131,12 @@ pub type ConfigMap = OrdMap<Arc<str>, Arc<str>>;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ConfigsImage {
     resources: OrdMap<ConfigResource, ConfigMap>,
-    /// The target of each delay topic. It repeats `resources`, for the path of a Produce.
+    /// The target of each delay topic. This index is derived from `resources`, for the path of a Produce.
     delay_targets: OrdMap<Arc<str>, Arc<str>>,
-    /// The mode of each topic whose table is written. It repeats `resources`, for the role of the service.
+    /// The mode of each topic whose table is written. This index is derived from `resources`, for the service
+    /// that writes the tables.
     tables: OrdMap<Arc<str>, TableMode>,
-    /// The mirror of each mirror topic, for the same reason.
+    /// The mirror of each mirror topic. This index is derived from `resources`.
     mirror_topics: OrdMap<Arc<str>, Arc<str>>,
 }
 
@@ -237,11 +238,14 @@ impl ConfigsImage {
     /// Returns the names of the mirrors that have a topic, or a pattern of topics.
     #[must_use]
     pub fn mirrors(&self) -> BTreeSet<&str> {
+        // The settings of a mirror are the configs of a group whose name has the prefix. Those groups are
+        // adjacent.
         let groups = self.resources.range(ConfigResource::group(MIRROR_ID_PREFIX)..);
+        let settings =
+            groups.map_while(|(group, configs)| Some((group.name.strip_prefix(MIRROR_ID_PREFIX)?, configs)));
         let started =
-            groups.map_while(|(it, configs)| Some((it.name.strip_prefix(MIRROR_ID_PREFIX)?, configs)));
-        let started =
-            started.filter(|(_, configs)| configs.contains_key(mirrors::TOPICS)).map(|(name, _)| name);
+            settings.filter(|(_, configs)| configs.contains_key(mirrors::TOPICS)).map(|(name, _)| name);
+
         started.chain(self.mirror_topics.values().map(|name| &**name)).collect_set()
     }
 
@@ -263,6 +267,7 @@ impl ConfigsImage {
                 None => index.remove(&resource.name),
             };
         }
+
         if resource.kind == ConfigResourceType::Topic && key == tables::MODE {
             match value.map_or(TableMode::Off, TableMode::from_name) {
                 TableMode::Off => self.tables.remove(&resource.name),

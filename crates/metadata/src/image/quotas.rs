@@ -123,14 +123,17 @@ impl ClientQuotasImage {
     pub(crate) fn set(&mut self, entity: ClientQuotaEntity, key: &str, value: Option<f64>) {
         let user = entity.entries.get(USER);
         let client_id = entity.entries.get(CLIENT_ID);
-        if let Some(quota_type) = ClientQuotaType::ALL.into_iter().find(|it| it.key() == key)
+        if let Some(quota_type) = ClientQuotaType::ALL.into_iter().find(|kind| kind.key() == key)
             && (user.is_some() || client_id.is_some())
         {
             let limits = &mut self.limits[quota_type as usize];
             let mut by_user = limits.take().unwrap_or_default();
             by_user.update(user, |by_client_id| by_client_id.update(client_id, |limit| *limit = value));
-            *limits = Some(by_user).filter(|by_user| *by_user != ByName::default());
+            if by_user != ByName::default() {
+                *limits = Some(by_user);
+            }
         }
+
         let mut quotas = self.get(&entity).cloned().unwrap_or_default();
         match value {
             Some(value) => quotas.insert(key.into(), value),

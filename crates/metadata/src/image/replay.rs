@@ -148,8 +148,7 @@ impl MetadataImage {
             log_dirs: directories(&record.log_dirs),
             cordoned_log_dirs: record.cordoned_log_dirs.as_deref().map(directories),
         };
-        changes.brokers.insert(broker.id);
-        self.cluster.brokers.insert(broker.id, Arc::new(broker));
+        self.put_broker(broker, changes);
     }
 
     fn change_broker(
@@ -162,6 +161,7 @@ impl MetadataImage {
             field,
             value: value.into(),
         };
+
         let mut broker = self.broker_with_epoch(record.broker_id, record.broker_epoch)?;
         match record.fenced {
             0 => {}
@@ -174,12 +174,14 @@ impl MetadataImage {
             1 => broker.in_controlled_shutdown = true,
             other => return Err(invalid("inControlledShutdown", other)),
         }
+
         if !record.log_dirs.is_empty() {
             broker.log_dirs = directories(&record.log_dirs);
         }
         if let Some(cordoned) = &record.cordoned_log_dirs {
             broker.cordoned_log_dirs = Some(directories(cordoned));
         }
+
         self.put_broker(broker, changes);
         Ok(())
     }
@@ -249,6 +251,7 @@ impl MetadataImage {
         if self.configs.remove_resource(&resource) {
             changes.configs.insert(resource);
         }
+
         // A topic that was created and deleted between two images is not reported at all.
         let change = changes.topics.remove(&id).unwrap_or_default();
         if !change.is_new {
@@ -264,6 +267,7 @@ impl MetadataImage {
     ) -> Result<(), ReplayError> {
         let topic_id = TopicId(record.topic_id);
         let partition = partition_of_record(record)?;
+
         self.update_topic(topic_id, |topic| {
             topic.partitions.insert(record.partition_id, Arc::new(partition));
         })?;
@@ -280,6 +284,7 @@ impl MetadataImage {
         let index = record.partition_id;
         let topic = self.topics.by_id(topic_id).ok_or(ReplayError::UnknownTopic(topic_id))?;
         let before = topic.partition(index).ok_or(ReplayError::UnknownPartition(topic_id, index))?;
+
         let after = merge_partition(topic_id, before, record)?;
         self.update_topic(topic_id, |topic| {
             topic.partitions.insert(index, Arc::new(after));
@@ -288,6 +293,7 @@ impl MetadataImage {
         Ok(())
     }
 
+    /// Empties the ELR and the last known ELR of the topic's partitions. An empty name means all topics.
     fn clear_elr(&mut self, topic_name: &str, changes: &mut MetadataChanges) -> Result<(), ReplayError> {
         let ids: Vec<TopicId> = if topic_name.is_empty() {
             self.topics.iter().map(|topic| topic.id).collect()
@@ -295,30 +301,26 @@ impl MetadataImage {
             let topic = self.topics.by_name(topic_name);
             vec![topic.ok_or_else(|| ReplayError::UnknownTopicName(topic_name.to_string()))?.id]
         };
+
         for topic_id in ids {
             let topic = self.topics.by_id(topic_id).ok_or(ReplayError::UnknownTopic(topic_id))?;
-            let has_elr = |p: &PartitionRegistration| !p.elr.is_empty() || !p.last_known_elr.is_empty();
-            let cleared: Vec<(i32, PartitionRegistration)> = topic
-                .partitions
-                .iter()
-                .filter(|(_, partition)| has_elr(partition))
-                .map(|(index, partition)| {
-                    let mut partition = PartitionRegistration::clone(partition);
-                    partition.elr.clear();
-                    partition.last_known_elr.clear();
-                    partition.partition_epoch = partition.partition_epoch.wrapping_add(1);
-                    (*index, partition)
-                })
-                .collect();
+            let mut cleared = Vec::new();
+            for (index, partition) in &topic.partitions {
+                if partition.elr.is_empty() && partition.last_known_elr.is_empty() {
+                    continue;
+                }
+                let mut partition = PartitionRegistration::clone(partition);
+                partition.elr.clear();
+                partition.last_known_elr.clear();
+                partition.partition_epoch = partition.partition_epoch.wrapping_add(1);
+                cleared.push((*index, partition));
+            }
             if cleared.is_empty() {
                 continue;
             }
-            changes
-                .topics
-                .entry(topic_id)
-                .or_default()
-                .partitions
-                .extend(cleared.iter().map(|(index, _)| *index));
+
+            let topic_changes = changes.topics.entry(topic_id).or_default();
+            topic_changes.partitions.extend(cleared.iter().map(|(index, _)| *index));
             self.update_topic(topic_id, |topic| {
                 for (index, partition) in cleared {
                     topic.partitions.insert(index, Arc::new(partition));
@@ -341,12 +343,15 @@ impl MetadataImage {
         if record.resource_type == 0 {
             return Ok(());
         }
+
+        // The trash is stored in config records, but is not part of the image's configs.
         if let Some(id) = crate::trash::topic_of_record(record) {
             if let Some(entry) = self.trash.set(id, &record.name, record.value.as_deref()) {
                 changes.left_trash.insert(id, Arc::clone(&entry.topic));
             }
             return Ok(());
         }
+
         let kind = ConfigResourceType::from_id(record.resource_type).ok_or(ReplayError::InvalidField {
             record: "ConfigRecord",
             field: "resourceType",
@@ -365,7 +370,9 @@ impl MetadataImage {
             .map(|data| (data.entity_type.clone(), data.entity_name.clone()))
             .collect_map();
         let entity = ClientQuotaEntity { entries };
-        self.client_quotas.set(entity.clone(), &record.key, (!record.remove).then_some(record.value));
+
+        let value = if record.remove { None } else { Some(record.value) };
+        self.client_quotas.set(entity.clone(), &record.key, value);
         changes.client_quotas.insert(entity);
     }
 
@@ -426,12 +433,16 @@ pub(crate) fn merge_partition(
     record: &PartitionChangeRecord,
 ) -> Result<PartitionRegistration, ReplayError> {
     const NO_LEADER_CHANGE: i32 = -2;
+
     let merged = |field: &Option<Vec<i32>>, before: &Vec<BrokerId>| {
         field.as_deref().map_or_else(|| before.clone(), brokers)
     };
+
+    // A record without directories keeps the old ones, unless it changes the number of replicas.
     let replicas = merged(&record.replicas, &before.replicas);
     let listed = record.directories.as_deref().map(directories);
     let kept = if replicas.len() == before.replicas.len() { before.directories.clone() } else { Vec::new() };
+
     let (leader, leader_epoch) = match record.leader {
         NO_LEADER_CHANGE => (before.leader, before.leader_epoch),
         leader => (BrokerId(leader), LeaderEpoch(before.leader_epoch.0.wrapping_add(1))),

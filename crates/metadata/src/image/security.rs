@@ -114,7 +114,7 @@ pub struct ScramCredential {
     pub stored_key: Bytes,
     /// `ServerKey` of RFC 5802.
     pub server_key: Bytes,
-    /// Iteration count.
+    /// Number of iterations with which the password was hashed.
     pub iterations: i32,
 }
 
@@ -143,9 +143,9 @@ pub struct DelegationToken {
     pub renewers: Vec<String>,
     /// Issue time in milliseconds since the Unix epoch.
     pub issue_timestamp: i64,
-    /// Time after which it cannot be renewed.
+    /// Time beyond which no renewal extends the token, in milliseconds since the Unix epoch.
     pub max_timestamp: i64,
-    /// Time after which it is invalid unless renewed.
+    /// Time after which the token is invalid unless it is renewed, in milliseconds since the Unix epoch.
     pub expiration_timestamp: i64,
 }
 

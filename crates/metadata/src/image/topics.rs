@@ -65,7 +65,7 @@ pub struct PartitionRegistration {
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch, which is bumped by every change to this registration.
     pub partition_epoch: i32,
-    /// The leader epoch after which each leader has come from the ISR of its predecessor.
+    /// The leader epoch since which every new leader was in the ISR of the previous leader.
     pub unbroken_since: UnbrokenSince,
 }
 
@@ -91,15 +91,20 @@ impl PartitionRegistration {
         electable.find(|other| *other != id && self.directory(*other) != Some(DirectoryId::LOST))
     }
 
-    /// Returns `true` if the replica `id` may have the only copy of committed records: no other one is in
-    /// sync, and it is electable or none is. Another member of the ELR may have lost its disk too.
+    /// Returns `true` if the replica `id` may have the only copy of committed records.
+    ///
+    /// That is the case if no other replica is in the ISR, and either `id` is in the ISR or the ELR, or no
+    /// replica is electable. Other members of the ELR do not relieve an electable `id`, because they may have
+    /// lost their disks too.
     #[must_use]
     pub fn depends_on(&self, id: BrokerId) -> bool {
-        self.replicas.contains(&id)
-            && self.isr.iter().all(|member| *member == id)
-            && (self.elr.contains(&id)
-                || self.isr.contains(&id)
-                || self.other_electable_replica(id).is_none())
+        let has_other_in_sync = self.isr.iter().any(|member| *member != id);
+        if !self.replicas.contains(&id) || has_other_in_sync {
+            return false;
+        }
+
+        let is_electable = self.isr.contains(&id) || self.elr.contains(&id);
+        is_electable || self.other_electable_replica(id).is_none()
     }
 
     /// Returns `true` if the partition has a leader.

@@ -75,6 +75,7 @@ pub enum SnapshotError {
 #[must_use]
 pub fn encode(snapshot: &Snapshot, epoch: LeaderEpoch, now: Timestamp) -> Vec<u8> {
     let mut file = FileWriter { bytes: Vec::new(), next_offset: Offset::ZERO, epoch, now };
+
     let header = SnapshotHeaderRecord {
         version: 0,
         last_contained_log_timestamp: snapshot.last_contained_log_timestamp.0,
@@ -84,6 +85,7 @@ pub fn encode(snapshot: &Snapshot, epoch: LeaderEpoch, now: Timestamp) -> Vec<u8
         controls.push((KRAFT_VERSION, KRaftVersionRecord { version: 0, kraft_version }.to_vec(0)));
         controls.extend(snapshot.voters.iter().map(|voters| (KRAFT_VOTERS, voters.to_vec(0))));
     }
+
     file.control_batch(&controls);
     file.data_batches(&snapshot.records);
     file.control_batch(&[(SNAPSHOT_FOOTER, SnapshotFooterRecord { version: 0 }.to_vec(0))]);
@@ -140,6 +142,7 @@ impl FileWriter {
         for record in records {
             version = version_after(record, version);
             let value = encode_record(record, version);
+
             let is_full = batch.record_count() > 0 && batch.uncompressed_size() + value.len() > BATCH_BYTES;
             if is_full {
                 self.bytes.extend(std::mem::replace(&mut batch, self.builder(false)).build());
@@ -160,14 +163,17 @@ pub fn decode(bytes: &[u8]) -> Result<Snapshot, SnapshotError> {
         let batch = batch?;
         let offset = batch.header().base_offset;
         let corrupt = |reason: String| SnapshotError::Corrupt { offset, reason };
+
         batch.verify_crc().map_err(|error| corrupt(error.to_string()))?;
         if seen == Seen::Footer {
             return Err(corrupt("it follows the footer".into()));
         }
+
         let is_control = batch.header().attributes.is_control();
         if seen == Seen::Nothing && !is_control {
             return Err(SnapshotError::NoHeader);
         }
+
         for_each_record(&batch, |key, value| {
             if is_control {
                 snapshot.decode_control(key, value, &mut seen)
@@ -176,6 +182,7 @@ pub fn decode(bytes: &[u8]) -> Result<Snapshot, SnapshotError> {
             }
         })?;
     }
+
     match seen {
         Seen::Nothing => Err(SnapshotError::NoHeader),
         Seen::Header => Err(SnapshotError::NoFooter),
@@ -191,9 +198,11 @@ pub fn decode_timestamp(beginning: &[u8]) -> Result<Timestamp, SnapshotError> {
     let batch = BatchView::first_of(beginning)?;
     let offset = batch.header().base_offset;
     batch.verify_crc().map_err(|error| SnapshotError::Corrupt { offset, reason: error.to_string() })?;
+
     let mut snapshot = Snapshot::default();
     let mut seen = Seen::Nothing;
     for_each_record(&batch, |key, value| snapshot.decode_control(key, value, &mut seen))?;
+
     if seen == Seen::Nothing {
         Err(SnapshotError::NoHeader)
     } else {
@@ -201,6 +210,7 @@ pub fn decode_timestamp(beginning: &[u8]) -> Result<Timestamp, SnapshotError> {
     }
 }
 
+/// The last of a snapshot's delimiting records that the decoder has read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Seen {
     Nothing,
@@ -220,6 +230,7 @@ impl Snapshot {
             [_, _, high, low, ..] => i16::from_be_bytes([*high, *low]),
             _ => -1,
         };
+
         match (control_type, *seen) {
             (SNAPSHOT_HEADER, Seen::Nothing) => {
                 let header = SnapshotHeaderRecord::from_bytes(value, 0)?;
@@ -250,6 +261,7 @@ fn for_each_record(
     let uncompressed = batch
         .uncompressed_records(DECOMPRESSED_BYTES_MAX)
         .map_err(|error: CompressionError| corrupt(error.to_string()))?;
+
     for record in records(&uncompressed, batch.header().record_count) {
         let record = record.map_err(|error| corrupt(error.to_string()))?;
         visit(record.key.unwrap_or_default(), record.value.unwrap_or_default())?;

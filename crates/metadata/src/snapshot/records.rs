@@ -26,6 +26,7 @@ use crate::image::{BrokerRegistration, ControllerRegistration, MetadataImage, Pa
 pub fn snapshot_records(image: &MetadataImage) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
     features(image, &mut records);
+
     records.extend(image.cluster.brokers.values().map(|broker| register_broker(broker).into()));
     let with_controllers =
         image.features.metadata_version_or_minimum().is_controller_registration_supported();
@@ -34,6 +35,7 @@ pub fn snapshot_records(image: &MetadataImage) -> Vec<MetadataRecord> {
             image.cluster.controllers.values().map(|controller| register_controller(controller).into()),
         );
     }
+
     for topic in image.topics.iter() {
         records.push(TopicRecord { name: topic.name.to_string(), topic_id: topic.id.0 }.into());
         let partitions = topic.partitions.iter();
@@ -41,6 +43,7 @@ pub fn snapshot_records(image: &MetadataImage) -> Vec<MetadataRecord> {
             partitions.map(|(index, partition)| partition_record(topic.id, *index, partition).into()),
         );
     }
+
     configs(image, &mut records);
     records.extend(image.trash.records());
     quotas(image, &mut records);
@@ -134,7 +137,7 @@ pub(crate) fn partition_record(
     partition: &PartitionRegistration,
 ) -> PartitionRecord {
     // Omit empty tagged lists to save space, as Kafka does.
-    let tagged = |ids: &[BrokerId]| Some(broker_ids(ids)).filter(|ids| !ids.is_empty());
+    let tagged = |ids: &[BrokerId]| if ids.is_empty() { None } else { Some(broker_ids(ids)) };
     PartitionRecord {
         partition_id: index,
         topic_id: topic_id.0,

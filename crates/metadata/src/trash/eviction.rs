@@ -9,7 +9,7 @@ use super::TrashEntry;
 /// An entry, with the amount of a scarce resource that it takes.
 #[derive(Clone, Copy, Debug)]
 pub struct Occupant<'a> {
-    /// The entry.
+    /// The entry, whose principal and offset decide the order of eviction.
     pub entry: &'a TrashEntry,
     /// The amount, such as partitions or bytes.
     pub size: u64,
@@ -17,8 +17,8 @@ pub struct Occupant<'a> {
 
 /// Returns the entries to erase so that at least `needed` becomes free, or all of them.
 ///
-/// In each step, the principal that takes the most loses its oldest entry. So a principal can push out the
-/// entries of another only while that one takes more.
+/// In each step, the principal whose entries take the most loses its oldest entry. So the deletions of one
+/// principal evict the entries of another only while the other one takes more.
 #[must_use]
 pub fn select_evictions(mut occupants: Vec<Occupant<'_>>, needed: u64) -> Vec<TopicId> {
     occupants.sort_by_key(|occupant| occupant.entry.offset);

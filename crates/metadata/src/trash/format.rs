@@ -85,7 +85,8 @@ pub(super) fn decode(id: TopicId, values: &ConfigMap) -> Option<TrashEntry> {
 }
 
 fn join_chunks(values: &ConfigMap) -> Option<Vec<u8>> {
-    // The keys name the number of chunks, so none of them matches until all are there.
+    // Each key contains the number of chunks, so no lookup succeeds until all are stored. For example, with
+    // only `1/3` and `2/3` stored, the first lookup is for `1/2`.
     let count = values.len();
     let mut bytes = Vec::new();
     for number in 1..=count {
