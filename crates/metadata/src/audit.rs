@@ -174,7 +174,8 @@ impl Event {
             };
         }
 
-        // The log limits the rate of each statement, and denials must not use up that of changes.
+        // The two branches are the same on purpose. The log limits the rate of each statement in the source,
+        // so with one statement a flood of denials would suppress the lines of changes.
         if self.action.is_change() {
             log_line!();
         } else {

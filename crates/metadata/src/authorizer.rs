@@ -109,7 +109,7 @@ pub fn decide<'a>(
         }
     }
 
-    // The events name the resources of all tenants.
+    // The audit events name the resources of all tenants, so a reader also needs `DESCRIBE` on the cluster.
     if resource_type == ResourceType::Topic
         && operation == AclOperation::Read
         && name == crate::topic_name::AUDIT
@@ -135,6 +135,8 @@ pub fn decide<'a>(
         return rule;
     }
 
+    // The resource is reserved, and Kafka's rules allow the operation. That stands only with an ACL that is
+    // specific enough, for a trusted user, or for a user who gains nothing by it.
     let is_specific = |acl: &StandardAcl| match requirement {
         Some(Requirement::OwnerOf(_)) => acl.resource_name != "*",
         _ => acl.resource_name == name,
@@ -187,14 +189,19 @@ fn match_acls<'a>(
 ) -> Rule<'a> {
     let index = acls.index();
     let resource = Pattern::literal(name);
+
     let mut allow = None;
     for grantee in index.grantees(resource_type, requester) {
         if let Some(acl) = denials(grantee, operation).find_map(|section| index.find(section, resource)) {
             return Rule::Deny(acl);
         }
+
         let mut sections = grants(grantee, operation).chain(implied_grants(grantee, operation));
-        allow = allow.or_else(|| sections.find_map(|section| index.find(section, resource)));
+        if allow.is_none() {
+            allow = sections.find_map(|section| index.find(section, resource));
+        }
     }
+
     let is_uncovered = || index.find(Section::every_acl(resource_type as i8), resource).is_none();
     match allow {
         Some(acl) => Rule::Allow(acl),
@@ -220,6 +227,7 @@ pub fn decide_any<'a>(
     if first.is_allowed() {
         return first;
     }
+
     let index = acls.index();
     let grantees: Vec<_> = index.grantees(resource_type, requester).collect();
     let denied: Vec<_> = grantees.iter().flat_map(|grantee| denials(*grantee, operation)).collect();

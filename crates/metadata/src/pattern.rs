@@ -76,8 +76,14 @@ enum Neighbor {
     Other,
 }
 
-/// The threads of the NFA after some input, and the last character of that input.
-type State = (Arc<[usize]>, Neighbor);
+/// A state of the lazy DFA.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct State {
+    /// The program counters of the NFA's threads after some input, in ascending order.
+    threads: Arc<[usize]>,
+    /// The last character of that input.
+    before: Neighbor,
+}
 
 /// The error for a [`Matcher`] that has exceeded its step limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -128,19 +134,21 @@ impl Matcher<'_> {
     ///
     /// Errors: matching exceeds the work limit.
     pub fn matches(&mut self, text: &str) -> Result<bool, TooManySteps> {
-        let mut state = self.intern((Arc::from([0]), Neighbor::None));
+        let mut state = self.intern(State { threads: Arc::from([0]), before: Neighbor::None });
         for input in text.chars().map(Some).chain([None]) {
             state = match self.transitions.get(&(state, input)) {
                 Some(next) => *next,
                 None => self.add_transition(state, input)?,
             };
-            if self.states[state].0.is_empty() {
+            if self.states[state].threads.is_empty() {
                 return Ok(false);
             }
         }
         Ok(true)
     }
 
+    /// Computes and caches the transition from the state with the index `from`. Returns the next state's
+    /// index.
     fn add_transition(&mut self, mut from: usize, input: Option<char>) -> Result<usize, TooManySteps> {
         let state = self.states[from].clone();
         if self.cache_size > CACHE_SIZE_MAX {
@@ -148,8 +156,10 @@ impl Matcher<'_> {
             self.state_indexes.clear();
             self.transitions.clear();
             self.cache_size = 0;
+            // Clearing the cache has invalidated the index.
             from = self.intern(state.clone());
         }
+
         let next = self.step(&state, input)?;
         let to = self.intern(next);
         self.transitions.insert((from, input), to);
@@ -157,47 +167,62 @@ impl Matcher<'_> {
         Ok(to)
     }
 
+    /// Returns the index of `state` in `states`, to which it is added if it is new.
     fn intern(&mut self, state: State) -> usize {
         *self.state_indexes.entry(state).or_insert_with_key(|state| {
-            self.cache_size += CACHE_ENTRY_SIZE + state.0.len();
+            self.cache_size += CACHE_ENTRY_SIZE + state.threads.len();
             self.states.push(state.clone());
             self.states.len() - 1
         })
     }
 
     /// Advances every thread over `input`. At the end of the string only a thread that has matched survives.
-    fn step(&mut self, (threads, before): &State, input: Option<char>) -> Result<State, TooManySteps> {
+    fn step(&mut self, state: &State, input: Option<char>) -> Result<State, TooManySteps> {
         let Pattern { program, classes } = self.pattern;
         let after = Neighbor::of(input);
         let folded = input.map(fold);
-        let mut stack = threads.to_vec();
+
+        let mut stack = state.threads.to_vec();
         let mut next = Vec::new();
         self.generation += 1;
         self.spend(4 * CACHE_ENTRY_SIZE)?;
+
         while let Some(at) = stack.pop() {
             self.spend(1)?;
             if std::mem::replace(&mut self.visited[at], self.generation) == self.generation {
                 continue;
             }
+
             let target = |distance: i32| at.wrapping_add_signed(distance as isize);
             match program.get(at).copied() {
-                None => next.extend(input.is_none().then_some(at)),
+                // The thread has matched: it is at the end of both the program and the string.
+                None if input.is_none() => next.push(at),
+
+                // These instructions consume no input, so the thread continues in this step.
                 Some(Instruction::Jump(distance)) => stack.push(target(distance)),
                 Some(Instruction::Split(distance)) => stack.extend([at + 1, target(distance)]),
-                Some(Instruction::Assert(it)) => stack.extend(it.holds(*before, after).then_some(at + 1)),
-                Some(Instruction::Char(it)) => {
-                    next.extend((input.map(u32::from) == Some(it)).then_some(at + 1))
+                Some(Instruction::Assert(assertion)) if assertion.holds(state.before, after) => {
+                    stack.push(at + 1)
                 }
-                Some(Instruction::FoldedChar(it)) => next.extend((folded == Some(it)).then_some(at + 1)),
+
+                // These consume `input`, so the thread continues in the next step.
+                Some(Instruction::Char(code)) if input.map(u32::from) == Some(code) => next.push(at + 1),
+                Some(Instruction::FoldedChar(character)) if folded == Some(character) => next.push(at + 1),
                 Some(Instruction::Class(index)) => {
                     let class = &classes[index as usize];
                     self.spend(class.items.iter().map(|item| item.ranges.len()).sum())?;
-                    next.extend(input.is_some_and(|input| class.contains(input)).then_some(at + 1));
+                    if input.is_some_and(|input| class.contains(input)) {
+                        next.push(at + 1);
+                    }
                 }
+
+                // The thread fails.
+                None | Some(Instruction::Assert(_) | Instruction::Char(_) | Instruction::FoldedChar(_)) => {}
             }
         }
+
         next.sort_unstable();
-        Ok((next.into(), after))
+        Ok(State { threads: next.into(), before: after })
     }
 
     fn spend(&mut self, steps: usize) -> Result<(), TooManySteps> {
@@ -209,9 +234,12 @@ impl Matcher<'_> {
 impl Class {
     fn contains(&self, input: char) -> bool {
         let variants = if self.ignores_case { [input, fold(input), upper(fold(input))] } else { [input; 3] };
-        let is_in =
-            |(first, last): &(u32, u32)| variants.iter().any(|it| (*first..=*last).contains(&u32::from(*it)));
-        self.items.iter().any(|item| item.ranges.iter().any(is_in) != item.is_negated) != self.is_negated
+        let is_in = |(first, last): &(u32, u32)| {
+            variants.iter().any(|variant| (*first..=*last).contains(&u32::from(*variant)))
+        };
+
+        let is_in_union = self.items.iter().any(|item| item.ranges.iter().any(is_in) != item.is_negated);
+        is_in_union != self.is_negated
     }
 }
 
@@ -249,6 +277,7 @@ fn upper(character: char) -> char {
     single(character.to_uppercase()).unwrap_or(character)
 }
 
+/// Returns the result of a case mapping, unless it has several characters, as `SS` for `ß`.
 fn single(mut mapping: impl ExactSizeIterator<Item = char>) -> Option<char> {
     if mapping.len() == 1 { mapping.next() } else { None }
 }

@@ -56,7 +56,8 @@ pub struct Topic<'a> {
     pub overrides: &'a ConfigMap,
 }
 
-/// The state for checking many topics, whose names share one work limit.
+/// The state for checking many topics. All names that it matches against one pattern share a limit of
+/// `MATCH_STEPS_MAX` steps.
 ///
 /// Each check returns the first violated rule as a sentence that names its config. A topic that is exempt
 /// violates none. A rule that could not be evaluated counts as violated.

@@ -4,7 +4,7 @@ use super::{Change, Event, Resource, Value};
 
 /// Maximum [`Event::size`] of a bounded event in bytes. Escapes can make its JSON larger.
 pub const EVENT_SIZE_MAX: usize = 64 * 1024;
-/// Maximum size in bytes of a principal, a client id, a name, a key or a detail in a bounded event.
+/// Maximum size in bytes of a principal, a name, a key or a detail in a bounded event.
 pub const NAME_SIZE_MAX: usize = 1024;
 /// Maximum size in bytes of a value in a bounded event.
 pub const VALUE_SIZE_MAX: usize = 16 * 1024;
@@ -35,8 +35,8 @@ impl Event {
         self.bounded_to(EVENT_SIZE_MAX)
     }
 
-    /// Splits the changes into events that each fit, so that each part can be undone. Their details number
-    /// them. An event that fits is returned as it is.
+    /// Splits the changes into events that each fit [`EVENT_SIZE_MAX`], so that each part can be undone. The
+    /// details end with `part 1`, `part 2` and so on. An event that fits is returned as it is.
     #[must_use]
     pub fn split(mut self) -> Vec<Self> {
         if self.size() <= EVENT_SIZE_MAX || self.changes.len() < 2 {
@@ -78,7 +78,8 @@ impl Event {
         let changes = std::mem::take(&mut self.changes);
         let mut size = self.size();
 
-        // Otherwise a client could conceal one change behind the large values of others.
+        // If not all changes fit, large values are hidden to make room. Otherwise a client could conceal one
+        // change by putting changes with large values before it.
         let is_crowded = size + changes.iter().map(Change::size).sum::<usize>() > size_max;
         let value_size_max = if is_crowded { CROWDED_VALUE_SIZE_MAX } else { VALUE_SIZE_MAX };
 

@@ -98,15 +98,16 @@ pub struct Copier {
 struct Progress {
     /// The offset that the next record of the partition gets.
     end_offset: Offset,
-    /// The producer of the next append, since a condition needs an idempotent one. A reset discards it, so a
-    /// batch is never acknowledged as the duplicate of another one, whose result was unknown.
+    /// The producer of the next append. A conditional append needs an idempotent producer. A reset discards
+    /// it, so that the leader never takes a new batch for the retry of one whose result was unknown.
     producer: Option<Producer>,
     /// The position in the last record of the partition, and the time at which that was loaded or appended.
     stored: Option<Position>,
     stored_at: Monotonic,
     /// The position after the entries in `queue`, or `None` if it is lost.
     position: Option<Position>,
-    /// A batch that the metadata log must have, until it is compared.
+    /// The metadata batch that the loaded position names, until `verify` has compared it with this node's
+    /// log.
     unverified: Option<BatchId>,
     /// The entries that are not yet appended. They come from at most one read.
     queue: VecDeque<Entry>,
@@ -122,7 +123,9 @@ impl Copier {
     /// Sets the partition's current topic id and leader epoch. A new leader may have other records at the
     /// same offsets, which a condition would not notice, so a change resets the copier.
     pub fn set_leadership(&mut self, topic_id: TopicId, leader_epoch: LeaderEpoch) {
-        if self.leadership.replace((topic_id, leader_epoch)) != Some((topic_id, leader_epoch)) {
+        let leadership = Some((topic_id, leader_epoch));
+        if self.leadership != leadership {
+            self.leadership = leadership;
             self.reset();
         }
     }
@@ -149,16 +152,20 @@ impl Copier {
             progress.maybe_queue_checkpoint(config, now.mono);
         }
         if !progress.queue.is_empty() {
-            return progress
-                .producer
-                .map_or(Step::InitProducerId, |producer| Step::Append(progress.next_append(producer)));
+            return match progress.producer {
+                Some(producer) => Step::Append(progress.next_append(producer)),
+                None => Step::InitProducerId,
+            };
         }
         if let Some(pause) = progress.pause.take() {
             return pause;
         }
 
-        let to_verify = progress.unverified.map(|batch| batch.last_offset);
-        Step::Read(to_verify.or(progress.position.map(|position| position.offset)).unwrap_or(Offset::ZERO))
+        // After a load, the first read must include the batch that `verify` compares.
+        if let Some(batch) = progress.unverified {
+            return Step::Read(batch.last_offset);
+        }
+        Step::Read(progress.position.map_or(Offset::ZERO, |position| position.offset))
     }
 
     /// Handles the result of [`Step::Load`].
@@ -208,7 +215,8 @@ impl Copier {
 
         // A new producer replaces one whose sequence would wrap.
         let sequence = append.producer.sequence + append.entries.len() as i32;
-        progress.producer = (sequence < i32::MAX / 2).then_some(Producer { sequence, ..append.producer });
+        progress.producer =
+            if sequence < i32::MAX / 2 { Some(Producer { sequence, ..append.producer }) } else { None };
     }
 }
 
@@ -219,7 +227,8 @@ impl Progress {
             return;
         }
 
-        // Copying from the start of the log would repeat events.
+        // A copier that has lost its position continues at the end of the log, because copying from the start
+        // would repeat events.
         let mut position = match self.position {
             Some(position) => position,
             None => self.skip_to(read.end_offset, GapCause::PositionLost),
@@ -248,7 +257,8 @@ impl Progress {
         let Some(expected) = self.unverified else { return true };
 
         if expected.last_offset >= read.end_offset {
-            // A log with the same history reaches the batch before it reaches a higher epoch.
+            // This node's log ends before the batch. If it has the same history, it reaches the batch before
+            // it reaches a higher epoch, so up to the batch's epoch it may only be lagging.
             if read.last_epoch <= expected.epoch {
                 return false;
             }
@@ -310,10 +320,12 @@ impl Progress {
         if self.last_gap.is_some_and(|(last, at)| last == cause && now.mono.since(at) < GAP_MERGE_TIME) {
             return;
         }
+
         self.queue.push_back(Entry { event: Some(Event::gap(now.wall.0, 0, cause.detail())), position });
         self.last_gap = Some((cause, now.mono));
     }
 
+    /// Queues a checkpoint if the stored position is outdated, or if retention could soon delete its record.
     fn maybe_queue_checkpoint(&mut self, config: &AuditConfig, now: Monotonic) {
         let Some(position) = self.position else { return };
 

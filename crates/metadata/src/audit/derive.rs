@@ -86,9 +86,9 @@ pub(super) fn is_administrative(record: &MetadataRecord) -> bool {
         MetadataRecord::PartitionChange(change) => {
             change.replicas.is_some() || change.removing_replicas.is_some()
         }
-        // Ottla writes an empty one for an upgrade of `kraft.version`. An idle controller of Apache Kafka
-        // writes them too, which reveals its time as the active controller even if it has only elected
-        // leaders.
+        // Ottla writes a `NoOpRecord` without events for an upgrade of `kraft.version`. An idle controller of
+        // Apache Kafka writes them too, so they reveal that it was the active controller, even if it only
+        // elected leaders.
         MetadataRecord::NoOp(record) => record.ottla_audit_events.is_empty(),
 
         MetadataRecord::RegisterBroker(_)
@@ -193,8 +193,8 @@ impl<'a> Difference<'a> {
         self.changes.deleted_topics.keys().copied().chain(existing.collect_set()).collect()
     }
 
-    /// Returns the one event of a topic. For example, that of a reassignment includes the config that pins
-    /// it.
+    /// Returns the event of a topic, which combines all its changes. For example, the event of a reassignment
+    /// includes the config that pins the partitions.
     fn topic(&self, id: TopicId) -> Option<Draft> {
         let before = self.before.topics.by_id(id);
         let after = self.after.topics.by_id(id);
@@ -248,14 +248,19 @@ impl<'a> Difference<'a> {
             _ => (Action::Reassign, target_replicas),
         };
         let indexes = self.changes.topics.get(&after.id).into_iter().flat_map(|topic| &topic.partitions);
-        let changes = indexes.filter_map(|index| {
-            let old = value(before.partition(*index)?);
-            let new = value(after.partition(*index)?);
-            (old != new).then(|| Change::of_partition(&after.name, *index, old, new))
-        });
+        let mut changes = Vec::new();
+        for index in indexes {
+            let (Some(old), Some(new)) = (before.partition(*index), after.partition(*index)) else {
+                continue;
+            };
+            let old = value(old);
+            let new = value(new);
+            if old != new {
+                changes.push(Change::of_partition(&after.name, *index, old, new));
+            }
+        }
 
-        let changes: Vec<Change> = changes.collect();
-        (if changes.is_empty() { Action::TopicAlter } else { action }, changes)
+        if changes.is_empty() { (Action::TopicAlter, changes) } else { (action, changes) }
     }
 
     /// Returns the event of a config resource, unless it is a topic.
@@ -354,7 +359,7 @@ impl Draft {
     }
 
     fn if_changed(action: Action, resource: Resource, changes: Vec<Change>) -> Option<Self> {
-        (!changes.is_empty()).then_some(Self { action, resource, changes })
+        if changes.is_empty() { None } else { Some(Self { action, resource, changes }) }
     }
 }
 
@@ -369,7 +374,10 @@ fn change<T: std::fmt::Display + PartialEq>(
     before: Option<T>,
     after: Option<T>,
 ) -> Option<Change> {
-    (before != after).then(|| Change::new(key, Value::of_option(before), Value::of_option(after)))
+    if before == after {
+        return None;
+    }
+    Some(Change::new(key, Value::of_option(before), Value::of_option(after)))
 }
 
 /// Returns the changes of the partition count and of the first partition's replication factor.

@@ -54,7 +54,9 @@ impl Receipt {
             writer.i64(first.time_ms);
             write_author(&mut writer, &first.author);
         }
-        encoded.iter().for_each(|event| writer.raw(event));
+        for event in &encoded {
+            writer.raw(event);
+        }
         Some(NoOpRecord { ottla_audit_events: writer.into_vec().into() }.into())
     }
 

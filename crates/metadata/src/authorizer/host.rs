@@ -25,11 +25,13 @@ impl Host {
         if text == "*" {
             return Some(Self::ANY);
         }
+
         let Some((address, length)) = text.split_once('/') else {
             let text = without_zone(text);
             let address = text.parse::<IpAddr>().ok().filter(|address| java_text(*address) == text)?;
             return Self::block(address, width(address));
         };
+
         let address = if address.contains(':') {
             let bare = address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(address);
             IpAddr::V6(without_zone(bare).parse::<Ipv6Addr>().ok()?)
@@ -66,7 +68,10 @@ fn width(address: IpAddr) -> u8 {
 
 /// Removes the zone of a link-local IPv6 address, which the address of a request does not have.
 fn without_zone(text: &str) -> &str {
-    text.split_once('%').filter(|_| text.contains(':')).map_or(text, |(address, _)| address)
+    match text.split_once('%') {
+        Some((address, _zone)) if text.contains(':') => address,
+        _ => text,
+    }
 }
 
 /// Formats an address like Java's `InetAddress.getHostAddress`.

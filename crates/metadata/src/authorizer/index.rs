@@ -121,13 +121,21 @@ impl AclIndex {
     ) -> impl Iterator<Item = Grantee<'a>> {
         [requester.user, "*"].into_iter().flat_map(move |user| {
             let at = move |host| Grantee { resource_type: resource_type as i8, user: Some(user), host };
-            // The user's first host at or after the current candidate. Smaller candidates need no lookup.
+
+            // The candidates are all blocks that contain the address, in ascending order: 34 for IPv4. `next`
+            // is the user's first host at or after the last candidate that was looked up, so the candidates
+            // below `next` have no ACLs and need no lookup.
             let mut next = Host::ANY;
             let candidates = Host::containing(requester.address).map_while(move |host| {
                 if host >= next {
                     let start = Section { grantee: at(host), permission: i8::MIN, operation: i8::MIN };
                     let found = self.at_or_after(Key::first(start, Pattern::prefix(b"")))?.key();
-                    next = Some(found.section.grantee).filter(|it| *it == at(it.host))?.host;
+                    let grantee = found.section.grantee;
+                    if grantee != at(grantee.host) {
+                        // The entry is of another user or resource type, so this user has no further hosts.
+                        return None;
+                    }
+                    next = grantee.host;
                 }
                 Some((host == next).then(|| at(host)))
             });
@@ -138,12 +146,18 @@ impl AclIndex {
     /// Returns an ACL of `section` whose pattern includes all of `wanted`.
     ///
     /// Every such pattern sorts at or before `wanted`. If the nearest pattern does not match, a matching one
-    /// can only be a prefix of the part that both names share, so the search continues from there.
+    /// can only be a prefix of the part that both names share, so the search continues from there. For
+    /// example, if the nearest pattern to `orders` is `oracle`, the search continues at the prefix `or`.
     pub(super) fn find(&self, section: Section<'_>, wanted: Pattern<'_>) -> Option<&StandardAcl> {
         let mut bound = wanted;
         loop {
             let entry = self.at_or_before(Key::last(section, bound))?;
-            let found = Some(entry.key()).filter(|key| key.section == section)?.pattern;
+            let key = entry.key();
+            if key.section != section {
+                return None;
+            }
+
+            let found = key.pattern;
             let shared = found.name.iter().zip(bound.name).take_while(|(a, b)| a == b).count();
             if found == wanted || (!found.is_literal && shared == found.name.len()) {
                 return Some(&entry.acl);
@@ -161,10 +175,16 @@ impl AclIndex {
         let mut start = Vec::new();
         loop {
             let entry = self.at_or_after(Key::first(section, Pattern::prefix(&start)))?;
-            let found = Some(entry.key()).filter(|key| key.section == section)?.pattern;
+            let key = entry.key();
+            if key.section != section {
+                return None;
+            }
+
+            let found = key.pattern;
             let Some(cover) = covers.iter().find_map(|cover| self.find(*cover, found)) else {
                 return Some(&entry.acl);
             };
+
             // Continue after the names that the cover includes. No UTF-8 text contains the byte 0xff.
             let cover = Pattern::of(cover);
             start = [cover.name, &[if cover.is_literal { 0 } else { 0xff }]].concat();
@@ -214,7 +234,7 @@ struct Entry {
 impl Entry {
     /// Returns the entries of an ACL. One that no requester can match still covers its resources.
     fn all_of(id: Uuid, acl: &Arc<StandardAcl>) -> impl Iterator<Item = Self> {
-        let host = Host::parse(&acl.host).filter(|_| acl.principal.starts_with(USER_PREFIX));
+        let host = if acl.principal.starts_with(USER_PREFIX) { Host::parse(&acl.host) } else { None };
         std::iter::once(None).chain(host.map(Some)).map(move |host| Self { id, acl: Arc::clone(acl), host })
     }
 

@@ -37,6 +37,14 @@ const ASCII_CLASSES: [(&str, &[u8]); 14] = [
 
 type Result<T> = std::result::Result<T, &'static str>;
 
+/// The bounds of a repetition operator, such as `{2,5}`.
+#[derive(Clone, Copy)]
+struct Counts {
+    min: usize,
+    /// `None` if there is no upper bound.
+    max: Option<usize>,
+}
+
 pub(super) fn compile(expression: &str) -> Result<Pattern> {
     let mut compiler = Compiler { rest: expression, ..Compiler::default() };
     let mut follows_repetition = false;
@@ -44,12 +52,14 @@ pub(super) fn compile(expression: &str) -> Result<Pattern> {
         let counts = compiler.repetition_counts(next)?;
         match counts {
             Some(_) if follows_repetition => return Err("invalid nested repetition operator"),
-            Some((min, max)) => compiler.repeat(min, max)?,
+            Some(counts) => compiler.repeat(counts)?,
             None => compiler.token(next)?,
         }
+
         // RE2/J also rejects a repetition of a literal `{`.
         follows_repetition = counts.is_some() || next == '{';
     }
+
     if !compiler.outer_groups.is_empty() {
         return Err("missing closing )");
     }
@@ -75,8 +85,12 @@ struct Group {
 }
 
 impl Group {
+    /// Joins the alternatives. Each but the last is preceded by a split to the next one, and followed by a
+    /// jump to the end.
     fn into_program(mut self) -> Vec<Instruction> {
-        let end = self.alternatives.iter().map(|it| it.len() + 2).sum::<usize>() + self.sequence.len();
+        let end = self.alternatives.iter().map(|alternative| alternative.len() + 2).sum::<usize>()
+            + self.sequence.len();
+
         let mut program = Vec::with_capacity(end);
         for mut alternative in self.alternatives {
             program.push(Instruction::Split(distance(alternative.len() + 2)));
@@ -108,7 +122,9 @@ impl<'a> Compiler<'a> {
 
     /// Consumes `prefix` and returns `true` if the input begins with it.
     fn eat(&mut self, prefix: &str) -> bool {
-        self.rest.strip_prefix(prefix).inspect(|rest| self.rest = rest).is_some()
+        let Some(rest) = self.rest.strip_prefix(prefix) else { return false };
+        self.rest = rest;
+        true
     }
 
     /// Consumes the input up to and including `end`, and returns the part before `end`.
@@ -131,8 +147,11 @@ impl<'a> Compiler<'a> {
     }
 
     fn push_literal(&mut self, code: u32) -> Result<()> {
-        let folded = char::from_u32(code).filter(|_| self.group.flags.ignores_case).map(fold);
-        self.push_operand(&[folded.map_or(Instruction::Char(code), Instruction::FoldedChar)])
+        let instruction = match char::from_u32(code) {
+            Some(character) if self.group.flags.ignores_case => Instruction::FoldedChar(fold(character)),
+            _ => Instruction::Char(code),
+        };
+        self.push_operand(&[instruction])
     }
 
     fn push_assertion(&mut self, assertion: Assertion) -> Result<()> {
@@ -175,11 +194,11 @@ impl<'a> Compiler<'a> {
     }
 
     /// Reads the repetition operator that begins with `first`. A `{` that does not begin one is a literal.
-    fn repetition_counts(&mut self, first: char) -> Result<Option<(usize, Option<usize>)>> {
-        let (min, max) = match first {
-            '*' => (0, None),
-            '+' => (1, None),
-            '?' => (0, Some(1)),
+    fn repetition_counts(&mut self, first: char) -> Result<Option<Counts>> {
+        let Counts { min, max } = match first {
+            '*' => Counts { min: 0, max: None },
+            '+' => Counts { min: 1, max: None },
+            '?' => Counts { min: 0, max: Some(1) },
             '{' => {
                 let Some((counts, rest)) = braced_counts(self.rest) else { return Ok(None) };
                 self.rest = rest;
@@ -190,25 +209,35 @@ impl<'a> Compiler<'a> {
         if !(min..=REPEAT_MAX).contains(&max.unwrap_or(min)) {
             return Err("invalid repeat count");
         }
+
         // A lazy repetition matches the same whole strings as a greedy one.
         self.eat("?");
-        Ok(Some((min, max)))
+        Ok(Some(Counts { min, max }))
     }
 
-    fn repeat(&mut self, min: usize, max: Option<usize>) -> Result<()> {
+    /// Replaces the last operand with its repetition. For example, `a{2,4}` becomes the program of
+    /// `aa(a(a)?)?`.
+    fn repeat(&mut self, Counts { min, max }: Counts) -> Result<()> {
         let start = self.group.operand_start.ok_or("missing argument to repetition operator")?;
         let operand = self.group.sequence.split_off(start);
         let size = operand.len();
         self.spend((size + 2) * max.unwrap_or(min).max(1))?;
+
         let sequence = &mut self.group.sequence;
-        (0..min).for_each(|_| sequence.extend_from_slice(&operand));
+        for _ in 0..min {
+            sequence.extend_from_slice(&operand);
+        }
+
         match max {
+            // The last copy may repeat.
             None if min > 0 => sequence.push(Instruction::Split(-distance(size))),
+            // A loop that may be skipped.
             None => {
                 sequence.push(Instruction::Split(distance(size + 2)));
                 sequence.extend_from_slice(&operand);
                 sequence.push(Instruction::Jump(-distance(size + 1)));
             }
+            // Optional copies, each of which may skip to the end of all.
             Some(max) => {
                 for remaining in (1..=max - min).rev() {
                     sequence.push(Instruction::Split(distance(remaining * (size + 1))));
@@ -224,7 +253,7 @@ impl<'a> Compiler<'a> {
         let mut flags = self.group.flags;
         if self.eat("?P<") || self.eat("?<") {
             let is_name = |name: &&str| {
-                !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_')
+                !name.is_empty() && name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_')
             };
             let name = self.take_until(">").filter(is_name).ok_or("invalid named capture")?;
             if !self.capture_names.insert(name) {
@@ -234,6 +263,7 @@ impl<'a> Compiler<'a> {
             self.group.flags = flags;
             return Ok(());
         }
+
         self.outer_groups.push(std::mem::replace(&mut self.group, Group { flags, ..Group::default() }));
         Ok(())
     }
@@ -265,13 +295,17 @@ impl<'a> Compiler<'a> {
             ("b", Assertion::WordBoundary),
             ("B", Assertion::NoWordBoundary),
         ];
-        if let Some((_, assertion)) = assertions.into_iter().find(|(name, _)| self.eat(name)) {
-            return self.push_assertion(assertion);
+        for (name, assertion) in assertions {
+            if self.eat(name) {
+                return self.push_assertion(assertion);
+            }
         }
+
         if self.eat("Q") {
             let quoted = self.take_until("\\E").unwrap_or_else(|| std::mem::take(&mut self.rest));
             return quoted.chars().try_for_each(|literal| self.push_literal(literal.into()));
         }
+
         match self.escaped_class()? {
             Some(item) => self.push_class(class_of(item)),
             None => self.escaped_char().and_then(|code| self.push_literal(code)),
@@ -280,10 +314,11 @@ impl<'a> Compiler<'a> {
 
     /// Reads a Perl or Unicode class after a backslash, if one follows.
     fn escaped_class(&mut self) -> Result<Option<ClassItem>> {
-        let Some(letter) = self.rest.bytes().next().filter(|it| b"dDsSwWpP".contains(it)) else {
+        let Some(letter) = self.rest.bytes().next().filter(|byte| b"dDsSwWpP".contains(byte)) else {
             return Ok(None);
         };
         self.next();
+
         let mut is_negated = letter.is_ascii_uppercase();
         let ranges = match letter.to_ascii_lowercase() {
             b'd' => ascii(b"09"),
@@ -315,13 +350,14 @@ impl<'a> Compiler<'a> {
 
     /// Reads a character after a backslash, and returns its code point.
     fn escaped_char(&mut self) -> Result<u32> {
-        let octal_size = self.rest.bytes().take(3).take_while(|it| (b'0'..=b'7').contains(it)).count();
+        let octal_size = self.rest.bytes().take(3).take_while(|byte| (b'0'..=b'7').contains(byte)).count();
         // A single digit other than 0 would be a backreference.
         if octal_size > 1 || self.rest.starts_with('0') {
             let (digits, rest) = self.rest.split_at(octal_size);
             self.rest = rest;
             return u32::from_str_radix(digits, 8).map_err(|_| INVALID_ESCAPE);
         }
+
         match self.next().ok_or("trailing backslash at end of expression")? {
             'x' => self.hexadecimal().ok_or(INVALID_ESCAPE),
             'a' => Ok(0x07),
@@ -343,8 +379,12 @@ impl<'a> Compiler<'a> {
             self.rest = rest;
             digits
         };
-        let code = u32::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'))?;
-        (code <= u32::from(char::MAX)).then_some(code)
+
+        // `from_str_radix` would accept a sign.
+        if digits.starts_with('+') {
+            return None;
+        }
+        u32::from_str_radix(digits, 16).ok().filter(|code| *code <= u32::from(char::MAX))
     }
 
     /// Compiles the input after `[`.
@@ -352,12 +392,14 @@ impl<'a> Compiler<'a> {
         let is_negated = self.eat("^");
         let mut items = Vec::new();
         let mut ranges = Vec::new();
+
         // A `]` in first position is a literal.
         while (items.is_empty() && ranges.is_empty()) || !self.eat("]") {
             if let Some(item) = self.nested_class()? {
                 items.push(item);
                 continue;
             }
+
             let first = self.class_char()?;
             let is_range = !self.rest.starts_with("-]") && self.eat("-");
             let last = if is_range { self.class_char()? } else { first };
@@ -366,6 +408,7 @@ impl<'a> Compiler<'a> {
             }
             ranges.push((first, last));
         }
+
         items.push(ClassItem { ranges: ranges.into(), is_negated: false });
         self.push_class(Class { items, is_negated, ignores_case: false })
     }
@@ -389,6 +432,7 @@ impl<'a> Compiler<'a> {
         {
             return Ok(Some(item));
         }
+
         self.rest = start;
         Ok(None)
     }
@@ -414,27 +458,32 @@ fn ascii(pairs: &[u8]) -> Ranges {
 }
 
 /// Parses `n}`, `n,}` or `n,m}`, and returns the counts and the remaining text.
-fn braced_counts(text: &str) -> Option<((usize, Option<usize>), &str)> {
+fn braced_counts(text: &str) -> Option<(Counts, &str)> {
     fn number(text: &str) -> Option<(usize, &str)> {
         let (digits, rest) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
         let is_number = digits == "0" || !(digits.is_empty() || digits.starts_with('0'));
-        is_number.then(|| (digits.parse().unwrap_or(usize::MAX), rest))
+        if !is_number {
+            return None;
+        }
+        Some((digits.parse().unwrap_or(usize::MAX), rest))
     }
+
     let (min, rest) = number(text)?;
     let (max, rest) = match rest.strip_prefix(',') {
         None => (Some(min), rest),
         Some(rest) if rest.starts_with('}') => (None, rest),
         Some(rest) => number(rest).map(|(max, rest)| (Some(max), rest))?,
     };
-    Some(((min, max), rest.strip_prefix('}')?))
+    Some((Counts { min, max }, rest.strip_prefix('}')?))
 }
 
 /// Returns the code points of a general category (`Lu`), of a script (`Greek`), or of `Any`.
 fn unicode_ranges(name: &str) -> Option<Ranges> {
     let is_capitalized = name.starts_with(|first: char| first.is_ascii_uppercase());
-    if !is_capitalized || !name.chars().all(|it| it.is_ascii_alphabetic() || it == '_') {
+    if !is_capitalized || !name.chars().all(|letter| letter.is_ascii_alphabetic() || letter == '_') {
         return None;
     }
+
     let property = match name {
         "Any" => return Some([(0, char::MAX.into())].into()),
         // RE2/J does not have these categories.
@@ -444,13 +493,15 @@ fn unicode_ranges(name: &str) -> Option<Ranges> {
         _ if name.len() <= 2 && name != "Yi" => "gc",
         _ => "sc",
     };
+
     match regex_syntax::parse(&format!("\\p{{{property}={name}}}")).ok()?.into_kind() {
         HirKind::Class(hir::Class::Unicode(class)) => {
             Some(class.iter().map(|range| (range.start().into(), range.end().into())).collect())
         }
         // The categories `Zl` and `Zp` have one character each.
         HirKind::Literal(hir::Literal(bytes)) => {
-            Some(std::str::from_utf8(&bytes).ok()?.chars().map(|it| (it.into(), it.into())).collect())
+            let characters = std::str::from_utf8(&bytes).ok()?.chars();
+            Some(characters.map(|character| (character.into(), character.into())).collect())
         }
         _ => None,
     }

@@ -63,7 +63,9 @@ impl Bound {
         effective_value(self.def, overrides, layers)
     }
 
-    /// Errors: a sentence with the rule, if the value of the topic `name` is outside the range.
+    /// Checks the effective value of the topic `name`, which has `overrides`.
+    ///
+    /// Errors: a sentence with the rule, if the value is outside the range.
     pub(super) fn check(
         &self,
         name: &str,

@@ -53,7 +53,7 @@ pub(super) enum Item {
 }
 
 impl CommittedMetadata {
-    /// Errors: a batch is malformed.
+    /// Decodes the batches. Errors: a batch is malformed.
     pub(super) fn decode(&self) -> Result<Vec<SourceBatch>, String> {
         let decode = |batch: Result<BatchView<'_>, _>| {
             let batch = batch.map_err(|error| format!("{error:?}"))?;
@@ -67,7 +67,8 @@ impl CommittedMetadata {
     }
 }
 
-/// A batch may contain several decisions, but never a part of one without its receipt.
+/// Returns the items of a data batch. A batch may contain several decisions, but never a part of one without
+/// its receipt.
 fn items_of(batch: &BatchView<'_>) -> Result<Vec<(Offset, Item)>, String> {
     let header = batch.header();
 
@@ -84,9 +85,10 @@ fn items_of(batch: &BatchView<'_>) -> Result<Vec<(Offset, Item)>, String> {
         let (record, _) = MetadataRecord::decode(value).map_err(|error| error.to_string())?;
 
         if let Some(receipt) = Receipt::from_record(&record) {
+            // The receipt covers the records directly before it, which were added as unaudited.
             let first_offset = offset.plus(-(receipt.record_count as i64));
-            while items.pop_if(|(at, item)| *at >= first_offset && matches!(item, Item::Unaudited)).is_some()
-            {
+            while matches!(items.last(), Some((at, Item::Unaudited)) if *at >= first_offset) {
+                items.pop();
             }
             items.push((offset, Item::Events(receipt.events)));
         } else if is_administrative(&record) || matches!(record, MetadataRecord::NoOp(_)) {
