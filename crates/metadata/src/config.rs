@@ -64,8 +64,10 @@ pub const DEAD_LETTER_COPY: &str = "errors.deadletterqueue.copy.record.enable";
 pub fn check_startup(layers: &ConfigLayers) -> Result<(), StaticConfigError> {
     support::check(layers)?;
     let static_layers = ConfigLayers::of_static(layers.static_config().clone());
-    let error = validate::broker_errors(&static_layers).into_iter().next();
-    error.map_or(Ok(()), |error| Err(StaticConfigError::Conflict(error)))
+    match validate::broker_errors(&static_layers).into_iter().next() {
+        Some(error) => Err(StaticConfigError::Conflict(error)),
+        None => Ok(()),
+    }
 }
 
 /// Returns the definition of a broker key, including dynamic-only and Ottla-specific keys.

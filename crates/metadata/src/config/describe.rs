@@ -30,7 +30,7 @@ use crate::topic_name;
 /// One config, as reported by DescribeConfigs and CreateTopics.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConfigEntry {
-    /// The key.
+    /// The config key, such as `retention.ms`.
     pub name: String,
     /// The effective value, or `None` if it is null or sensitive.
     pub value: Option<String>,
@@ -53,7 +53,7 @@ pub struct ConfigSynonym {
     pub name: String,
     /// The value, in the unit of that key.
     pub value: Option<String>,
-    /// The layer.
+    /// The layer that sets `name`, or [`ConfigSource::Default`].
     pub source: ConfigSource,
 }
 
@@ -83,15 +83,19 @@ pub fn resource(
         resource_name: request.resource_name.clone(),
         ..Default::default()
     };
+
     match entries(request, image, layers, id) {
         Ok(entries) => {
             let requested = request.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
-            // The nodes set these topic configs. MirrorMaker would copy them to a cluster that rejects
-            // them, and tools that reconcile configs would delete them.
+
+            // These topic configs are listed only if the request names them, because the nodes set them.
+            // MirrorMaker would copy them to a cluster that rejects them, and tools that reconcile configs
+            // would delete them.
             let is_topic = request.resource_type == ConfigResourceType::Topic.id();
             let is_hidden = |name: &str| {
                 is_topic && [PINNED_PARTITIONS, FLOW_USER, LINK_SCOPE, tables::MEMO].contains(&name)
             };
+
             let is_requested = |name: &String| requested.map_or(!is_hidden(name), |keys| keys.contains(name));
             let shown = entries.into_iter().filter(|entry| is_requested(&entry.name));
             result.configs = shown.map(|entry| entry.into_result(options)).collect();
@@ -174,6 +178,7 @@ pub fn group(overrides: &ConfigMap, layers: &ConfigLayers) -> Vec<ConfigEntry> {
             None => default_synonym(def),
         };
         prepend_override(&mut synonyms, def, overrides, ConfigSource::Group);
+
         let own = overrides.get(def.name).map(|text| canonical_text(def, text));
         let inherited = || {
             let def = broker_key.and_then(broker_def).or_else(|| group_def(def.name))?;
@@ -181,6 +186,7 @@ pub fn group(overrides: &ConfigMap, layers: &ConfigLayers) -> Vec<ConfigEntry> {
         };
         entry(def.name, Some(def), own.or_else(inherited), synonyms)
     };
+
     // The configs of a mirror mean nothing for any other group.
     let shown = group_defs().filter(|def| {
         !(def.internal || def.name.starts_with("ottla.mirror.")) || overrides.get(def.name).is_some()
@@ -220,7 +226,7 @@ pub fn cluster_default(layers: &ConfigLayers) -> Vec<ConfigEntry> {
         let mut described = broker_entry(name, layers);
         described.synonyms.retain(|synonym| synonym.source == ConfigSource::DynamicDefaultBroker);
         described.source = described.synonyms.first().map_or(ConfigSource::Default, |synonym| synonym.source);
-        described.value = (!described.is_sensitive).then(|| hide_passwords(text).into_owned());
+        described.value = if described.is_sensitive { None } else { Some(hide_passwords(text).into_owned()) };
         entries.push(described);
     }
     entries
@@ -233,11 +239,13 @@ fn broker_entry(name: &str, layers: &ConfigLayers) -> ConfigEntry {
         broker_def(plain).or_else(|| plain.split_once('.').and_then(|(_, key)| broker_def(key)))
     });
     let is_sensitive = def.is_none_or(ConfigDef::is_sensitive);
+
     let value = match def {
         Some(def) if def.name == name => value_of(name, def, layers),
         _ => layers.set_in(name).next().map(|(_, text)| text.to_string()),
     };
     let value = value.map(|text| hide_passwords(&text).into_owned());
+
     let mut described = entry(name, def, value, broker_synonyms(name, layers, is_sensitive));
     described.read_only = broker_def(name).is_none_or(|def| def.update_mode == UpdateMode::ReadOnly);
     described
@@ -269,9 +277,10 @@ fn broker_synonyms(name: &str, layers: &ConfigLayers, is_sensitive: bool) -> Vec
     let names = names_of(name).unwrap_or(&single);
     let mut synonyms = Vec::new();
     let mut add = |name: &str, value: &str, source| {
-        let value = (!is_sensitive).then(|| hide_passwords(value).into_owned());
+        let value = if is_sensitive { None } else { Some(hide_passwords(value).into_owned()) };
         synonyms.push(ConfigSynonym { name: name.to_string(), value, source });
     };
+
     for layer in [ConfigSource::DynamicBroker, ConfigSource::DynamicDefaultBroker, ConfigSource::StaticBroker]
     {
         for name in names {
@@ -281,11 +290,13 @@ fn broker_synonyms(name: &str, layers: &ConfigLayers, is_sensitive: bool) -> Vec
             }
         }
     }
+
     for name in names {
         if let Some(text) = broker_def(name).and_then(ConfigDef::default_text) {
             add(name, text, ConfigSource::Default);
         }
     }
+
     let first = synonyms.iter().position(|synonym| synonym.name == name);
     synonyms.split_off(first.unwrap_or(synonyms.len()))
 }
@@ -295,6 +306,7 @@ fn alias_value<'a>(name: &str, layers: &'a ConfigLayers) -> Option<(ConfigSource
     Some((ConfigSource::StaticBroker, text))
 }
 
+/// Returns the broker keys that are synonyms of `name`, including `name`, or `None` if it has none.
 fn names_of(name: &str) -> Option<&'static [&'static str]> {
     // `log.flush.scheduler.interval.ms` is the default of `log.flush.interval.ms`, but not vice versa.
     let named = |names: &&&[&str]| names.contains(&name) && name != "log.flush.scheduler.interval.ms";
@@ -313,7 +325,7 @@ fn prepend_override(
     source: ConfigSource,
 ) {
     if let Some(text) = overrides.get(def.name) {
-        let value = (!def.is_sensitive()).then(|| canonical_text(def, text));
+        let value = if def.is_sensitive() { None } else { Some(canonical_text(def, text)) };
         synonyms.insert(0, ConfigSynonym { name: def.name.to_string(), value, source });
     }
 }
@@ -333,7 +345,7 @@ fn entry(
     let value = value.map(|text| def.map_or_else(|| text.clone(), |def| canonical_text(def, &text)));
     ConfigEntry {
         name: name.to_string(),
-        value: value.filter(|_| !is_sensitive),
+        value: if is_sensitive { None } else { value },
         source: synonyms.first().map_or(ConfigSource::Default, |synonym| synonym.source),
         is_sensitive,
         read_only: false,
@@ -351,7 +363,8 @@ impl ConfigEntry {
     /// Converts the entry to its form in a DescribeConfigs response.
     #[must_use]
     pub fn into_result(self, options: DescribeOptions) -> DescribeConfigsResourceResult {
-        let documentation = self.def.filter(|_| options.include_documentation).map(|def| def.doc.to_string());
+        let documentation =
+            if options.include_documentation { self.def.map(|def| def.doc.to_string()) } else { None };
         let synonyms = if options.include_synonyms { self.synonyms } else { Vec::new() };
         let synonym = |synonym: ConfigSynonym| DescribeConfigsSynonym {
             name: synonym.name,

@@ -124,8 +124,8 @@ pub enum Flow<'a> {
     Mirror,
 }
 
-/// The right that a user lacks for a [`Flow`]. Its text completes "the user must be allowed to", and has at
-/// most the length of a valid topic name from a config's value.
+/// The right that a user lacks for a [`Flow`]. Its text completes "the user must be allowed to". A name comes
+/// from a config's value, so the text has only its first 249 characters, the limit for a topic name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MissingRight<'a> {
     /// `WRITE` on this target.

@@ -16,7 +16,8 @@ pub const FOLLOWED: &str = "ottla.mirror.followed";
 /// The config with the name of a mirror that limits a dead-letter link. On a group, that mirror has written
 /// the link, which applies only to its topics. On a topic, the topic was a copy of that mirror.
 pub const LINK_SCOPE: &str = "ottla.mirror.link.scope";
-/// Maximum number of groups whose configs follow one mirror. One batch of the metadata log releases them all.
+/// Maximum number of groups whose configs follow one mirror. When the mirror is promoted, the records that
+/// end this for all groups must fit one batch of the metadata log.
 pub const GROUPS_MAX: usize = 5_000;
 
 /// Returns the name of the mirror in a value of [`FOLLOWED`].
@@ -118,17 +119,23 @@ impl Followed<'_> {
         }
 
         if !plan.changes.is_empty() {
-            let list = (!entries.is_empty()).then(|| format!("{} {}", self.mirror, entries.join(" ")));
+            let list = if entries.is_empty() {
+                None
+            } else {
+                Some(format!("{} {}", self.mirror, entries.join(" ")))
+            };
             plan.changes.push((FOLLOWED.to_owned(), list));
         }
         plan
     }
 
+    /// Returns `true` if `key` has a value that the mirror has not written.
     fn is_own(&self, key: &str) -> bool {
         self.configs.contains_key(key) && !self.has_written(key)
     }
 }
 
+/// Returns the item of [`FOLLOWED`] for one value: `KEY:HASH`.
 fn entry(key: &str, value: &str) -> String {
     format!("{key}:{:08x}", murmur2(value.as_bytes()))
 }

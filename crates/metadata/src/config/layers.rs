@@ -45,7 +45,7 @@ pub struct Resolved {
     pub name: String,
     /// The value in the unit of the requested key, or `None` if it is null.
     pub value: Option<String>,
-    /// The layer.
+    /// The layer in which `name` is set, or [`ConfigSource::Default`].
     pub source: ConfigSource,
 }
 
@@ -72,11 +72,12 @@ impl ConfigLayers {
         else {
             return None;
         };
+
         let has = |key: &str| self.static_config().get(key).is_some();
         let is_set = has(crate::topic_name::replication_factor_key(topic))
             || (topic == crate::topic_name::REMOTE_LOG_METADATA
                 && has(&super::RemoteMetadataTopicConfig::key(self, "replication.factor")));
-        usize::try_from(max).ok().filter(|_| !is_set)
+        if is_set { None } else { usize::try_from(max).ok() }
     }
 
     /// Creates the layers of node `id` from its static config and the dynamic configs in an image.
@@ -168,10 +169,12 @@ impl ConfigLayers {
             for (broker_key, unit) in synonyms {
                 let set = self.set_in(broker_key).find(|(layer, _)| *layer == source);
                 let Some((_, text)) = set else { continue };
+
                 // A value that is invalid for the broker key is treated as unset.
                 if broker_def(broker_key).is_none_or(|broker| broker.parse(text).is_err()) {
                     continue;
                 }
+
                 // Kafka treats every negative retention time as unlimited, but the topic key accepts only -1.
                 let is_unlimited =
                     def.name == "retention.ms" && text.trim().parse().is_ok_and(|ms: i64| ms < 0);
@@ -179,6 +182,7 @@ impl ConfigLayers {
                 return Resolved { name: (*broker_key).to_string(), value: Some(value), source };
             }
         }
+
         let value = def.default_text().map(ToString::to_string);
         Resolved { name: def.name.to_string(), value, source: ConfigSource::Default }
     }

@@ -46,6 +46,7 @@ pub fn parse_listeners(
             item.split_once("://").ok_or_else(|| error("is not of the form NAME://host:port"))?;
         let (host, port) = address.rsplit_once(':').ok_or_else(|| error("has no port"))?;
         let port = port.parse().map_err(|_| error("has a port that is not a number from 0 to 65535"))?;
+
         let name = name.to_uppercase();
         let security_protocol = *protocols.get(&name).ok_or_else(|| {
             error(&format!("names a listener without a protocol in listener.security.protocol.map: {name}"))
@@ -53,6 +54,7 @@ pub fn parse_listeners(
         if listeners.iter().any(|other| other.name == name) {
             return Err(error("repeats the name of another listener"));
         }
+
         let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         listeners.push(Listener { name, security_protocol, host: host.to_string(), port });
     }
@@ -82,6 +84,7 @@ pub(super) fn parse_protocol_map(
             return Err(error("repeats the name of another listener"));
         }
     }
+
     if is_default {
         for name in controller_names {
             protocols.entry(name.to_uppercase()).or_insert(SecurityProtocol::PLAINTEXT);

@@ -102,9 +102,9 @@ const NAME_LENGTH_MAX: usize = 64;
 pub enum MirrorState {
     /// The leaders fetch from the source.
     Mirroring,
-    /// They do not, until the topic is resumed.
+    /// The leaders do not fetch until the topic is resumed.
     Paused,
-    /// They close their logs, so that the topic can become writable. No other state can follow.
+    /// The leaders close their logs, so that the topic can become writable. No other state can follow.
     Stopping,
 }
 
@@ -153,7 +153,7 @@ impl SourceId {
         Some(Self { cluster_id: cluster_id.to_owned(), topic_id: TopicId(topic_id.parse().ok()?) })
     }
 
-    /// Returns `true` unless these ids show that a topic is another one.
+    /// Returns `true` if the topic with these ids may be this source. A zero topic id matches any other.
     #[must_use]
     pub fn is_of(&self, cluster_id: &str, topic_id: TopicId) -> bool {
         self.cluster_id == cluster_id
@@ -170,23 +170,24 @@ impl fmt::Display for SourceId {
 /// The settings of a mirror, from the [`GROUP_KEYS`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MirrorSettings {
-    /// [`TOPICS`]. It is empty after the promotion of the whole mirror has begun.
+    /// The pattern of the topics to mirror ([`TOPICS`]). It is empty after the promotion of the whole mirror
+    /// has begun.
     pub topics: String,
-    /// [`EXCLUDED_TOPICS`].
+    /// The pattern of the exceptions ([`EXCLUDED_TOPICS`]), or empty.
     pub excluded_topics: String,
-    /// [`PROMOTED_TOPICS`].
+    /// The pattern of the topics that were promoted ([`PROMOTED_TOPICS`]), or empty.
     pub promoted_topics: String,
-    /// [`GROUPS`].
+    /// The pattern of the groups whose offsets follow ([`GROUPS`]). The default is `.*`.
     pub groups: String,
-    /// [`ACLS`].
+    /// Whether ACLs follow the source ([`ACLS`]).
     pub has_acls: bool,
-    /// [`CREATED_ACLS`].
+    /// The fingerprints of the ACLs that the mirror has created ([`CREATED_ACLS`]).
     pub created_acls: BTreeSet<String>,
-    /// [`BYTES_PER_SECOND`], or `None` without a limit.
+    /// The throttle ([`BYTES_PER_SECOND`]), or `None` without a limit.
     pub bytes_per_second: Option<u64>,
-    /// [`REPLICATION_FACTOR`], or `None` for the cluster's default.
+    /// The replication factor of new topics ([`REPLICATION_FACTOR`]), or `None` for the cluster's default.
     pub replication_factor: Option<i16>,
-    /// [`TOPIC_CONFIGS`].
+    /// The topic configs that replace the source's ([`TOPIC_CONFIGS`]), by key.
     pub topic_configs: BTreeMap<String, String>,
 }
 
@@ -196,7 +197,7 @@ impl MirrorSettings {
     #[must_use]
     pub fn exclusions_digest(&self) -> Option<String> {
         let pattern = self.excluded_topics.as_bytes();
-        (!pattern.is_empty()).then(|| format!("{:08x}", murmur2(pattern)))
+        if pattern.is_empty() { None } else { Some(format!("{:08x}", murmur2(pattern))) }
     }
 
     /// Returns the settings of the mirror `name`.
@@ -205,6 +206,7 @@ impl MirrorSettings {
         let configs = configs.get_or_empty(&ConfigResource::group(&group_id(name)));
         let text = |key| configs.get(key).map(|value| value.trim());
         let pairs = topic_configs(text(TOPIC_CONFIGS).unwrap_or_default()).flatten();
+
         Self {
             topics: text(TOPICS).unwrap_or_default().to_owned(),
             excluded_topics: text(EXCLUDED_TOPICS).unwrap_or_default().to_owned(),
@@ -214,8 +216,12 @@ impl MirrorSettings {
             created_acls: topic_names(text(CREATED_ACLS).unwrap_or_default())
                 .map(str::to_owned)
                 .collect_set(),
-            bytes_per_second: text(BYTES_PER_SECOND).and_then(|it| it.parse().ok()).filter(|it| *it > 0),
-            replication_factor: text(REPLICATION_FACTOR).and_then(|it| it.parse().ok()).filter(|it| *it > 0),
+            bytes_per_second: text(BYTES_PER_SECOND)
+                .and_then(|rate| rate.parse().ok())
+                .filter(|rate| *rate > 0),
+            replication_factor: text(REPLICATION_FACTOR)
+                .and_then(|factor| factor.parse().ok())
+                .filter(|factor| *factor > 0),
             topic_configs: pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect_map(),
         }
     }
@@ -230,7 +236,7 @@ pub fn group_id(name: &str) -> String {
 /// Returns the pattern that matches what either pattern matches. One may be empty.
 #[must_use]
 pub fn either(one: &str, other: &str) -> String {
-    [one, other].into_iter().filter(|it| !it.is_empty()).collect::<Vec<_>>().join("|")
+    [one, other].into_iter().filter(|pattern| !pattern.is_empty()).collect::<Vec<_>>().join("|")
 }
 
 /// Checks the name of a mirror, which is also that of a file. Errors: the rule that it violates.
@@ -242,6 +248,7 @@ pub fn validate_name(name: &str) -> Result<(), String> {
     Err(format!("The name of a mirror must have 1 to {NAME_LENGTH_MAX} letters, digits, `-` and `_`."))
 }
 
+/// Returns the keys and values in a value of [`TOPIC_CONFIGS`], with `None` for an item without `=`.
 fn topic_configs(list: &str) -> impl Iterator<Item = Option<(&str, &str)>> {
     let items = list.split(';').filter(|item| !item.trim().is_empty());
     items.map(|item| item.split_once('=').map(|(key, value)| (key.trim(), value.trim())))
@@ -252,13 +259,17 @@ pub(crate) fn check_group(id: &str, configs: &Configs) -> Result<(), String> {
     let Some(key) = GROUP_KEYS.into_iter().find(|key| configs.contains_key(*key)) else { return Ok(()) };
     let name = id.strip_prefix(MIRROR_ID_PREFIX);
     validate_name(name.ok_or_else(|| format!("{key} applies only to mirrors: see `ottla mirror start`."))?)?;
+
     for pair in topic_configs(configs.get(TOPIC_CONFIGS).map_or("", String::as_str)) {
         let (key, value) =
             pair.ok_or_else(|| format!("{TOPIC_CONFIGS} must list KEY=VALUE, with `;` between."))?;
-        let def = topic_def(key).filter(|_| {
-            !TOPIC_KEYS.contains(&key) && ![DELAY_SOURCE, DELAY_TARGET, super::tables::MODE].contains(&key)
-        });
-        let def = def.ok_or_else(|| format!("{key} is no config that a mirror can set on its topics."))?;
+
+        let is_forbidden =
+            TOPIC_KEYS.contains(&key) || [DELAY_SOURCE, DELAY_TARGET, super::tables::MODE].contains(&key);
+        let def = match topic_def(key) {
+            Some(def) if !is_forbidden => def,
+            _ => return Err(format!("{key} is no config that a mirror can set on its topics.")),
+        };
         def.parse(value).map_err(|_| format!("`{value}` is no valid value of the topic config {key}."))?;
     }
     Ok(())
@@ -273,10 +284,10 @@ pub(crate) fn check_topic(configs: &Configs) -> Result<(), String> {
             None => Ok(()),
         };
     };
+
     validate_name(name)?;
-    configs
-        .get(SOURCE)
-        .and_then(|it| SourceId::parse(it))
-        .ok_or(format!("{SOURCE} must be CLUSTER_ID/TOPIC_ID."))?;
+    if configs.get(SOURCE).and_then(|source| SourceId::parse(source)).is_none() {
+        return Err(format!("{SOURCE} must be CLUSTER_ID/TOPIC_ID."));
+    }
     Ok(())
 }

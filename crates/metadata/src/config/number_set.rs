@@ -3,7 +3,7 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 
-/// A set of numbers, written `0,4-7`.
+/// A set of numbers, written `0,4-7`. Its ranges are sorted, and neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NumberSet(Vec<RangeInclusive<i32>>);
 
@@ -13,6 +13,7 @@ impl NumberSet {
         Self::default().with(items.into_iter().filter_map(|item| Self::range(item.as_ref())))
     }
 
+    /// Parses one item, such as `4` or `4-7`.
     pub(super) fn range(item: &str) -> Option<RangeInclusive<i32>> {
         let (first, last) = item.split_once('-').unwrap_or((item, item));
         Some(first.trim().parse().ok()?..=last.trim().parse().ok()?).filter(|range| !range.is_empty())
@@ -36,6 +37,8 @@ impl NumberSet {
     pub fn with(mut self, ranges: impl IntoIterator<Item = RangeInclusive<i32>>) -> Self {
         self.0.extend(ranges);
         self.0.sort_by_key(|range| *range.start());
+
+        // Merge each range into its predecessor if they overlap or touch: `3-5` and `6-7` become `3-7`.
         self.0.dedup_by(|next, merged| {
             let touches = *next.start() <= merged.end().saturating_add(1);
             if touches {

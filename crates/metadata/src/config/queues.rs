@@ -83,24 +83,27 @@ pub fn topic_names(list: &str) -> impl Iterator<Item = &str> {
 
 /// Checks the complete proposed configs of the topic `name`. Errors: the conflict, with its remedy.
 pub(crate) fn check_topic(name: &str, configs: &Configs, existing: &ConfigMap) -> Result<(), String> {
-    let value = |key: &str| configs.get(key).map(|it| it.trim()).filter(|it| !it.is_empty());
+    let value = |key: &str| configs.get(key).map(|text| text.trim()).filter(|text| !text.is_empty());
+
     let sources = value(DELAY_SOURCE).into_iter().flat_map(topic_names);
     for other in value(DELAY_TARGET).into_iter().chain(sources) {
         topic_name::validate(other)?;
         if other == name {
             return Err(format!("The topic {name} cannot be its own delay topic."));
         }
-        if let Some(internal) = [name, other].into_iter().find(|it| it.starts_with("__")) {
+        if let Some(internal) = [name, other].into_iter().find(|topic| topic.starts_with("__")) {
             return Err(format!("The internal topic {internal} cannot be a delay topic or its target."));
         }
     }
+
     let is_conditional = value(CONDITIONAL_APPEND).is_some_and(is_true);
     if is_conditional && (topic_name::is_internal(name) || name == topic_name::REMOTE_LOG_METADATA) {
         return Err(format!("The internal topic {name} cannot use {CONDITIONAL_APPEND}."));
     }
+
     if value(DELAY_TARGET).is_none() {
         // The legacy AlterConfigs removes every config that it omits.
-        if existing.get(DELAY_TARGET).is_some_and(|it| !it.trim().is_empty())
+        if existing.get(DELAY_TARGET).is_some_and(|target| !target.trim().is_empty())
             && value("retention.ms").is_none()
         {
             return Err(format!(
@@ -108,21 +111,22 @@ pub(crate) fn check_topic(name: &str, configs: &Configs, existing: &ConfigMap) -
                  retention.ms in the same request."
             ));
         }
-        return match [DELAY_DEFAULT_MS, DELAY_MAX_MS, DELAY_PAUSED, DELAY_RETENTION_MS]
-            .into_iter()
-            .find(|key| value(key).is_some())
-        {
+
+        let delay_keys = [DELAY_DEFAULT_MS, DELAY_MAX_MS, DELAY_PAUSED, DELAY_RETENTION_MS];
+        return match delay_keys.into_iter().find(|key| value(key).is_some()) {
             Some(key) => Err(format!("{key} applies only to a delay topic, which has {DELAY_TARGET}.")),
             None => Ok(()),
         };
     }
+
+    // The topic is a delay topic.
     let is_limited = |key| value(key).is_some_and(|limit| !limit.starts_with('-'));
     let conflicts = [
         // This also rules out cycles.
         (value(DELAY_SOURCE).is_some(), "be the target of another delay topic"),
         (is_conditional, "use conditional append"),
         (
-            configs.get("cleanup.policy").is_some_and(|it| it.trim() != "delete"),
+            configs.get("cleanup.policy").is_some_and(|policy| policy.trim() != "delete"),
             "have a cleanup.policy other than delete",
         ),
         (value("remote.storage.enable").is_some_and(is_true), "use remote storage"),
@@ -135,6 +139,7 @@ pub(crate) fn check_topic(name: &str, configs: &Configs, existing: &ConfigMap) -
     if let Some((_, conflict)) = conflicts.into_iter().find(|(applies, _)| *applies) {
         return Err(format!("A delay topic ({DELAY_TARGET}) cannot {conflict}."));
     }
+
     let millis = |key| value(key).or_else(|| topic_def(key)?.default_text())?.parse::<i64>().ok();
     if millis(DELAY_DEFAULT_MS) > millis(DELAY_MAX_MS) {
         return Err(format!("{DELAY_DEFAULT_MS} must not exceed {DELAY_MAX_MS}."));
@@ -147,16 +152,18 @@ pub(crate) fn check_topic(name: &str, configs: &Configs, existing: &ConfigMap) -
 /// Errors: the conflict, with its remedy.
 pub(crate) fn check_group(configs: &Configs, changed: &Configs, layers: &ConfigLayers) -> Result<(), String> {
     const LIMIT: &str = "group.share.max.release.backoff.ms";
-    let value = |key: &str| configs.get(key).map(|it| it.trim()).filter(|it| !it.is_empty());
+    let value = |key: &str| configs.get(key).map(|text| text.trim()).filter(|text| !text.is_empty());
     if value(SHARE_EXPIRED) == Some("dead-letter") && value(DEAD_LETTER_TOPIC).is_none() {
         return Err(format!("{SHARE_EXPIRED}=dead-letter needs {DEAD_LETTER_TOPIC}"));
     }
+
     let Some(ConfigValue::Int(limit)) = broker_def(LIMIT).and_then(|def| layers.value(def)) else {
         return Ok(());
     };
     let first_key = "share.release.backoff.ms";
     let max_key = "share.release.backoff.max.ms";
     let millis = |key| value(key)?.parse::<i32>().ok();
+
     if let Some(key) =
         [first_key, max_key].into_iter().find(|key| changed.contains_key(*key) && millis(key) > Some(limit))
     {

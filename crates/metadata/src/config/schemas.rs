@@ -28,7 +28,7 @@ pub(super) const STRATEGIES: &[&str] = &[
 /// The check of a topic's keys or values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ValidationLevel {
-    /// None.
+    /// They are not checked.
     None,
     /// They must name a schema of their subject.
     Id,
@@ -50,9 +50,9 @@ pub enum SubjectStrategy {
 /// The rule for a topic's keys, or for its values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FieldRule {
-    /// The check.
+    /// The strictness of the check.
     pub level: ValidationLevel,
-    /// The subject.
+    /// The way to derive the subject in which the schema must be registered.
     pub strategy: SubjectStrategy,
 }
 
@@ -70,7 +70,7 @@ impl FieldRule {
 pub enum Verdict {
     /// All records pass.
     Valid,
-    /// This record does not.
+    /// This record violates a rule.
     Invalid(RejectedRecord),
     /// This record's schema is unknown. Another node may have just registered it.
     Unknown(RejectedRecord),
@@ -113,11 +113,12 @@ impl SchemaRules {
             config.confluent_value_schema_validation,
             config.confluent_value_subject_name_strategy,
         );
-        (key.level.max(value.level) != ValidationLevel::None).then(|| Self {
-            topic: if config.delay_target.is_empty() { topic } else { &config.delay_target }.into(),
-            key,
-            value,
-        })
+
+        if key.level == ValidationLevel::None && value.level == ValidationLevel::None {
+            return None;
+        }
+        let topic = if config.delay_target.is_empty() { topic } else { &config.delay_target };
+        Some(Self { topic: topic.into(), key, value })
     }
 }
 
@@ -134,17 +135,18 @@ impl std::fmt::Debug for Secret {
 /// Checks the complete proposed configs of the topic `name`. Errors: the conflict, with its remedy.
 pub(crate) fn check_topic(name: &str, configs: &Configs, existing: &ConfigMap) -> Result<(), String> {
     const POLICY: &str = "cleanup.policy";
-    let was_compacted = existing.get(POLICY).is_some_and(|it| it.trim() == "compact");
-    if name == topic_name::SCHEMAS
-        && was_compacted
-        && configs.get(POLICY).is_none_or(|it| it.trim() != "compact")
-    {
+
+    let was_compacted = existing.get(POLICY).is_some_and(|policy| policy.trim() == "compact");
+    let is_compacted = configs.get(POLICY).is_some_and(|policy| policy.trim() == "compact");
+    if name == topic_name::SCHEMAS && was_compacted && !is_compacted {
         return Err(format!("{name} must keep {POLICY}=compact: retention would delete the schemas."));
     }
+
     let is_on = |key: &&str| {
         configs.get(*key).is_some_and(|value| needs_ottla(ConfigResourceType::Topic, key, value))
     };
     let Some(key) = TOPIC_KEYS.into_iter().find(is_on) else { return Ok(()) };
+
     // The nodes write to these topics, and a rejected record would hold up all later ones.
     let conflict = if name.starts_with("__") || name == topic_name::SCHEMAS {
         "an internal topic"

@@ -86,8 +86,15 @@ impl StaticConfig {
 /// Returns the `<key>` in `listener.name.<listener>.<key>` or `listener.name.<listener>.<mechanism>.<key>`.
 pub(super) fn listener_scoped(key: &str) -> Option<&str> {
     let (_, plain) = key.strip_prefix("listener.name.")?.split_once('.')?;
-    let without_mechanism = plain.split_once('.').map(|(_, key)| key).filter(|key| broker_def(key).is_some());
-    Some(without_mechanism.filter(|_| broker_def(plain).is_none()).unwrap_or(plain))
+
+    // The first word is a mechanism only if the rest is a known key and the whole is not.
+    if broker_def(plain).is_none()
+        && let Some((_mechanism, without_mechanism)) = plain.split_once('.')
+        && broker_def(without_mechanism).is_some()
+    {
+        return Some(without_mechanism);
+    }
+    Some(plain)
 }
 
 impl<K: Into<String>, V: Into<String>> FromIterator<(K, V)> for StaticConfig {

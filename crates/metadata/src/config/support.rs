@@ -27,10 +27,12 @@ pub fn check(layers: &ConfigLayers) -> Result<(), StaticConfigError> {
     for (key, value) in layers.static_config().iter() {
         check_value(key, value).map_err(StaticConfigError::Unsupported)?;
     }
+
     // A dynamic config can only be deleted while the cluster runs, so there must be a way to start with it.
     if layers.static_config().get(IGNORE_DYNAMIC).is_some_and(is_true) {
         return Ok(());
     }
+
     let mut dynamic = layers.cluster_default().iter().chain(layers.broker());
     let checked = dynamic.try_for_each(|(key, value)| check_value(key, value).and(check_not_sasl(key)));
     checked.map_err(|reason| {
@@ -61,22 +63,27 @@ pub fn why_static_only(key: &str) -> Option<&'static str> {
 }
 
 fn check_not_sasl(key: &str) -> Result<(), String> {
-    why_static_only(key).map_or(Ok(()), |reason| Err(format!("{key} cannot be set: {reason}")))
+    match why_static_only(key) {
+        Some(reason) => Err(format!("{key} cannot be set: {reason}")),
+        None => Ok(()),
+    }
 }
 
 /// Returns the reason why a setting of a resource has no effect, or `None` if it takes effect.
 #[must_use]
 pub fn why_ignored(kind: ConfigResourceType, key: &str, value: &str) -> Option<&'static str> {
-    let plain = listener_scoped(key).filter(|_| kind == ConfigResourceType::Broker);
+    let plain = if kind == ConfigResourceType::Broker { listener_scoped(key) } else { None };
     let Some(def) = describe::def_of(kind, plain.unwrap_or(key)) else {
         let is_provider_config = kind == ConfigResourceType::Broker && key.starts_with(CONFIG_PROVIDERS);
-        return (!is_provider_config).then_some("the key is unknown");
+        return if is_provider_config { None } else { Some("the key is unknown") };
     };
+
     match def.status {
         Status::Implemented if MECHANISM_KEYS.contains(&def.name) && !has_mechanism_prefix(key, def.name) => {
             Some("the key needs the prefix listener.name.<listener>.<mechanism>.")
         }
         Status::Implemented if plain.is_none() => None,
+        // The remaining implemented keys have the prefix of a listener.
         Status::Implemented if key.contains(char::is_uppercase) => {
             Some("the listener name in a key must be in lower case")
         }
@@ -89,6 +96,7 @@ pub fn why_ignored(kind: ConfigResourceType, key: &str, value: &str) -> Option<&
     }
 }
 
+/// Returns `true` if `key` is `listener.name.<listener>.<mechanism>.<name>`.
 fn has_mechanism_prefix(key: &str, name: &str) -> bool {
     let scope = key.strip_prefix("listener.name.").and_then(|key| key.strip_suffix(name));
     scope.is_some_and(|scope| scope.matches('.').count() == 2)

@@ -205,7 +205,10 @@ impl TableMemo {
 impl fmt::Display for TableMemo {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{} {}", self.table_id, self.mode.name())?;
-        self.truncated_at.map_or(Ok(()), |commit_id| write!(formatter, " {commit_id}"))
+        if let Some(commit_id) = self.truncated_at {
+            write!(formatter, " {commit_id}")?;
+        }
+        Ok(())
     }
 }
 

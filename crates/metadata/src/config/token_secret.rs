@@ -12,7 +12,7 @@ impl TokenSecret {
     /// Returns `None` for an empty key, which disables delegation tokens.
     #[must_use]
     pub fn new(key: &str) -> Option<Self> {
-        (!key.is_empty()).then(|| Self(key.to_owned()))
+        if key.is_empty() { None } else { Some(Self(key.to_owned())) }
     }
 
     /// Returns the HMAC-SHA-512 of a token id. Source: Kafka `DelegationTokenManager.createHmac`.

@@ -29,6 +29,9 @@ use crate::topic_name;
 /// The broker config with which a new replica copies only what is not in remote storage (KIP-1023).
 const SKIPS_TIERED_RECORDS: &str = "follower.fetch.last.tiered.offset.enable";
 
+/// The value with which a local retention equals the total one.
+const LIKE_TOTAL_RETENTION: i64 = -2;
+
 /// The config values of one resource, by key.
 pub type Configs = BTreeMap<String, String>;
 
@@ -81,6 +84,7 @@ pub fn topic_configs(configs: &Configs, existing: &ConfigMap, layers: &ConfigLay
     for (name, text) in configs {
         parse(topic_def(name), text)?;
     }
+
     let values = TopicValues { configs, layers };
     let lag_min = values.long("min.compaction.lag.ms");
     let lag_max = values.long("max.compaction.lag.ms");
@@ -91,6 +95,7 @@ pub fn topic_configs(configs: &Configs, existing: &ConfigMap, layers: &ConfigLay
             "conflict topic config setting min.compaction.lag.ms ({lag_min}) > max.compaction.lag.ms ({lag_max})"
         )));
     }
+
     remote_storage(&values, existing)
 }
 
@@ -99,18 +104,21 @@ pub fn topic_configs(configs: &Configs, existing: &ConfigMap, layers: &ConfigLay
 ///
 /// Errors: `INVALID_CONFIG`.
 pub fn remote_log_metadata_change(configs: &Configs, existing: &ConfigMap) -> Result<(), ApiError> {
-    let values = |key: &str| (configs.get(key).map(|it| &**it), existing.get(key).map(|it| &**it));
     // A negative value is no limit.
-    let limit = |text: Option<&str>| text.and_then(|it| it.trim().parse().ok()).unwrap_or(u64::MAX);
-    let is_compacted = |text: Option<&str>| text.is_some_and(|it| it.contains("compact"));
-    let deletes_more = |key: &&str| match (*key, values(key)) {
-        ("cleanup.policy", (new, old)) => is_compacted(new) && !is_compacted(old),
-        (_, (new, old)) => limit(new) < limit(old),
+    let limit = |text: Option<&str>| text.and_then(|text| text.trim().parse().ok()).unwrap_or(u64::MAX);
+    let is_compacted = |text: Option<&str>| text.is_some_and(|policy| policy.contains("compact"));
+    let deletes_more = |key: &&str| {
+        let new = configs.get(*key).map(String::as_str);
+        let old = existing.get(*key).map(|value| &**value);
+        if *key == "cleanup.policy" {
+            is_compacted(new) && !is_compacted(old)
+        } else {
+            limit(new) < limit(old)
+        }
     };
-    let Some(key) = ["cleanup.policy", "retention.bytes", "retention.ms"].into_iter().find(deletes_more)
-    else {
-        return Ok(());
-    };
+
+    let keys = ["cleanup.policy", "retention.bytes", "retention.ms"];
+    let Some(key) = keys.into_iter().find(deletes_more) else { return Ok(()) };
     Err(ApiError::invalid_config(format!(
         "This value of {key} would delete records of {}, and make their remote segments unreadable. To free \
          space, lower the retention of the tiered topics instead.",
@@ -124,16 +132,21 @@ pub fn remote_log_metadata_change(configs: &Configs, existing: &ConfigMap) -> Re
 /// Errors: `INVALID_CONFIG`.
 pub fn topic_tiering(name: &str, configs: &Configs, existing: &ConfigMap) -> Result<(), ApiError> {
     const KEY: &str = "remote.storage.enable";
-    /// The topic's directory in the store is `<name>-<topic id>`.
+    /// The topic's directory in the store is `<name>-<topic id>`, and an id has 22 characters.
     const NAME_LENGTH_MAX: usize = topic_name::FILE_NAME_LENGTH_MAX - 23;
-    if !configs.get(KEY).is_some_and(|it| is_true(it)) || existing.get(KEY).is_some_and(|it| is_true(it)) {
+
+    let is_enabled = configs.get(KEY).is_some_and(|value| is_true(value));
+    let was_enabled = existing.get(KEY).is_some_and(|value| is_true(value));
+    if !is_enabled || was_enabled {
         return Ok(());
     }
+
     if topic_name::is_internal(name) || name == topic_name::REMOTE_LOG_METADATA {
         return Err(ApiError::invalid_config(format!(
             "The internal topic {name} cannot use remote storage."
         )));
     }
+
     // Many S3 servers keep their objects in files, and have the same limit.
     if name.len() > NAME_LENGTH_MAX {
         return Err(ApiError::invalid_config(format!(
@@ -175,6 +188,7 @@ fn remote_storage(values: &TopicValues<'_>, existing: &ConfigMap) -> Result<(), 
     if values.boolean("remote.storage.enable") {
         return tiered_topic(values, existing).map_err(ApiError::invalid_config);
     }
+
     let was_enabled = existing.get("remote.storage.enable").is_some_and(|text| is_true(text));
     if was_enabled && !values.boolean("remote.log.delete.on.disable") {
         return Err(ApiError::invalid_config(
@@ -185,7 +199,8 @@ fn remote_storage(values: &TopicValues<'_>, existing: &ConfigMap) -> Result<(), 
         ));
     }
 
-    // Only the records on the disks remain. Kafka has no such check.
+    // Disabling remote storage leaves only the records on the brokers' disks, and with this setting a new
+    // replica has not copied the tiered ones. Kafka has no such check.
     let skips = broker_def(SKIPS_TIERED_RECORDS).and_then(|def| values.layers.value(def));
     if was_enabled && skips == Some(ConfigValue::Boolean(true)) {
         return Err(ApiError::invalid_config(format!(
@@ -197,6 +212,8 @@ fn remote_storage(values: &TopicValues<'_>, existing: &ConfigMap) -> Result<(), 
     Ok(())
 }
 
+/// Checks the configs of a topic that uses remote storage. A rule applies only if the change enables remote
+/// storage, or changes one of the rule's keys.
 fn tiered_topic(values: &TopicValues<'_>, existing: &ConfigMap) -> Result<(), String> {
     let is_new = changes_any(values.configs, existing, &["remote.storage.enable"]);
     let applies = |keys: &[&str]| is_new || changes_any(values.configs, existing, keys);
@@ -208,8 +225,10 @@ fn tiered_topic(values: &TopicValues<'_>, existing: &ConfigMap) -> Result<(), St
                 .to_owned(),
         );
     }
+
     if applies(&["cleanup.policy"])
-        && matches!(values.value("cleanup.policy"), Some(ConfigValue::List(it)) if it.iter().any(|it| it != "delete"))
+        && let Some(ConfigValue::List(policies)) = values.value("cleanup.policy")
+        && policies.iter().any(|policy| policy != "delete")
     {
         return Err(
             "Remote log storage only supports topics with cleanup.policy=delete or cleanup.policy being \
@@ -217,6 +236,7 @@ fn tiered_topic(values: &TopicValues<'_>, existing: &ConfigMap) -> Result<(), St
                 .to_owned(),
         );
     }
+
     for (total_key, lag_key) in
         [("retention.bytes", "remote.copy.lag.bytes"), ("retention.ms", "remote.copy.lag.ms")]
     {
@@ -230,19 +250,21 @@ fn tiered_topic(values: &TopicValues<'_>, existing: &ConfigMap) -> Result<(), St
         let lag = values.long(lag_key);
         let invalid =
             |reason: String| Err(format!("Invalid value {local} for configuration {local_key}: {reason}"));
+
         if total >= 0 && local == -1 {
             return invalid(format!("Value must not be -1 as {total_key} value is set as {total}."));
         }
         if total >= 0 && local > total {
             return invalid(format!("Value must not be more than {total_key} property value: {total}"));
         }
-        if values.boolean("remote.log.copy.disable") && local != -2 && local != total {
+        if values.boolean("remote.log.copy.disable") && local != LIKE_TOTAL_RETENTION && local != total {
             return Err(format!(
                 "When `remote.log.copy.disable` is set to true, the `{local_key}` and `{total_key}` must be set to \
                  the identical value because there will be no more logs copied to the remote storage."
             ));
         }
-        let local = if local == -2 { total } else { local };
+
+        let local = if local == LIKE_TOTAL_RETENTION { total } else { local };
         if local >= 0 && lag > local {
             return Err(format!(
                 "Invalid value {lag} for configuration {lag_key}: Value must not exceed {local_key} ({local})"
@@ -258,7 +280,7 @@ pub fn is_true(text: &str) -> bool {
     text.trim().eq_ignore_ascii_case("true")
 }
 
-/// Errors: the broker's default for local retention exceeds its default for total retention.
+/// Checks a pair of the broker's defaults. Errors: that for local retention exceeds that for total retention.
 fn local_limit(values: &TopicValues<'_>, local_key: &str, total_key: &str) -> Result<(), String> {
     let local = values.long(local_key);
     let total = values.long(total_key);
@@ -281,6 +303,7 @@ pub fn client_metrics_configs(name: &str, configs: &Configs) -> Result<(), ApiEr
         "client_source_address",
         "client_source_port",
     ];
+
     if name.is_empty() {
         return Err(ApiError::invalid_request("Subscription name can't be empty"));
     }
@@ -288,6 +311,7 @@ pub fn client_metrics_configs(name: &str, configs: &Configs) -> Result<(), ApiEr
     if let Some(name) = unknown {
         return Err(ApiError::invalid_request(format!("Unknown client metrics configuration: {name}")));
     }
+
     for (key, text) in configs {
         match (key.as_str(), parse(client_metrics_def(key), text)?) {
             ("interval.ms", Some(ConfigValue::Int(ms))) if !(100..=3_600_000).contains(&ms) => {
@@ -348,6 +372,7 @@ pub fn dynamic_broker_configs(configs: &Configs, per_broker: bool) -> Result<(),
         configs.keys().map(String::as_str).filter(|name| predicate(name)).collect()
     };
     let mode = |name: &str| broker_def(name).map(|def| def.update_mode);
+
     reject(
         "Cannot update these configs dynamically",
         &with(&|name| mode(name) == Some(UpdateMode::ReadOnly)),
@@ -356,11 +381,13 @@ pub fn dynamic_broker_configs(configs: &Configs, per_broker: bool) -> Result<(),
         "These security configs can be dynamically updated only per-listener using the listener prefix",
         &with(&|name| SECURITY_KEYS.contains(&name)),
     )?;
+
     for (name, text) in configs {
         let plain = listener_key(name).unwrap_or(name);
         let parsed = broker_def(plain).map_or(Ok(None), |def| def.parse(text).map(Some));
         parsed.map_err(|error| ApiError::invalid_request(error.to_string()))?;
     }
+
     if per_broker {
         return Ok(());
     }
@@ -391,17 +418,21 @@ pub fn effective_broker_config(
     let changes_cordon = changes_any(configs, current.broker(), &["cordoned.log.dirs"]);
     let configs = configs.iter().map(|(key, value)| (Arc::from(&**key), Arc::from(&**value))).collect();
     let layers = &current.with_dynamic(configs, per_broker);
+
     let config = match BrokerConfig::resolve(layers) {
         Ok(config) => config,
         Err(error) if BrokerConfig::resolve(current).is_ok() => return reject(error.to_string()),
         // The current configuration is already invalid, so this change is not the cause.
         Err(_) => return Ok(()),
     };
+
+    // Only a new violation rejects the change, so that an existing one does not block every other change.
     let violations = |layers| [broker_errors(layers), broker_warnings(layers)].concat();
     let known = violations(current);
     if let Some(violation) = violations(layers).into_iter().find(|violation| !known.contains(violation)) {
         return reject(violation);
     }
+
     if !per_broker {
         // The remaining checks depend on this broker's listeners and log directories.
         return Ok(());
@@ -419,6 +450,7 @@ pub fn effective_broker_config(
         }
         return Ok(());
     }
+
     let missing: Vec<&str> =
         cordoned.iter().filter(|dir| !log_dirs.contains(dir)).map(String::as_str).collect();
     if !missing.is_empty() {

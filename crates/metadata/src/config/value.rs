@@ -80,6 +80,7 @@ impl ConfigDef {
         if trimmed.is_empty() {
             return Vec::new();
         }
+
         let mut items: Vec<String> = trimmed.split(',').map(|item| item.trim().to_string()).collect();
         if matches!(self.validator, Validator::ListOf(..)) {
             let mut seen = std::collections::BTreeSet::new();
@@ -116,7 +117,7 @@ impl ConfigDef {
                 Err(InvalidConfig::new(name, "", "String must be non-empty"))
             }
             (Validator::Numbers, ConfigValue::List(items)) => {
-                match items.iter().find(|it| NumberSet::range(it).is_none()) {
+                match items.iter().find(|item| NumberSet::range(item).is_none()) {
                     Some(item) => Err(InvalidConfig(format!(
                         "Invalid value {item} for configuration {name}: expected a number, or a range such as 4-7"
                     ))),
@@ -140,6 +141,7 @@ impl ConfigDef {
             ConfigValue::Double(number) => *number,
             _ => return Ok(()),
         };
+
         if number < min {
             return Err(InvalidConfig::new(self.name, value, format_args!("Value must be at least {min}")));
         }
@@ -171,6 +173,7 @@ fn check_list(name: &str, items: &[String], empty: EmptyList, allowed: &[&str]) 
             "Configuration '{name}' must not be empty. Valid values include: {valid}"
         )));
     }
+
     for item in items {
         if item.is_empty() {
             return Err(InvalidConfig(format!("Configuration '{name}' values must not be empty.")));
@@ -190,6 +193,7 @@ fn check_throttled_replicas(name: &str, items: &[String]) -> Result<(), InvalidC
                 .split_once(':')
                 .is_some_and(|(partition, broker)| is_number(partition) && is_number(broker))
     };
+
     if items.iter().all(is_replica) || items.concat() == "*" {
         return Ok(());
     }
@@ -203,7 +207,7 @@ fn check_throttled_replicas(name: &str, items: &[String]) -> Result<(), InvalidC
 fn check_quorum_voters(name: &str, items: &[String]) -> Result<(), InvalidConfig> {
     for item in items {
         let valid = item.split_once('@').is_some_and(|(id, address)| {
-            id.parse::<u31::NodeId>().is_ok()
+            id.parse::<i32>().is_ok_and(|id| id >= 0)
                 && address
                     .rsplit_once(':')
                     .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
@@ -214,19 +218,6 @@ fn check_quorum_voters(name: &str, items: &[String]) -> Result<(), InvalidConfig
         }
     }
     Ok(())
-}
-
-/// Node ids are non-negative 32-bit integers.
-mod u31 {
-    pub struct NodeId;
-
-    impl std::str::FromStr for NodeId {
-        type Err = ();
-
-        fn from_str(text: &str) -> Result<Self, ()> {
-            text.parse::<i32>().ok().filter(|id| *id >= 0).map(|_| Self).ok_or(())
-        }
-    }
 }
 
 fn check_offset_reset(name: &str, text: &str) -> Result<(), InvalidConfig> {
@@ -265,13 +256,13 @@ pub fn double_text(value: f64) -> String {
     if value == 0.0 || (1e-3..1e7).contains(&size) {
         return format!("{value:?}");
     }
-    if !value.is_finite() {
-        return if value.is_nan() {
-            "NaN".into()
-        } else {
-            format!("{}Infinity", if value < 0.0 { "-" } else { "" })
-        };
+    if value.is_nan() {
+        return "NaN".into();
     }
+    if value.is_infinite() {
+        return if value < 0.0 { "-Infinity".into() } else { "Infinity".into() };
+    }
+
     let text = format!("{value:E}");
     match text.split_once('E') {
         Some((mantissa, exponent)) if !mantissa.contains('.') => format!("{mantissa}.0E{exponent}"),

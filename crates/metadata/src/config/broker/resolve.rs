@@ -31,9 +31,11 @@ impl BrokerConfig {
         let node = NodeConfig::read(layers)?;
         let quorum = QuorumConfig::read(layers)?;
         check_quorum(&node, &quorum)?;
+
         // A Kafka controller stores `super.users` as a dynamic config, because it does not know the key. That
         // must not make a user with ALTER_CONFIGS a super user.
         let static_layers = ConfigLayers::of_static(layers.static_config().clone());
+
         Ok(Self {
             node,
             quorum,
@@ -121,6 +123,8 @@ impl RemoteMetadataTopicConfig {
         })
     }
 
+    /// Returns the static value of the topic's setting `name`, if it is set. Errors: it is no number of at
+    /// least `min`.
     fn setting<T: std::str::FromStr + PartialOrd + std::fmt::Display + Copy>(
         layers: &ConfigLayers,
         name: &str,
@@ -128,6 +132,7 @@ impl RemoteMetadataTopicConfig {
     ) -> Result<Option<T>, StaticConfigError> {
         let key = Self::key(layers, name);
         let Some(text) = layers.static_config().get(&key) else { return Ok(None) };
+
         let invalid =
             || format!("Invalid value {text} for configuration {key}: expected a number from {min}");
         let value = text.trim().parse().ok().filter(|value| *value >= min);
@@ -154,6 +159,7 @@ default_from_keys!(
     TransactionConfig
 );
 
+/// Returns the node's id from `node.id`, or else from `broker.id`, which is -1 if it is not set.
 pub(super) fn node_id(node_id: Option<i32>, broker_id: i32) -> Result<BrokerId, StaticConfigError> {
     match node_id {
         Some(id) if broker_id == -1 || broker_id == id => Ok(BrokerId(id)),
@@ -166,6 +172,7 @@ pub(super) fn node_id(node_id: Option<i32>, broker_id: i32) -> Result<BrokerId, 
     }
 }
 
+/// Converts `ms`, the value of `ottla.failure.detection.ms`. Returns `None` if failure detection is off.
 pub(super) fn failure_detection(keys: &Keys<'_>, ms: i32) -> Result<Option<Duration>, StaticConfigError> {
     const KEY: &str = "ottla.failure.detection.ms";
     match ms {
@@ -195,6 +202,7 @@ pub(super) struct ListenerKeys<'a> {
 }
 
 impl ListenerKeys<'_> {
+    /// Parses and checks the `items` of `listeners`.
     pub fn bound(&self, items: &[String], roles: ProcessRoles) -> Result<Vec<Listener>, StaticConfigError> {
         let listeners = self.parse("listeners", items)?;
         let names: Vec<_> = self.controller_names.iter().map(|name| name.to_uppercase()).collect();
@@ -205,6 +213,8 @@ impl ListenerKeys<'_> {
         Ok(listeners)
     }
 
+    /// Returns the listeners in `advertised.listeners`, whose `items` default to the `bound` ones, without
+    /// the controller listeners.
     pub fn advertised_to_clients(
         &self,
         items: Option<&[String]>,
@@ -220,6 +230,10 @@ impl ListenerKeys<'_> {
         Ok(advertised)
     }
 
+    /// Returns the advertised address of each bound controller listener: that in `advertised.listeners`, or
+    /// else the bound one. If the first controller listener is bound to a wildcard, this node's address in
+    /// `controller.quorum.voters` replaces the bound one.
+    ///
     /// Source: Kafka `KafkaConfig.effectiveAdvertisedControllerListeners`.
     pub fn advertised_to_nodes(
         &self,
@@ -229,9 +243,10 @@ impl ListenerKeys<'_> {
     ) -> Result<Vec<Listener>, StaticConfigError> {
         let explicit = self.advertised(items.unwrap_or_default())?;
         let voter = QuorumConfig::read(self.keys.0)?.voters.into_iter().find(|voter| voter.id == id);
+
         let advertise = |listener: &Listener| {
             let is_default = self.controller_index(listener)? == 0;
-            Some(match (explicit.iter().find(|it| it.name == listener.name), &voter) {
+            Some(match (explicit.iter().find(|other| other.name == listener.name), &voter) {
                 (Some(explicit), _) => explicit.clone(),
                 (None, Some(voter)) if is_default && listener.is_wildcard() => {
                     Listener { host: voter.host.clone(), port: voter.port, ..listener.clone() }
@@ -258,6 +273,8 @@ impl ListenerKeys<'_> {
     }
 }
 
+/// Returns the name of the listener between brokers: `name`, which is `inter.broker.listener.name`, or else
+/// the advertised listener that is named after `protocol`, or else the first one that uses `protocol`.
 pub(super) fn inter_broker_listener(
     keys: Keys<'_>,
     name: Option<String>,
@@ -272,6 +289,7 @@ pub(super) fn inter_broker_listener(
         }
         return Ok(name.to_uppercase());
     }
+
     let named = advertised.iter().find(|listener| listener.name == protocol);
     let found =
         named.or_else(|| advertised.iter().find(|listener| listener.security_protocol.name() == protocol));
@@ -280,14 +298,16 @@ pub(super) fn inter_broker_listener(
 
 /// Returns the group whose members make the registry read-only, or `None` if the registry is off.
 pub(super) fn registry_group_id(registry: RegistryConfig) -> Option<String> {
-    registry.listener.is_some().then_some(registry.group_id)
+    if registry.listener.is_some() { Some(registry.group_id) } else { None }
 }
 
 pub(super) fn super_users(listed: &str) -> Result<BTreeSet<String>, StaticConfigError> {
     let mut names = BTreeSet::new();
     for principal in listed.split(';').map(str::trim).filter(|principal| !principal.is_empty()) {
         match principal.split_once(':') {
-            Some(("User", name)) => names.extend([name.to_owned()]),
+            Some(("User", name)) => {
+                names.insert(name.to_owned());
+            }
             // No connection has a principal of another type.
             Some(_) => {}
             None => {
@@ -336,6 +356,7 @@ fn check_controller_listeners(
     if names.is_empty() {
         return conflict("controller.listener.names must contain at least one value when running KRaft mode");
     }
+
     let bound = |name: &String| listeners.iter().any(|listener| listener.name == *name);
     if roles.controller && !names.iter().all(bound) {
         return conflict(
@@ -358,6 +379,7 @@ fn check_quorum(node: &NodeConfig, quorum: &QuorumConfig) -> Result<(), StaticCo
     let id = node.id;
     let is_voter = quorum.voters.iter().any(|voter| voter.id == node.id);
     let voters = || quorum.voters.iter().map(|voter| voter.id.to_string()).collect::<Vec<_>>().join(", ");
+
     if node.roles.controller && !quorum.voters.is_empty() && !is_voter {
         return conflict(format!(
             "If process.roles contains the 'controller' role, the node id {id} must be included in the set of voters \
@@ -372,6 +394,7 @@ fn check_quorum(node: &NodeConfig, quorum: &QuorumConfig) -> Result<(), StaticCo
             voters()
         ));
     }
+
     let names: Vec<&str> = node.advertised_listeners.iter().map(|listener| listener.name.as_str()).collect();
     if node.roles.broker && !names.contains(&node.inter_broker_listener.as_str()) {
         return conflict(format!(
@@ -405,7 +428,9 @@ fn check_advertised_listeners(
             "There must be at least one broker advertised listener when the broker role is configured";
         return Err(StaticConfigError::Conflict(reason.into()));
     }
-    let unbound = advertised.iter().find(|a| !listeners.iter().any(|listener| listener.name == a.name));
+
+    let is_bound = |name: &str| listeners.iter().any(|listener| listener.name == name);
+    let unbound = advertised.iter().find(|listener| !is_bound(&listener.name));
     match unbound {
         Some(listener) => Err(StaticConfigError::Conflict(format!(
             "advertised.listeners listener names must be equal to or a subset of the ones defined in listeners: {}",

@@ -34,12 +34,14 @@ const THREAD_COUNTS: [&str; 10] = [
 pub fn broker_errors(layers: &ConfigLayers) -> Vec<String> {
     let keys = Keys(layers);
     let mut errors = Policies::of(layers).into_errors();
+
     for def in topic_defs() {
         let default = layers.topic_default(def);
         if let Some(Err(error)) = default.value.map(|value| def.parse(&value)) {
             errors.push(format!("{} is not a valid default for topics: {error}", default.name));
         }
     }
+
     let topic = TopicValues { configs: &Configs::new(), layers };
     if topic.long("retention.ms") == 0 {
         errors.push("log.retention.ms must be unlimited (-1) or, greater than or equal to 1".into());
@@ -49,6 +51,7 @@ pub fn broker_errors(layers: &ConfigLayers) -> Vec<String> {
             "log.cleaner.min.compaction.lag.ms must not exceed log.cleaner.max.compaction.lag.ms".into(),
         );
     }
+
     let overrides = keys.text("max.connections.per.ip.overrides");
     if keys.number("max.connections.per.ip") == 0 && overrides.is_empty() {
         errors.push(
@@ -59,11 +62,13 @@ pub fn broker_errors(layers: &ConfigLayers) -> Vec<String> {
     if !overrides.split(',').map(str::trim).all(|item| item.is_empty() || is_connection_override(item)) {
         errors.push("max.connections.per.ip.overrides must be a list of host:count items".into());
     }
+
     for key in ["offsets.topic.compression.codec", "share.coordinator.state.topic.compression.codec"] {
         if !(0..=4).contains(&keys.number(key)) {
             errors.push(format!("{key} must be a codec id from 0 to 4"));
         }
     }
+
     if !keys.list("group.coordinator.rebalance.protocols").iter().any(|protocol| protocol == "classic") {
         errors.push("group.coordinator.rebalance.protocols must contain classic".into());
     }
@@ -73,6 +78,7 @@ pub fn broker_errors(layers: &ConfigLayers) -> Vec<String> {
                 .into(),
         );
     }
+
     let plugin_key = "group.streams.topology.description.plugin.class";
     if !["", IN_MEMORY_DESCRIPTIONS].contains(&keys.text(plugin_key).as_str()) {
         errors.push(format!(
@@ -93,6 +99,8 @@ pub fn broker_errors(layers: &ConfigLayers) -> Vec<String> {
 pub fn broker_warnings(layers: &ConfigLayers) -> Vec<String> {
     let keys = Keys(layers);
     let mut warnings = Vec::new();
+
+    // Pairs of keys, of which the first must not exceed the second.
     let mut ordered = vec![
         ("replica.fetch.wait.max.ms", "replica.socket.timeout.ms"),
         ("replica.fetch.wait.max.ms", "replica.lag.time.max.ms"),
@@ -110,6 +118,7 @@ pub fn broker_warnings(layers: &ConfigLayers) -> Vec<String> {
             warnings.push(format!("{lower} must be less than or equal to {upper}"));
         }
     }
+
     for protocol in ["consumer", "share", "streams"] {
         let default = |key: &str| group_int(&format!("{protocol}.{key}"), &Configs::new(), layers);
         if default("heartbeat.interval.ms") >= default("session.timeout.ms") {
@@ -118,9 +127,11 @@ pub fn broker_warnings(layers: &ConfigLayers) -> Vec<String> {
             ));
         }
     }
+
     if keys.number("log.cleaner.dedupe.buffer.size") / keys.number("log.cleaner.threads").max(1) <= 1 << 20 {
         warnings.push("log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread.".into());
     }
+
     let topic = TopicValues { configs: &Configs::new(), layers };
     for (local, total) in
         [("local.retention.ms", "retention.ms"), ("local.retention.bytes", "retention.bytes")]
@@ -139,6 +150,8 @@ pub(in crate::config) fn assignor_name(name: &str) -> Option<&'static str> {
     }
 }
 
+/// Checks the [`THREAD_COUNTS`] of a dynamic update.
+///
 /// Errors: a thread count falls below 1, or changes by more than a factor of two.
 pub(super) fn check_thread_counts(before: &ConfigLayers, after: &ConfigLayers) -> Result<(), String> {
     for key in THREAD_COUNTS {
@@ -158,7 +171,8 @@ pub(super) fn check_thread_counts(before: &ConfigLayers, after: &ConfigLayers) -
 
 fn is_connection_override(item: &str) -> bool {
     let is_host = |host: &str| {
-        !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || "-._:%[]".contains(c))
+        !host.is_empty()
+            && host.chars().all(|letter| letter.is_ascii_alphanumeric() || "-._:%[]".contains(letter))
     };
     item.rsplit_once(':')
         .is_some_and(|(host, count)| is_host(host.trim()) && count.trim().parse::<u32>().is_ok())

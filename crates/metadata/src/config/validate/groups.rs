@@ -19,6 +19,7 @@ pub fn group_configs(
     if name.is_empty() {
         return Err(ApiError::invalid_request("Default group resources are not allowed."));
     }
+
     let unknown = configs.keys().find(|name| group_def(name).is_none());
     if let Some(name) = unknown {
         return Err(ApiError::invalid_config(format!("Unknown group config name: {name}")));
@@ -26,6 +27,7 @@ pub fn group_configs(
     for (name, text) in configs {
         parse(group_def(name), text)?;
     }
+
     if configs.get(DEAD_LETTER_TOPIC).is_some_and(|topic| topic.trim().starts_with("__")) {
         return Err(ApiError::invalid_config(format!(
             "{DEAD_LETTER_TOPIC}: DLQ topic name must not start with '__'"
@@ -51,6 +53,7 @@ pub fn group_configs(
             return Err(ApiError::invalid_config(format!("{key} must be less than or equal to {max_key}")));
         }
     }
+
     for protocol in ["consumer", "share", "streams"] {
         let session_key = format!("{protocol}.session.timeout.ms");
         let heartbeat_key = format!("{protocol}.heartbeat.interval.ms");
@@ -62,6 +65,7 @@ pub fn group_configs(
             )));
         }
     }
+
     crate::config::queues::check_group(configs, &changed, layers).map_err(ApiError::invalid_config)?;
     check_streams_configs(&changed, layers)
 }
@@ -74,6 +78,7 @@ fn check_streams_configs(configs: &Configs, layers: &ConfigLayers) -> Result<(),
     if configs.contains_key(key) && min.is_some_and(|min| group_int(key, configs, layers) < min) {
         return Err(ApiError::invalid_config(format!("{key} must be greater than or equal to {min_key}")));
     }
+
     match configs.get("streams.assignor.name").map(|name| name.trim()) {
         None | Some("sticky") => Ok(()),
         Some(name) => Err(ApiError::invalid_config(format!(
@@ -149,6 +154,7 @@ pub(super) const GROUP_BOUNDS: [(&str, Option<&str>, &str); 14] = [
     ),
 ];
 
+/// Returns the group's own value of the integer config `key`, or else that of its broker synonym, or else 0.
 pub(super) fn group_int(key: &str, configs: &Configs, layers: &ConfigLayers) -> i32 {
     let def = group_def(key);
     let own = configs.get(key).and_then(|text| def?.parse(text).ok());

@@ -20,6 +20,7 @@ pub(super) fn check_change(current: &ConfigLayers, new: &NodeConfig) -> Result<(
     if new.listeners == running.listeners || new.listeners == initial.listeners {
         return Ok(());
     }
+
     let reject = |reason: String| Err(ApiError::invalid_request(reason));
     for (index, listener) in new.listeners.iter().enumerate() {
         let name = &listener.name;
@@ -28,8 +29,9 @@ pub(super) fn check_change(current: &ConfigLayers, new: &NodeConfig) -> Result<(
         {
             return reject(format!("Security protocol cannot be updated for existing listener {name}"));
         }
+
         let is_static = find(&initial.listeners, name)
-            .is_some_and(|it| it.security_protocol == listener.security_protocol);
+            .is_some_and(|configured| configured.security_protocol == listener.security_protocol);
         if !is_static
             && !matches!(listener.security_protocol, SecurityProtocol::PLAINTEXT | SecurityProtocol::SSL)
         {
@@ -37,10 +39,12 @@ pub(super) fn check_change(current: &ConfigLayers, new: &NodeConfig) -> Result<(
             let reason = format!("Listener {name} uses {protocol}, so it must be in the configuration file");
             return Err(ApiError::invalid_config(reason));
         }
+
         if new.listeners[..index].iter().any(|other| ports_conflict(listener, other)) {
             return reject(format!("Each listener must have a different port: {}", listener.port));
         }
     }
+
     // The node registers its endpoints once, from its static configuration.
     let advertised = initial.advertised_listeners.iter().map(|listener| &listener.name);
     for name in advertised.chain(&initial.controller_listener_names) {
@@ -58,7 +62,8 @@ fn find<'a>(listeners: &'a [Listener], name: &str) -> Option<&'a Listener> {
     listeners.iter().find(|listener| listener.name == name)
 }
 
-/// As in Kafka, only an IPv4 address and an IPv6 address may use the same port.
+/// Returns `true` if the listeners cannot both have their port. As in Kafka, only an IPv4 address and an IPv6
+/// address may use the same port.
 fn ports_conflict(one: &Listener, other: &Listener) -> bool {
     let is_ipv4 = |listener: &Listener| listener.host.parse::<IpAddr>().ok().map(|address| address.is_ipv4());
     let differ_in_family = is_ipv4(one).zip(is_ipv4(other)).is_some_and(|(one, other)| one != other);
