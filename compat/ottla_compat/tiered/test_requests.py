@@ -45,8 +45,8 @@ DIFFERENCES = {
     # Kafka returns the end of a segment that it has deleted.
     "after DeleteRecords in the local tier": {"ListOffsets -5": "error 0, offset -1, epoch -1"},
 }
-# Ottla begins a new leader epoch when tiered storage is enabled again, at offset 5720 (docs/decisions/0056).
-# These are the recorded offsets from there on, with that epoch.
+# Ottla begins a new leader epoch when tiered storage is enabled again, at offset 5720
+# (docs/design/recovery.md#evidence). These are the recorded offsets from there on, with that epoch.
 NEW_EPOCH = {
     "enabled again": {-6: 6120, -5: 6119, -4: 6120, -3: 6759, -1: 6760},
     "after DeleteRecords in the local tier": {-6: 6730, -4: 6730, -3: 6759, -2: 6730, -1: 6760},

@@ -1,4 +1,4 @@
-//! Balancing of replicas and leaders (docs/decisions/0059).
+//! Balancing of replicas and leaders (docs/design/operations.md#balancer).
 //!
 //! The [`planner`] computes moves, for the command line and for the [`Balancer`]. That is a state machine
 //! beside the active controller: it takes the metadata image and the brokers' DescribeLogDirs responses, and

@@ -1,4 +1,5 @@
-//! The queue of a node's audit events that do not pass through the metadata log (docs/decisions/0086).
+//! The queue of a node's audit events that do not pass through the metadata log
+//! (docs/design/security.md#audit-queue).
 //!
 //! ```text
 //! shards, control plane, services ──record──► series ──release──► ready ──peek, remove──► the writer

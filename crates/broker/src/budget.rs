@@ -3,7 +3,7 @@
 //! A limit that is divided among the shards starves a busy shard, and a limit that each shard has in full
 //! grows with the number of CPUs. So usage is counted once per broker. The counters are atomic or locked
 //! only briefly; on the simulator's single thread they are deterministic. Each tenant has a share of
-//! each [`Budget`] (docs/decisions/0057).
+//! each [`Budget`] (docs/design/limits.md#tenants).
 
 use ottla_metadata::config::BrokerConfig;
 use ottla_protocol::budget::{Budget, Tenant};
@@ -61,12 +61,12 @@ pub struct BrokerBudgets {
     pub share_sessions: Budget,
     /// Memory available to the process. The default limits of the memory budgets derive from it.
     pub process_memory: ProcessMemory,
-    /// Estimated bytes of memory that requests in progress and readers of records need (docs/decisions/0032
-    /// and 0068).
+    /// Estimated bytes of memory that requests in progress and readers of records need
+    /// (docs/design/limits.md#request-limits and docs/design/limits.md#record-reader).
     pub request_bytes: Budget,
     /// Number of clients' requests that the control plane or the monitor has not completed.
     pub(crate) control_requests: Budget,
-    /// Bytes that the connections of the data shards hold (docs/decisions/0025).
+    /// Bytes that the connections of the data shards hold (docs/design/limits.md#connection-memory).
     pub connection_bytes: Budget,
     /// Estimated bytes of the cluster metadata, while this node is the active controller.
     pub metadata_bytes: Budget,

@@ -15,7 +15,7 @@ use ottla_storage::trash::LogCheckpoints;
 use crate::request::route::{Quota, route};
 use crate::request::{ConnectionId, RequestContext, RequestId, ShardId};
 
-/// A broker's session with the controller, unless it is renewed (docs/decisions/0058).
+/// A broker's session with the controller, unless it is renewed (docs/design/membership.md#leases).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Session {
     /// The time at which the session expires, and another process may take the broker's id.
@@ -179,7 +179,7 @@ pub struct ReplicaDir {
     pub cleaned_up_to: Option<Offset>,
 }
 
-/// The directory of one replica in the trash (docs/decisions/0088).
+/// The directory of one replica in the trash (docs/design/storage.md#trash).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TrashedDir {
     /// The partition.

@@ -1,5 +1,5 @@
-//! The numbers that `ottla storage recover-quorum` skips (docs/decisions/0049). Every node can tell from
-//! them that something is older than a recovery, although the command has run on only one.
+//! The numbers that `ottla storage recover-quorum` skips (docs/design/membership.md#quorum-recovery). Every
+//! node can tell from them that something is older than a recovery, although the command has run on only one.
 
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::types::{Offset, ProducerId};

@@ -1,4 +1,4 @@
-//! The broker's view of the schema registry, which the shell supplies (docs/decisions/0063).
+//! The broker's view of the schema registry, which the shell supplies (docs/design/schemas.md#registry).
 
 use std::fmt;
 

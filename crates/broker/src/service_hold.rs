@@ -1,4 +1,4 @@
-//! The hold on a broker's own writers during a restore (docs/decisions/0077).
+//! The hold on a broker's own writers during a restore (docs/design/storage.md#service-hold).
 //!
 //! The bucket of a restored cluster may have newer records and topics than its nodes. One record at their
 //! offsets, or one topic with their name, keeps them from being restored. An operator can keep the clients

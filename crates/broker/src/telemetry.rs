@@ -1,5 +1,5 @@
 //! Client telemetry: the subscriptions, the state of each client instance, and the pushed metrics that wait
-//! for the monitor (docs/decisions/0047).
+//! for the monitor (docs/design/operations.md#client-telemetry).
 //!
 //! Source: KIP-714; Kafka `ClientMetricsManager`.
 

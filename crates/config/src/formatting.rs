@@ -1,5 +1,5 @@
 //! The formatting of empty directories at startup: whether it is allowed, and with which cluster id, voters
-//! and users (docs/decisions/0048).
+//! and users (docs/design/operations.md#configuration).
 
 use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
 //! The startup options of a node, and the layers from which its static configuration is built
-//! (docs/decisions/0048).
+//! (docs/design/operations.md#configuration).
 //!
 //! | layer, lowest first | module |
 //! |---|---|

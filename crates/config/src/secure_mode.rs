@@ -1,5 +1,5 @@
 //! `ottla serve --secure`: a complete security configuration, and the files that it needs
-//! (docs/decisions/0041).
+//! (docs/design/security.md#secure-mode).
 //!
 //! | listener | protocol | used by |
 //! |---|---|---|

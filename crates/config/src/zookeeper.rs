@@ -1,5 +1,5 @@
 //! A ZooKeeper configuration: one that sets `zookeeper.connect` and not `process.roles`. It is translated
-//! into that of a combined broker and controller (docs/decisions/0050).
+//! into that of a combined broker and controller (docs/design/membership.md#zookeeper-takeover).
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,5 +1,5 @@
 //! The scheduler of one partition of a delay topic: it decides which records to read and to release
-//! (docs/decisions/0061).
+//! (docs/design/groups.md#delay-topics).
 //!
 //! ```text
 //!  delay topic   │ block │   │ block │ block │ not scanned yet

@@ -1,11 +1,12 @@
-//! Memory accounting for the state of all coordinators of a broker (docs/decisions/0031).
+//! Memory accounting for the state of all coordinators of a broker
+//! (docs/design/limits.md#coordinator-limits).
 //!
 //! Every group, member, offset, transaction and share partition holds a reservation for its estimated size.
 //! Replay always succeeds, because a log must load whatever its size. Requests that would add state check the
 //! limit first.
 //!
 //! A group or a transactional id is charged to the tenant that created it. Records name no owner, so after a
-//! load it is charged to the first tenant that uses it (docs/decisions/0057).
+//! load it is charged to the first tenant that uses it (docs/design/limits.md#tenants).
 
 use ottla_protocol::budget::{Budget, Reservation, Tenant};
 use ottla_protocol::error::ErrorCode;

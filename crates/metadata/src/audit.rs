@@ -1,4 +1,5 @@
-//! The events of the audit log: the author, the resource and the values of each change (docs/decisions/0085).
+//! The events of the audit log: the author, the resource and the values of each change
+//! (docs/design/security.md#audit-receipts).
 //!
 //! The topic `__ottla.audit` has two partitions. [`METADATA_PARTITION`] has the changes of the metadata,
 //! whose events the controller commits together with the change. [`OTHER_PARTITION`] has all other events.

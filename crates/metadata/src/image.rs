@@ -90,7 +90,7 @@ pub struct MetadataImage {
 }
 
 /// The cluster-wide config that is set from the takeover of a ZooKeeper-based cluster until the migration is
-/// finalized (docs/decisions/0050).
+/// finalized (docs/design/membership.md#zookeeper-takeover).
 pub const ZOOKEEPER_ROLLBACK_ENABLE: &str = "ottla.zookeeper.rollback.enable";
 
 impl MetadataImage {

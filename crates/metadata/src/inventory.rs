@@ -1,5 +1,5 @@
 //! The inventory: every kind of state that a cluster holds, and its fate in each operation that copies or
-//! deletes state (docs/decisions/0076).
+//! deletes state (docs/design/storage.md#inventory).
 //!
 //! The commands use it to name the state that stays behind. A planned promotion uses it to find the state
 //! that it must compare with the source.

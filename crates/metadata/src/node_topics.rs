@@ -1,4 +1,5 @@
-//! The *node-owned topics*, in which the nodes keep their own state (docs/decisions/0084).
+//! The *node-owned topics*, in which the nodes keep their own state
+//! (docs/design/operations.md#usage-history).
 //!
 //! Only their exact names are reserved. Each has the partitions and the configs of the table below.
 //! The controller accepts no other definition, so even without an authorizer no client can make one lose

@@ -1,4 +1,5 @@
-//! The policies for the names, partitions, replication and configs of topics (docs/decisions/0087).
+//! The policies for the names, partitions, replication and configs of topics
+//! (docs/design/security.md#protected-topics).
 //!
 //! They replace Kafka's `CreateTopicPolicy` and `AlterConfigPolicy`. The controller applies them to what a
 //! request changes, and the monitor to the topics that exist.

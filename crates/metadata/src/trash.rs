@@ -1,4 +1,4 @@
-//! The trash: deleted topics that can still be restored (docs/decisions/0088).
+//! The trash: deleted topics that can still be restored (docs/design/storage.md#trash).
 //!
 //! Every deletion writes Kafka's RemoveTopicRecord. With the trash, its batch also stores a [`TrashEntry`] as
 //! the configs of a group, whose name [`name_of`] derives from the topic's id. Apache Kafka keeps these

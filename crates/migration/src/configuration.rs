@@ -1,4 +1,5 @@
-//! The configuration of a node, with the settings that come from its takeover (docs/decisions/0050).
+//! The configuration of a node, with the settings that come from its takeover
+//! (docs/design/membership.md#zookeeper-takeover).
 //!
 //! A ZooKeeper configuration lacks the node's place in the quorum, and may lack the stores and SASL configs
 //! of its listeners. The first start reads them from ZooKeeper, and later ones from the node state file. Any

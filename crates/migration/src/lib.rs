@@ -1,4 +1,5 @@
-//! The takeover of a ZooKeeper-based Kafka cluster in place, and its rollback (docs/decisions/0050).
+//! The takeover of a ZooKeeper-based Kafka cluster in place, and its rollback
+//! (docs/design/membership.md#zookeeper-takeover).
 
 pub mod claim;
 pub mod configuration;

@@ -1,5 +1,5 @@
 //! Mirror topics: read-only copies of another cluster's topics, with their batches and offsets
-//! (docs/decisions/0064).
+//! (docs/design/copies.md#mirrors).
 //!
 //! ```text
 //! source ◄── Metadata, OffsetForLeaderEpoch, ListOffsets, Fetch ── Fetcher ── batches ──► shard, followers

@@ -1,5 +1,5 @@
 //! The synchronization of everything but records: topics and their configs, group offsets, ACLs and schemas
-//! (docs/decisions/0074).
+//! (docs/design/structure.md#services).
 //!
 //! A round compares both clusters, and changes what differs. Its functions are `async` only to state the
 //! order of their requests: every effect is a method of the [`Host`], so the server and the simulator run the

@@ -1,4 +1,4 @@
-//! The metrics and the diagnosis of the writer of a node's audit queue (docs/decisions/0086).
+//! The metrics and the diagnosis of the writer of a node's audit queue (docs/design/security.md#audit-queue).
 
 use std::sync::{Mutex, PoisonError};
 

@@ -1,4 +1,4 @@
-//! The metrics and the diagnosis of the budgets that a node's clients share (docs/decisions/0057).
+//! The metrics and the diagnosis of the budgets that a node's clients share (docs/design/limits.md#tenants).
 
 use ottla_broker::budget::NamedBudget;
 use ottla_metadata::authorizer::AclOperation;

@@ -1,4 +1,4 @@
-//! The monitoring of a cluster (docs/decisions/0045).
+//! The monitoring of a cluster (docs/design/operations.md#monitor).
 //!
 //! ```text
 //! shards ──pages──► Monitor ──► metrics, probes

@@ -1,5 +1,5 @@
 //! The monitor of a node: it samples the shards at a fixed interval, keeps a bounded history, and responds to
-//! queries from that history (docs/decisions/0045).
+//! queries from that history (docs/design/operations.md#monitor).
 //!
 //! It runs on its own thread, with the HTTP listener. A query therefore costs a shard only its framing.
 

@@ -1,4 +1,4 @@
-//! The queries, the metrics and the finding of the trash (docs/decisions/0088).
+//! The queries, the metrics and the finding of the trash (docs/design/storage.md#trash).
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,5 @@
-//! The periods that a broker's usage rows cover, and the queries for both (docs/decisions/0084).
+//! The periods that a broker's usage rows cover, and the queries for both
+//! (docs/design/operations.md#usage-history).
 //!
 //! The service `usage` loads and saves this state. Without that service, it covers only the current run.
 

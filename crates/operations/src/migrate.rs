@@ -1,4 +1,5 @@
-//! The move of a KRaft cluster from Apache Kafka to Ottla, and back (docs/decisions/0050).
+//! The move of a KRaft cluster from Apache Kafka to Ottla, and back
+//! (docs/design/membership.md#zookeeper-takeover).
 
 pub mod program;
 pub mod roll;

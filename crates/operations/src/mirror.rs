@@ -1,4 +1,5 @@
-//! The control of a mirror: its settings, the states of its topics, and its promotion (docs/decisions/0064).
+//! The control of a mirror: its settings, the states of its topics, and its promotion
+//! (docs/design/copies.md#mirrors).
 //!
 //! Only the brokers have the source's address and credentials, so everything about the source is a query to
 //! one of them.

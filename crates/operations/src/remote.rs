@@ -1,4 +1,5 @@
-//! The operator's side of a conflict between a cluster and its remote storage (docs/decisions/0056).
+//! The operator's side of a conflict between a cluster and its remote storage
+//! (docs/design/recovery.md#evidence).
 //!
 //! Brokers keep the segments that they do not know, and only read a prefix that another copy of the cluster
 //! may use. [`RemoteAdmin`] lists such segments, adopts or deletes them, and gives the prefix to one cluster.

@@ -1,5 +1,5 @@
 //! Usage counters with reservations, for the resource limits that all threads of a broker share, and each
-//! tenant's share of them (docs/decisions/0057).
+//! tenant's share of them (docs/design/limits.md#tenants).
 //!
 //! Up to its limit, a budget admits everyone. Above it is a *headroom* of a quarter, which admits a tenant
 //! only while another one uses more, and only up to four times what then remains. So the largest user is the

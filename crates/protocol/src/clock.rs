@@ -1,4 +1,5 @@
-//! The decision whether a node may delete or release anything by its wall clock (docs/decisions/0073).
+//! The decision whether a node may delete or release anything by its wall clock
+//! (docs/design/recovery.md#clocks).
 //!
 //! ```text
 //! heartbeats ─► PeerClocks ─► Comparison ─► ClockTrust ─► SharedClock ─► CheckedTime

@@ -1,4 +1,5 @@
-//! The messages between a mirror's fetcher and the leader of a mirrored partition (docs/decisions/0064).
+//! The messages between a mirror's fetcher and the leader of a mirrored partition
+//! (docs/design/copies.md#mirrors).
 //!
 //! Both are in one process, so these messages have no wire format.
 

@@ -1,4 +1,4 @@
-//! The audit events of the registry's writes (docs/decisions/0086).
+//! The audit events of the registry's writes (docs/design/security.md#audit-queue).
 //!
 //! They are derived from the records, so no request can change the registry without one. No event has the
 //! text of a schema, metadata or rules, which may contain secrets.

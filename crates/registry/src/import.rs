@@ -1,4 +1,4 @@
-//! The import of another registry by a mirror (docs/decisions/0077).
+//! The import of another registry by a mirror (docs/design/schemas.md#imports).
 //!
 //! ```text
 //!  Contents of the source ─┐

@@ -1,4 +1,4 @@
-//! The schema registry, compatible with Confluent's (docs/decisions/0063).
+//! The schema registry, compatible with Confluent's (docs/design/schemas.md#registry).
 //!
 //! ```text
 //!  _schemas ──replay──► State ──► api::decide ──► a response, and records to append

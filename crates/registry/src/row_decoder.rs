@@ -1,4 +1,4 @@
-//! The values of a topic as the rows of its table (docs/decisions/0092).
+//! The values of a topic as the rows of its table (docs/design/copies.md#tables).
 //!
 //! A row is written once, so an outage must never be taken for a bad record. Every result here is final, and
 //! every error means that the caller must wait.

@@ -1,4 +1,4 @@
-//! The workers, in which the schema libraries run on a tenant's input (docs/decisions/0066).
+//! The workers, in which the schema libraries run on a tenant's input (docs/design/schemas.md#workers).
 //!
 //! ```text
 //! Workers ──► Outputs ──► WorkerPool ──► Worker ══ pipes ══► serve ──► Parsed

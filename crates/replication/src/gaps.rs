@@ -1,4 +1,4 @@
-//! The adaptive timeout of failure detection (docs/decisions/0058).
+//! The adaptive timeout of failure detection (docs/design/membership.md#leases).
 
 use std::time::Duration;
 

@@ -3,7 +3,8 @@
 //! A broker that stopped cleanly, or was only killed, stays in the ELR. If its partition directory or its
 //! segments were removed meanwhile, it would be elected, and the intact replicas would truncate their logs to
 //! match. So such a log is quarantined: it stays closed, and serves neither clients nor followers, until the
-//! metadata shows that the controller has been notified with AssignReplicasToDirs (docs/decisions/0019).
+//! metadata shows that the controller has been notified with AssignReplicasToDirs
+//! (docs/design/durability.md#process-crashes).
 //!
 //! ```text
 //!   the disk ─────► Evidence ──┐

@@ -1,4 +1,4 @@
-//! The audit log, as the clients of a cluster see it (docs/decisions/0085).
+//! The audit log, as the clients of a cluster see it (docs/design/security.md#audit-receipts).
 //!
 //! The nodes write its records with [`encode`]. [`AuditLog`] reads them with the caller's rights, and
 //! [`undo`] reverts the change of an event. The command line and the console share all of this.

@@ -1,4 +1,4 @@
-//! The JSON shapes that `--json` and the console's API share (docs/decisions/0054).
+//! The JSON shapes that `--json` and the console's API share (docs/design/structure.md#crates).
 //!
 //! Either may add fields with `#[serde(flatten)]`. The types of [`crate::report`] use the same names.
 //! Times are Unix milliseconds.

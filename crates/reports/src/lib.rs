@@ -1,4 +1,5 @@
-//! The state of a cluster as its clients see it (docs/decisions/0045 and 0054).
+//! The state of a cluster as its clients see it (docs/design/operations.md#monitor and
+//! docs/design/structure.md#crates).
 //!
 //! [`report`] has the queries to a node's monitor and their results, and [`Cluster`] sends them to all nodes.
 //! [`health`] and [`diagnosis`] derive findings from the results. [`mod@format`] and [`json`] present them,

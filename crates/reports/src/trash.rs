@@ -1,4 +1,5 @@
-//! Listing, restoring and erasing deleted topics, for the console and the command line (docs/decisions/0088).
+//! Listing, restoring and erasing deleted topics, for the console and the command line
+//! (docs/design/storage.md#trash).
 
 mod restore;
 

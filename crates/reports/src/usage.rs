@@ -1,4 +1,5 @@
-//! The usage of a whole cluster: the merged rows of all brokers, and the gaps in them (docs/decisions/0084).
+//! The usage of a whole cluster: the merged rows of all brokers, and the gaps in them
+//! (docs/design/operations.md#usage-history).
 
 mod gaps;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The HTTP listener: metrics, health probes and the console (docs/decisions/0046).
+//! The HTTP listener: metrics, health probes and the console (docs/design/security.md#console).
 //!
 //! | paths | checks |
 //! |---|---|

@@ -1,5 +1,5 @@
 //! The service that creates `__ottla.audit`, and hosts the [`Copier`] on the leader of its first partition
-//! (docs/decisions/0085).
+//! (docs/design/security.md#audit-receipts).
 //!
 //! While that partition has no leader, or does not exist, the lowest unfenced broker has the role.
 

@@ -1,4 +1,4 @@
-//! The service that writes a node's audit queue to the audit topic (docs/decisions/0086).
+//! The service that writes a node's audit queue to the audit topic (docs/design/security.md#audit-queue).
 //!
 //! An event leaves the queue only when the topic has acknowledged it. The queue is in memory, so a *marker*
 //! file exists whenever the end of the process could lose an event. A start that finds it reports a gap.

@@ -1,4 +1,4 @@
-//! The host of the [`Balancer`], on the node of the active controller (docs/decisions/0059).
+//! The host of the [`Balancer`], on the node of the active controller (docs/design/operations.md#balancer).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

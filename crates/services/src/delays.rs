@@ -1,5 +1,5 @@
 //! The release of delayed records, with one task for each partition of a delay topic that this broker leads
-//! (docs/decisions/0061).
+//! (docs/design/groups.md#delay-topics).
 //!
 //! The tasks do not long-poll, which would take a connection for each. This module reads the ends of their
 //! logs from the shards instead.

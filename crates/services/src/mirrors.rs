@@ -1,4 +1,4 @@
-//! Mirrors of other clusters (docs/decisions/0064).
+//! Mirrors of other clusters (docs/design/copies.md#mirrors).
 //!
 //! Every broker fetches the partitions that it leads. The unfenced broker with the lowest id also
 //! synchronizes topics, offsets, ACLs and schemas, and ends promotions. All mirrors share this thread, but

@@ -1,4 +1,4 @@
-//! The quota of the writes that a service makes for a user (docs/decisions/0069).
+//! The quota of the writes that a service makes for a user (docs/design/security.md#flows).
 
 use ottla_broker::quota::service::ServiceQuota;
 use ottla_monitor::Sources;

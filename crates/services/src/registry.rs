@@ -1,4 +1,4 @@
-//! The schema registry of a broker (docs/decisions/0063).
+//! The schema registry of a broker (docs/design/schemas.md#registry).
 //!
 //! ```text
 //! HTTP, OttlaQuery ──► Service::call ──► decide ──► writer ──► _schemas

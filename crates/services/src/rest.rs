@@ -1,4 +1,5 @@
-//! Producing over HTTP, with the stateless part of the API of Confluent's REST Proxy (docs/decisions/0063).
+//! Producing over HTTP, with the stateless part of the API of Confluent's REST Proxy
+//! (docs/design/schemas.md#registry).
 //!
 //! Like the console, it is a client that impersonates its user, so ACLs, quotas and the audit log apply.
 

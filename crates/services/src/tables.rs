@@ -1,4 +1,5 @@
-//! Iceberg tables, with one thread for each topic whose partition 0 this broker leads (docs/decisions/0092).
+//! Iceberg tables, with one thread for each topic whose partition 0 this broker leads
+//! (docs/design/copies.md#tables).
 //!
 //! This thread starts and ends those, divides the memory among them, and reports their state. It reads the
 //! ends of the logs itself, so that the lag of a writer that hangs is still current.

@@ -1,4 +1,4 @@
-//! The service that keeps a broker's usage in `__ottla.usage` (docs/decisions/0084).
+//! The service that keeps a broker's usage in `__ottla.usage` (docs/design/operations.md#usage-history).
 //!
 //! Each broker loads its own records once, and then writes totals, so a repeated write is harmless. The
 //! lowest unfenced broker also reads the records of fenced and removed brokers, and responds for them.

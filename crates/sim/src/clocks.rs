@@ -1,4 +1,5 @@
-//! Wall clocks that are wrong, and the check that they delete no record early (docs/decisions/0073).
+//! Wall clocks that are wrong, and the check that they delete no record early
+//! (docs/design/recovery.md#clocks).
 
 use std::collections::BTreeMap;
 

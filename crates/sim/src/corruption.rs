@@ -1,8 +1,8 @@
 //! Faults that corrupt the log of one replica: a flipped bit, and a removed or emptied segment.
 //!
-//! A consumer reads the offsets from that replica. It must get no corrupt batch (docs/decisions/0013), and
-//! skip no record. The broker must repair its log without an operator (docs/decisions/0060), and no record
-//! may lose its last intact copy meanwhile.
+//! A consumer reads the offsets from that replica. It must get no corrupt batch
+//! (docs/design/recovery.md#verified-reads), and skip no record. The broker must repair its log without an
+//! operator (docs/design/recovery.md#corrupt-ranges), and no record may lose its last intact copy meanwhile.
 
 use std::fmt;
 use std::ops::Range;
@@ -73,7 +73,7 @@ impl World {
         machine.has_lost_data = true;
         if is_immediate {
             // A region that leaves the page cache between its check and its sending is not checked again
-            // (docs/decisions/0013), so no response may be pending when the bit flips.
+            // (docs/design/recovery.md#verified-reads), so no response may be pending when the bit flips.
             if let Some(process) = &mut machine.process {
                 process.close_busy_connections(&self.sim);
             }
@@ -232,7 +232,8 @@ impl Corruption {
             return self.is_on(machine, &self.intact);
         }
 
-        // After a kill, nothing shows that a log had records above its checkpoints (docs/decisions/0019).
+        // After a kill, nothing shows that a log had records above its checkpoints
+        // (docs/design/durability.md#process-crashes).
         let dir = self.dir(machine);
         let is_active = machine.segment_names(&dir).last() == Some(&self.segment);
         let has_stopped_cleanly = machine.disk.contents(&dir.with_file_name(CLEAN_SHUTDOWN)).is_some();

@@ -2,8 +2,8 @@
 //! continue.
 //!
 //! Records that were acknowledged with the feature on are not synced. Once it is off, they survive a power
-//! loss only after the replicas have synced them (docs/decisions/0029), so no further node loses data until
-//! then.
+//! loss only after the replicas have synced them (docs/design/durability.md#power-loss), so no further node
+//! loses data until then.
 
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};

@@ -216,8 +216,8 @@ impl History {
     }
 
     /// Returns the offset after the last acknowledged record; all records below it survive any crash.
-    /// Consumers can receive records that are not yet synced (docs/decisions/0003), so the simulated ones
-    /// ignore records from this offset on.
+    /// Consumers can receive records that are not yet synced (docs/design/durability.md#acknowledgements), so
+    /// the simulated ones ignore records from this offset on.
     #[must_use]
     pub fn durable_end(&self, topic_partition: &TopicPartition) -> i64 {
         let acknowledged =

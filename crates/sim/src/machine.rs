@@ -245,7 +245,8 @@ impl Machine {
     /// Starts the broker. Errors: the reason why it failed to start.
     pub fn start(&mut self, sim: &Sim) -> Result<(), String> {
         self.incarnations += 1;
-        // A node that starts behind cannot know that while only one other node runs (docs/decisions/0073).
+        // A node that starts behind cannot know that while only one other node runs
+        // (docs/design/recovery.md#clocks).
         self.wall_error = self.wall_error.max(-COMMON_ERROR_MAX);
         self.mount_volumes();
         self.disk.set_time(self.wall(sim));

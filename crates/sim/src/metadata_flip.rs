@@ -1,5 +1,6 @@
 //! Fault that flips a bit in the metadata log or the newest snapshot of one node. The node must repair it
-//! without an operator (docs/decisions/0071). The invariants of the quorum apply meanwhile.
+//! without an operator (docs/design/recovery.md#metadata-repair). The invariants of the quorum apply
+//! meanwhile.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};

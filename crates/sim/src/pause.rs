@@ -1,4 +1,5 @@
-//! The invariant that a leader which was replaced during a pause accepts no record (docs/decisions/0058).
+//! The invariant that a leader which was replaced during a pause accepts no record
+//! (docs/design/membership.md#leases).
 //!
 //! With `acks=1`, an append is acknowledged at once, and the new leader then discards it. Other faults may
 //! lose such records too, so the history cannot tell. The checker watches the leader's log instead.

@@ -290,7 +290,7 @@ impl Process {
             // The shard has not started, so its messages stay in the inbox.
             return;
         }
-        // A shard never waits for a sync (docs/decisions/0052).
+        // A shard never waits for a sync (docs/design/durability.md#log-jobs).
         let _no_syncs = (thread > 0).then(|| self.factory.disk.forbid_syncs());
         for _ in 0..MESSAGES_PER_RUN_MAX {
             let Some(message) = self.threads[thread].inbox.pop_front() else { break };

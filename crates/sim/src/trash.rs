@@ -1,4 +1,4 @@
-//! The trash in a run: its settings, and the invariants of its entries (docs/decisions/0088).
+//! The trash in a run: its settings, and the invariants of its entries (docs/design/storage.md#trash).
 //!
 //! They hold for the deletions of all clients. `workload::trash` restores topics and checks their contents.
 

@@ -292,7 +292,8 @@ fn start_clients(context: &ClientContext, kind: Clients) {
             }
         }
         Clients::Balancer if sim.nodes() > 1 => sim.spawn("balancer", balancer::run(context.clone())),
-        // With one node, workers get records before they are synced (docs/decisions/0003).
+        // With one node, workers get records before they are synced
+        // (docs/design/durability.md#acknowledgements).
         Clients::Ordered if sim.nodes() > 1 => sim.spawn("ordered", queues::ordered::run(context.clone())),
         Clients::Compacted
             if sim.has_combination
@@ -366,7 +367,8 @@ fn start_readers(context: &ClientContext) {
     for (topic, partition) in [(TRANSFERS, 0), (TRANSFERS, 1), (TRANSFERS, 2), (INVOICES, 0)] {
         sim.spawn(format!("watcher {topic} {partition}"), watcher::run(context.clone(), topic, partition));
     }
-    // With one node, consumers see records before they are synced (docs/decisions/0003).
+    // With one node, consumers see records before they are synced
+    // (docs/design/durability.md#acknowledgements).
     for partition in (0..EVENTS_PARTITIONS).filter(|_| sim.nodes() > 1) {
         sim.spawn(format!("witness {partition}"), witness::run(context.clone(), EVENTS, partition));
     }

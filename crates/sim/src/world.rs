@@ -240,7 +240,7 @@ impl World {
         let sim = &Kernel::new(seed, options, is_verbose);
         // A short timeout makes several nodes start elections at once.
         let election_timeout_ms = if sim.nodes() > 1 { [20, 200, 1000][sim.index(3)] } else { 1000 };
-        // Each durability mechanism gets a share of the seeds (docs/decisions/0029).
+        // Each durability mechanism gets a share of the seeds (docs/design/durability.md#power-loss).
         let needs_default = sim.nodes() == 1 || sim.has_operator || sim.scenario.has_corruption;
         let (isr_size_min, has_elr, changes_feature) = match if needs_default { 0 } else { sim.index(15) } {
             0..6 => (2, true, false),

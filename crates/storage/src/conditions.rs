@@ -1,5 +1,5 @@
 //! Conditional append: the conditions of a batch, and the recent writes that decide them
-//! (docs/decisions/0062).
+//! (docs/design/groups.md#queue-features).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,8 @@
 //! The ids of the topics whose deletion a node has read in the committed metadata log.
 //!
 //! A snapshot of the metadata only lacks a deleted topic, as it lacks one that a restored backup has never
-//! had. This file is the evidence on which the remote segments of a topic are deleted (docs/decisions/0056).
+//! had. This file is the evidence on which the remote segments of a topic are deleted
+//! (docs/design/recovery.md#evidence).
 
 use std::path::Path;
 

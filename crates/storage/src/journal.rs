@@ -13,7 +13,7 @@
 //! All shards share a [`Journal`], but only their jobs use its lock. Commits that arrive during a sync share
 //! the next one. Apache Kafka ignores the files, and a clean shutdown removes them.
 //!
-//! Source: docs/decisions/0051.
+//! Source: docs/design/durability.md#journal.
 
 mod format;
 mod recovery;

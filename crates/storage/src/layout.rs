@@ -274,7 +274,8 @@ impl CorruptionMarker {
     }
 }
 
-/// A seal: an empty file whose name records a closed segment (docs/decisions/0070). Apache Kafka ignores it.
+/// A seal: an empty file whose name records a closed segment (docs/design/recovery.md#holes). Apache Kafka
+/// ignores it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seal {
     /// Base offset of the segment.
@@ -300,7 +301,7 @@ pub enum SealState {
     Suspected(Suspicion),
 }
 
-/// The sign of a loss that no seal has recorded (docs/decisions/0070).
+/// The sign of a loss that no seal has recorded (docs/design/recovery.md#holes).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Suspicion {
     /// A gap between two segments of a log that has all its other records.

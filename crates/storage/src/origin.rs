@@ -1,4 +1,4 @@
-//! The signs that a data directory is a copy, or was restored from one (docs/decisions/0056).
+//! The signs that a data directory is a copy, or was restored from one (docs/design/recovery.md#evidence).
 //!
 //! A node reads them once, when it starts, because its own writes erase them. An image of the whole device
 //! shows none.

@@ -202,7 +202,8 @@ impl CompletedTransaction {
 ///
 /// A producer limits its requests in flight per broker, not per partition. It can therefore send more than
 /// five batches to a new leader before it retries one that the old leader has written. Kafka rejects that
-/// retry until it times out (KAFKA-9199). Overlapping requests (docs/decisions/0035) make the case common.
+/// retry until it times out (KAFKA-9199). Overlapping requests (docs/design/structure.md#request-order) make
+/// the case common.
 #[derive(Clone, Debug, Default)]
 struct InheritedBatches {
     leader_epoch: Option<LeaderEpoch>,

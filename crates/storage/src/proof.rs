@@ -1,4 +1,4 @@
-//! The proofs that allow the destruction of a local log's records (docs/decisions/0056).
+//! The proofs that allow the destruction of a local log's records (docs/design/recovery.md#evidence).
 //!
 //! A proof has private fields, and each of its constructors is the check of one kind of evidence. The
 //! functions that destroy records at an arbitrary offset are private to this crate. So the constructors here
@@ -160,7 +160,7 @@ impl Superseded {
     }
 
     /// Returns the restart of a follower's corrupt metadata log at `offset`, where its committed image ends.
-    /// The log's former end must be on the disk (docs/decisions/0071).
+    /// The log's former end must be on the disk (docs/design/recovery.md#metadata-repair).
     #[must_use]
     pub const fn by_metadata_image(offset: Offset) -> Self {
         Self { offset, remote: None, at_risk: None }

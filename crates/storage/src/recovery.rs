@@ -42,7 +42,7 @@ pub enum OnCorruption {
     Fail,
     /// Truncate the log at the corrupt batch. Another replica has the later batches.
     Truncate,
-    /// Keep the corrupt range and the later batches (docs/decisions/0060).
+    /// Keep the corrupt range and the later batches (docs/design/recovery.md#corrupt-ranges).
     Keep {
         /// Present if another replica has all committed records, so that missing ones are fetched again.
         redundant: Option<Redundant>,

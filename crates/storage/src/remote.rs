@@ -11,7 +11,7 @@
 //! Everything here that takes a [`RemoteStorage`] blocks on the store, and runs as a job. The broker decides
 //! what to copy and delete, and records it in the topic `__remote_log_metadata` ([`record`]).
 //!
-//! Source: KIP-405; Kafka `RemoteStorageManager`; docs/decisions/0053.
+//! Source: KIP-405; Kafka `RemoteStorageManager`; docs/design/storage.md#tiered-storage.
 
 pub mod backup;
 mod cache;

@@ -1,4 +1,4 @@
-//! The file with which a shard's scrubber continues after a restart (docs/decisions/0072).
+//! The file with which a shard's scrubber continues after a restart (docs/design/recovery.md#scrubber).
 //!
 //! It has one line of words, the first of which is the checksum of the others. It is overwritten in place and
 //! never synced, because its loss only makes a pass begin again.

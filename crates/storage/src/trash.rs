@@ -1,4 +1,4 @@
-//! The directories of the replicas of topics in the trash (docs/decisions/0088).
+//! The directories of the replicas of topics in the trash (docs/design/storage.md#trash).
 //!
 //! Such a directory has a `-stray` name, so Apache Kafka leaves it alone. Its unique part is the topic's id.
 //! The checkpoint files go by name, and a new topic may use the name at once. So the directory gets a *trash

@@ -1,4 +1,4 @@
-//! The writer that copies a topic to an Iceberg table, exactly once (docs/decisions/0092).
+//! The writer that copies a topic to an Iceberg table, exactly once (docs/design/copies.md#tables).
 //!
 //! ```text
 //! source ──► chunk ──► rows ──► files ──► commit ──► catalog
@@ -7,7 +7,8 @@
 //! ```
 //!
 //! The crate does no I/O. [`Writer`] states the order of its requests in `async fn`s whose only effects are
-//! the methods of its [`Host`], which `services` and the simulator implement (docs/decisions/0074).
+//! the methods of its [`Host`], which `services` and the simulator implement
+//! (docs/design/structure.md#services).
 //!
 //! Source: Apache Iceberg's table specification, format version 2, and its REST catalog API.
 

@@ -127,7 +127,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
 
     report.text(
         "The row of franz-go's share group does not show Kafka's capacity. That client's acknowledgments wait behind its\n\
-         fetches, which Ottla [ends early](../docs/decisions/0091-share-fetches-that-wait-for-themselves.md). Java's\n\
+         fetches, which Ottla [ends early](../docs/design/groups.md#shortened-fetches). Java's\n\
          members run in a new JVM in each round, whose warm-up takes CPU time from them and from the broker.",
     );
     if bench.options.kinds.contains(&Kind::Kafka) {

@@ -1,4 +1,4 @@
-//! The rule that stored records are read through `RecordReader` (docs/decisions/0068).
+//! The rule that stored records are read through `RecordReader` (docs/design/limits.md#record-reader).
 
 use crate::source::SourceFile;
 
@@ -12,7 +12,8 @@ const EXCEPTIONS: [&str; 17] = [
     "protocol/",
     "sim/",
     "storage/src/testing.rs",
-    // The validation of a Produce request, whose memory the shard reserves (docs/decisions/0032).
+    // The validation of a Produce request, whose memory the shard reserves
+    // (docs/design/limits.md#request-limits).
     "storage/src/validation.rs",
     "broker/src/shard/job/validation.rs",
     // Work that handles one large batch at a time.
@@ -28,7 +29,7 @@ const EXCEPTIONS: [&str; 17] = [
     "metadata/src/snapshot/",
     "replication/src/quorum/control.rs",
     "storage/src/remote/manifest.rs",
-    // Client telemetry, which has no records (docs/decisions/0047).
+    // Client telemetry, which has no records (docs/design/operations.md#client-telemetry).
     "monitor/src/clients/telemetry.rs",
 ];
 

@@ -1,5 +1,5 @@
 //! The host of the node's [`ClockTrust`]: heartbeats carry its comparisons, and a file keeps its suspension
-//! across a restart (docs/decisions/0073).
+//! across a restart (docs/design/recovery.md#clocks).
 
 use std::path::Path;
 use std::sync::Arc;

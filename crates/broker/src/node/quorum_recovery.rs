@@ -1,4 +1,5 @@
-//! Offline recovery of a quorum that has lost its majority for good (docs/decisions/0049).
+//! Offline recovery of a quorum that has lost its majority for good
+//! (docs/design/membership.md#quorum-recovery).
 //!
 //! The recovery writes one snapshot, which holds the node's metadata and lists the node as the only voter.
 //! The next start restarts the log at that snapshot. The lost voters may have committed records that this
@@ -217,7 +218,7 @@ fn fence_brokers(
 /// Returns the records of the new snapshot.
 ///
 /// They omit the controllers' registrations, because only a voter or a registered controller can depose a
-/// leader (decision 0028). Controllers register again when they start.
+/// leader (docs/design/security.md#inter-broker-apis). Controllers register again when they start.
 fn recovered_records(mut image: MetadataImage) -> Vec<MetadataRecord> {
     image.cluster.controllers.clear();
     let next = image.producer_ids.next_producer_id.map_or(0, |next| next.0);

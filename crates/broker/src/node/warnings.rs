@@ -1,5 +1,5 @@
-//! Warnings about metadata that is stored but has no effect on this node (docs/decisions/0033), or that
-//! weakens a feature.
+//! Warnings about metadata that is stored but has no effect on this node
+//! (docs/design/security.md#unsupported-configs), or that weakens a feature.
 
 use std::collections::BTreeSet;
 

@@ -3,7 +3,7 @@
 //! A default quota gives each name a bucket of its own, and a client can invent any number of client ids. A
 //! bucket that still holds usage is never evicted, because that would reset its quota. While the table is
 //! full, new client ids share one bucket of their user instead, and new users share one last bucket
-//! (docs/decisions/0044).
+//! (docs/design/limits.md#client-quotas).
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};

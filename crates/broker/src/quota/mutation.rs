@@ -1,6 +1,6 @@
 //! `controller_mutation_rate`: a token bucket for the partitions that a client creates and deletes.
 //!
-//! A restricted user without that quota has a default one (docs/decisions/0057).
+//! A restricted user without that quota has a default one (docs/design/limits.md#tenants).
 //!
 //! Source: KIP-599; Kafka `ControllerMutationQuotaManager`, `TokenBucket`.
 

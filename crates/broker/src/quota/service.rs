@@ -1,4 +1,4 @@
-//! The limit on the bytes that a service writes for a user (docs/decisions/0069).
+//! The limit on the bytes that a service writes for a user (docs/design/security.md#flows).
 //!
 //! Each service may write at the user's `producer_byte_rate`. It does not share the bucket of the user's
 //! producers: one that stays at its quota would otherwise keep its own delayed records from being released.

@@ -1,4 +1,4 @@
-//! Size limits of controller requests (docs/decisions/0032).
+//! Size limits of controller requests (docs/design/limits.md#request-limits).
 //!
 //! One thread decides all requests and also runs the quorum and the broker heartbeats. A request that is far
 //! too large for one batch of the metadata log is therefore rejected before it is forwarded, and again

@@ -3,7 +3,8 @@
 //! Kafka handles one request of a connection at a time, and clients rely on that: an OffsetFetch sees the
 //! OffsetCommit that was sent before it. The host of a shard therefore starts a request only if it
 //! [may overlap](RequestClass::may_overlap) every request that is in flight on its connection
-//! (docs/decisions/0035). Source: Kafka `SocketServer`, which mutes a channel until its response is sent.
+//! (docs/design/structure.md#request-order). Source: Kafka `SocketServer`, which mutes a channel until its
+//! response is sent.
 
 use ottla_protocol::frame;
 use ottla_protocol::message::Message;

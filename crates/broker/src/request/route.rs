@@ -30,7 +30,8 @@ pub(crate) struct Route {
     pub overlap: Overlap,
 }
 
-/// The requests of an API that only brokers may send to a broker listener (docs/decisions/0028). They need
+/// The requests of an API that only brokers may send to a broker listener
+/// (docs/design/security.md#inter-broker-apis). They need
 /// `CLUSTER_ACTION` on the cluster instead of the row's permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InterBroker {

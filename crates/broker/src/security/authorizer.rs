@@ -160,7 +160,7 @@ impl Authorizer {
     }
 
     /// Returns `true` if the request's principal is a *restricted user*: one that is no super user, and
-    /// cannot grant itself rights. Its large requests have lower limits (docs/decisions/0057).
+    /// cannot grant itself rights. Its large requests have lower limits (docs/design/limits.md#tenants).
     pub fn is_restricted(&self, context: &RequestContext) -> bool {
         !self.is_super_user(context)
             && !self.is_allowed(context, AclOperation::Alter, ResourceType::Cluster, CLUSTER_NAME)

@@ -4,7 +4,7 @@
 //! [`Shard::require_login`](crate::shard::Shard::require_login) for every new connection. Checks that need
 //! files, the network or a native library are behind the traits [`JwtValidator`] and [`GssapiAcceptor`].
 //!
-//! Source: KIP-43, KIP-152, KIP-368; Kafka `SaslServerAuthenticator`; docs/decisions/0040.
+//! Source: KIP-43, KIP-152, KIP-368; Kafka `SaslServerAuthenticator`; docs/design/security.md#sasl.
 
 use std::fmt;
 use std::sync::Arc;

@@ -235,7 +235,7 @@ impl ShardContext {
         }
     }
 
-    /// Returns the limit of all coordinators' state, in bytes (docs/decisions/0031).
+    /// Returns the limit of all coordinators' state, in bytes (docs/design/limits.md#coordinator-limits).
     pub fn coordinator_memory_max(&self) -> usize {
         self.budgets.process_memory.for_coordinators(&self.config)
     }

@@ -55,7 +55,7 @@ pub(crate) trait ManagedLog {
     /// Returns `true` if another replica may be in the middle of copying the whole log.
     fn is_recopy_source(&self, now: Monotonic) -> bool;
     /// Returns `true` if retention and compaction must wait, because this is a mirror topic without a cleanup
-    /// lease (docs/decisions/0064).
+    /// lease (docs/design/copies.md#mirrors).
     fn is_cleanup_held(&self, now: Monotonic) -> bool;
     /// Returns the log if it is open.
     fn log_if_open(&mut self) -> Option<&mut Log>;

@@ -10,7 +10,8 @@
 //! task acts on a state only after it has read it back, so the state is committed. Tasks are level-triggered:
 //! each run derives the next step from the current state.
 //!
-//! Source: KIP-405; Kafka `RemoteLogManager`, `TopicBasedRemoteLogMetadataManager`; docs/decisions/0053.
+//! Source: KIP-405; Kafka `RemoteLogManager`, `TopicBasedRemoteLogMetadataManager`;
+//! docs/design/storage.md#tiered-storage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

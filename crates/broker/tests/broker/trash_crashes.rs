@@ -1,5 +1,6 @@
 //! A single node loses power at every disk operation of deletions into the trash and of restores
-//! (docs/decisions/0088). Its acknowledged records are only in the journal when their topic is deleted.
+//! (docs/design/storage.md#trash). Its acknowledged records are only in the journal when their topic is
+//! deleted.
 
 use std::mem::take;
 use std::time::Duration;

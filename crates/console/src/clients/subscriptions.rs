@@ -1,4 +1,5 @@
-//! The client metrics subscriptions, and the one that the console creates (docs/decisions/0047).
+//! The client metrics subscriptions, and the one that the console creates
+//! (docs/design/operations.md#client-telemetry).
 
 use std::time::Duration;
 

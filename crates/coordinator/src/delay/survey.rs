@@ -1,5 +1,6 @@
 //! The search for the copies that a mirror's source has made after its last checkpoint that has followed
-//! (docs/decisions/0075). For a restored backup, the source is the cluster that was lost (0077).
+//! (docs/design/copies.md#mirrored-queues). For a restored backup, the source is the cluster that was lost
+//! (docs/design/storage.md#restores).
 //!
 //! A survey reads the inherited records of the delay topic, and then the target from the time at which the
 //! first pending one was due. A copy that it misses is only made again, so its memory and its work are

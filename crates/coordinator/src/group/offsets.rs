@@ -248,7 +248,8 @@ impl Offsets {
     }
 
     /// Checks that a commit to a mirror's group has a higher `version` than the last one: the leader epoch of
-    /// the partition, and a counter. A former leader then cannot overwrite the state (docs/decisions/0064).
+    /// the partition, and a counter. A former leader then cannot overwrite the state
+    /// (docs/design/copies.md#mirrors).
     pub(super) fn check_fence(
         &self,
         group: &str,

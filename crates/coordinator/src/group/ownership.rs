@@ -1,4 +1,5 @@
-//! The tenant to which each group is charged, and the eviction of its members (docs/decisions/0057).
+//! The tenant to which each group is charged, and the eviction of its members
+//! (docs/design/limits.md#tenants).
 
 use ottla_protocol::budget::{Budget, Tenant};
 use ottla_protocol::time::Now;

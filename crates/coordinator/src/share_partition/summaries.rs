@@ -1,5 +1,5 @@
 //! Acquisition for groups with per-key order or expiry, which depends on the keys and headers of records
-//! (docs/decisions/0062).
+//! (docs/design/groups.md#queue-features).
 //!
 //! The caller reads the log ahead, and supplies a summary of each record. Summarized records enter the
 //! in-flight window as available, and a member gets those whose key no earlier record blocks. Nothing new is

@@ -21,7 +21,7 @@ pub trait ProducerIds {
     fn next_producer_id(&mut self) -> Result<ProducerId, ErrorCode>;
 
     /// Returns `true` if the id may be from before a restore. Partitions can then have later epochs of it
-    /// than its coordinator, and would reject the next ones (docs/decisions/0077).
+    /// than its coordinator, and would reject the next ones (docs/design/storage.md#restores).
     fn is_outdated(&self, _id: ProducerId) -> bool {
         false
     }
@@ -161,7 +161,7 @@ pub enum Input {
     },
     /// A new level of the feature `transaction.version`.
     TransactionVersion(i16),
-    /// The topic with this name has come back from the trash (docs/decisions/0088).
+    /// The topic with this name has come back from the trash (docs/design/storage.md#trash).
     TopicRestored(Arc<str>),
     /// A timer tick. Required when the deadline is reached, and harmless at any other time.
     Timer,

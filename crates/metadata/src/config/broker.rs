@@ -119,7 +119,7 @@ pub struct BrokerConfig {
 }
 
 section! {
-    /// Automatic moves of replicas and leaders (docs/decisions/0059).
+    /// Automatic moves of replicas and leaders (docs/design/operations.md#balancer).
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct BalancerConfig from keys {
         is_enabled: bool = key("ottla.balancer.enable", Boolean, Text("false"), Any, ClusterWide, "move replicas and leaders automatically; true by default for a node without process.roles", Implemented);
@@ -139,7 +139,7 @@ section! {
 }
 
 section! {
-    /// The audit log (docs/decisions/0085).
+    /// The audit log (docs/design/security.md#audit-receipts).
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct AuditConfig from keys {
         is_enabled: bool = key("ottla.audit.enable", Boolean, Text("false"), Any, ClusterWide, "record changes with their authors in the topic __ottla.audit; true by default for a node without process.roles, zookeeper.connect or --ephemeral", Implemented);
@@ -175,7 +175,7 @@ impl AuditedEvents {
 }
 
 section! {
-    /// Wall clocks that are not trusted (docs/decisions/0073).
+    /// Wall clocks that are not trusted (docs/design/recovery.md#clocks).
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct ClockConfig from keys {
         accepted_ms: i64 = key("ottla.clock.accepted.ms", Long, Text("-1"), AtLeast(-1.0), ClusterWide, "Unix time that an operator has confirmed, so that a node whose clock has jumped to it trusts that clock; `ottla cluster accept-clock` sets it", Implemented);
@@ -490,7 +490,7 @@ section! {
 }
 
 section! {
-    /// The trash for deleted topics (docs/decisions/0088).
+    /// The trash for deleted topics (docs/design/storage.md#trash).
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct TrashConfig from keys {
         retention_ms: i64 = key("ottla.trash.retention.ms", Long, Text("0"), AtLeast(0.0), ClusterWide, "time for which a deleted topic can be restored; 0 deletes at once; a change applies to later deletions; one day by default for a node without process.roles, zookeeper.connect or --ephemeral", Implemented);
@@ -499,7 +499,7 @@ section! {
 }
 
 section! {
-    /// The background verification of logs (docs/decisions/0072).
+    /// The background verification of logs (docs/design/recovery.md#scrubber).
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct ScrubberConfig from keys {
         is_enabled: bool = key("ottla.scrubber.enable", Boolean, Text("false"), Any, ClusterWide, "read all logs in the background, to find and repair corruption; true by default for a node without process.roles or zookeeper.connect", Implemented);
@@ -907,7 +907,7 @@ section! {
 }
 
 section! {
-    /// The schema registry and the HTTP producer (docs/decisions/0063).
+    /// The schema registry and the HTTP producer (docs/design/schemas.md#registry).
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct RegistryConfig from keys {
         /// `ottla.registry.listener`, or `None` if it is empty.
@@ -939,7 +939,7 @@ section! {
 }
 
 section! {
-    /// Iceberg tables (docs/decisions/0092).
+    /// Iceberg tables (docs/design/copies.md#tables).
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct TableConfig from keys {
         /// `ottla.iceberg.warehouse.url`, or `None` if it is empty.
@@ -953,7 +953,7 @@ section! {
 }
 
 section! {
-    /// The REST catalog of the Iceberg tables, and the login to it (docs/decisions/0092).
+    /// The REST catalog of the Iceberg tables, and the login to it (docs/design/copies.md#tables).
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct CatalogConfig from keys {
         url: Option<String> = key("ottla.iceberg.catalog.url", String, Null, Any, ReadOnly, "URL of an Iceberg REST catalog, without /v1; by default the tables have no catalog, and are read by their location", Implemented);
@@ -977,7 +977,7 @@ section! {
 }
 
 section! {
-    /// The release of delayed records (docs/decisions/0061).
+    /// The release of delayed records (docs/design/groups.md#delay-topics).
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct DelayConfig from keys {
         cache_bytes_max: i64 = key("ottla.delay.cache.bytes", Long, Text("67108864"), AtLeast(1048576.0), ClusterWide, "memory for the delayed records that are due next, which the delay topics of a broker share equally", Implemented);
@@ -985,7 +985,7 @@ section! {
 }
 
 section! {
-    /// Mirrors of other clusters (docs/decisions/0064).
+    /// Mirrors of other clusters (docs/design/copies.md#mirrors).
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct MirrorConfig from keys {
         definitions_dir: String = key("ottla.mirror.config.dir", String, Text("mirrors"), Any, ReadOnly, "directory with one client properties file for each mirror, NAME.properties; every broker needs the same files", Implemented);

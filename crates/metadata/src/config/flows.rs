@@ -1,4 +1,5 @@
-//! Flows: the configs that make the nodes copy records, and the rights that they need (docs/decisions/0069).
+//! Flows: the configs that make the nodes copy records, and the rights that they need
+//! (docs/design/security.md#flows).
 //!
 //! The nodes may read and write everything, so a flow must not do what its user may not. [`Flow::authorize`]
 //! is the only rule. The controller applies it to the sender of a config change, and the service to

@@ -1,4 +1,5 @@
-//! The configs of a topic or a group that a mirror has written, and so may change (docs/decisions/0075).
+//! The configs of a topic or a group that a mirror has written, and so may change
+//! (docs/design/copies.md#mirrored-queues).
 //!
 //! [`FOLLOWED`] is written together with those configs, and has a hash of each value. A value that a user
 //! replaces no longer matches, and is the resource's own from then on.

@@ -1,4 +1,4 @@
-//! The configs of mirrors and of their topics (docs/decisions/0064).
+//! The configs of mirrors and of their topics (docs/design/copies.md#mirrors).
 //!
 //! The settings of the mirror `NAME` are the configs of the group `__ottla.mirror.NAME`, whose offsets hold
 //! the state of its partitions.

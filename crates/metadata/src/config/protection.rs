@@ -1,4 +1,5 @@
-//! The topic config that protects a topic's records against deletion (docs/decisions/0087).
+//! The topic config that protects a topic's records against deletion
+//! (docs/design/security.md#protected-topics).
 
 use super::validate::is_true;
 use crate::image::ConfigMap;

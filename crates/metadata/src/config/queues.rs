@@ -1,4 +1,5 @@
-//! The configs of the queue features, which Apache Kafka would ignore (docs/decisions/0061 and 0062).
+//! The configs of the queue features, which Apache Kafka would ignore (docs/design/groups.md#delay-topics and
+//! docs/design/groups.md#queue-features).
 
 use super::{
     ConfigLayers, ConfigValue, DEAD_LETTER_TOPIC, broker_def, group_def, mirrors, tables, topic_def,

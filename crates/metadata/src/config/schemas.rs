@@ -1,4 +1,5 @@
-//! The topic configs with which a broker validates records against their schemas (docs/decisions/0063).
+//! The topic configs with which a broker validates records against their schemas
+//! (docs/design/schemas.md#registry).
 
 use std::sync::Arc;
 

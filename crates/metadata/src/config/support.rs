@@ -1,5 +1,5 @@
 //! Settings that Ottla cannot honor. Those that request protection or durability are rejected; all others
-//! produce a warning (docs/decisions/0033).
+//! produce a warning (docs/design/security.md#unsupported-configs).
 
 use std::collections::BTreeMap;
 
@@ -55,7 +55,7 @@ pub(crate) fn check_dynamic(key: &str, value: &str) -> Result<(), String> {
 }
 
 /// Returns the reason why `key` cannot be a dynamic broker config, if it is a SASL config. Those name files
-/// and URLs that the node reads, which no request may choose (docs/decisions/0040).
+/// and URLs that the node reads, which no request may choose (docs/design/security.md#sasl).
 #[must_use]
 pub fn why_static_only(key: &str) -> Option<&'static str> {
     let is_sasl = listener_scoped(key).unwrap_or(key).starts_with("sasl.");

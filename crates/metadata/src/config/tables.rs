@@ -1,4 +1,4 @@
-//! The topic configs with which a broker copies a topic to an Iceberg table (docs/decisions/0092).
+//! The topic configs with which a broker copies a topic to an Iceberg table (docs/design/copies.md#tables).
 
 use std::collections::BTreeMap;
 use std::fmt;

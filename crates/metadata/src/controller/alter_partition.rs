@@ -117,7 +117,8 @@ impl Controller {
             }
         }
 
-        // Unlike in Kafka, a leader may resign in favor of the rest of its ISR (docs/decisions/0034).
+        // Unlike in Kafka, a leader may resign in favor of the rest of its ISR
+        // (docs/design/limits.md#stalled-disks).
         let has_leader = isr.iter().any(|member| member.id == partition.leader);
         let can_take_over = |member: &ProposedMember| {
             partition.isr.contains(&member.id) && self.has_online_replica(partition, member.id)

@@ -1,5 +1,5 @@
 //! The controller's part of balancing: pinned partitions, brokers in maintenance, and brokers with full disks
-//! (docs/decisions/0059).
+//! (docs/design/operations.md#balancer).
 
 use std::ops::RangeInclusive;
 

@@ -319,7 +319,7 @@ impl Controller {
             BrokerState::Unfenced if request.want_fence && request.want_shut_down => BrokerState::ShutdownNow,
             // Only the request of an Apache Kafka broker, which has no `ottla_quorum_epoch`, is followed. An
             // Ottla broker sets `want_fence` only while it is fenced, so its request is a late one, and the
-            // broker may have got a lease since it sent it (docs/decisions/0058).
+            // broker may have got a lease since it sent it (docs/design/membership.md#leases).
             BrokerState::Unfenced if request.want_fence && request.ottla_quorum_epoch < 0 => {
                 BrokerState::Fenced
             }

@@ -267,8 +267,8 @@ impl Controller {
     ///
     /// A topic discards its remote segments while `remote.storage.enable` is false and
     /// `remote.log.delete.on.disable` is true. A change that ends this also bumps the leader epoch of every
-    /// partition, which fences the leaders that still delete segments (docs/decisions/0053). Apache Kafka
-    /// does not do that.
+    /// partition, which fences the leaders that still delete segments
+    /// (docs/design/storage.md#tiered-storage). Apache Kafka does not do that.
     fn change_records(
         &self,
         resource: &ConfigResource,

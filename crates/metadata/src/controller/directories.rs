@@ -99,9 +99,9 @@ impl Controller {
         let is_dir_online =
             self.latest.cluster.broker(id).is_some_and(|broker| broker.has_online_dir(directory));
 
-        // A broker withdraws a replica's assignment if its log may be incomplete (docs/decisions/0019). The
-        // replica then leaves the ISR and ELR if another replica is electable. The last electable replica
-        // stays, so that the partition can get a leader.
+        // A broker withdraws a replica's assignment if its log may be incomplete
+        // (docs/design/durability.md#process-crashes). The replica then leaves the ISR and ELR if another
+        // replica is electable. The last electable replica stays, so that the partition can get a leader.
         let is_withdrawn = directory == DirectoryId::UNASSIGNED && partition.directory(id) != Some(directory);
         let successor = if is_withdrawn { partition.other_electable_replica(id) } else { None };
 
@@ -122,7 +122,8 @@ impl Controller {
 
         if is_lost && !partition.has_leader() {
             // The new directory erases the only record of the loss. An unclean election takes the first live
-            // replica, so this one moves to the end, or it would truncate the others (docs/decisions/0021).
+            // replica, so this one moves to the end, or it would truncate the others
+            // (docs/design/membership.md#controller).
             let others = partition.replicas.iter().copied().filter(|replica| *replica != id);
             change.set_replicas(others.chain([id]).collect(), |_| directory);
             change.set_directory(partition.replicas.len() - 1, directory);

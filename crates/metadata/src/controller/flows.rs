@@ -1,4 +1,5 @@
-//! The authorization of config changes that make records flow, and their stored user (docs/decisions/0069).
+//! The authorization of config changes that make records flow, and their stored user
+//! (docs/design/security.md#flows).
 
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;

@@ -1,4 +1,5 @@
-//! The rules for the links and the group configs that follow a mirror (docs/decisions/0075).
+//! The rules for the links and the group configs that follow a mirror
+//! (docs/design/copies.md#mirrored-queues).
 //!
 //! The synchronizer applies the same rules, but to metadata that may be stale.
 

@@ -1,4 +1,4 @@
-//! The rules for changes of mirror topics (docs/decisions/0064).
+//! The rules for changes of mirror topics (docs/design/copies.md#mirrors).
 //!
 //! A mirror topic that became writable without its reset batch would drop records as duplicates. So only the
 //! nodes create mirror topics and end them, and a promotion cannot be taken back.

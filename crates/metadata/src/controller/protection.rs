@@ -1,4 +1,4 @@
-//! The rules for protected topics (docs/decisions/0087).
+//! The rules for protected topics (docs/design/security.md#protected-topics).
 //!
 //! A protected topic always has its own values of the [`PINNED_KEYS`]. So no default applies to it, whether
 //! a request or a configuration file changes that default, and no change of a default needs a check.

@@ -1,5 +1,5 @@
 //! Replication factors that follow the number of brokers (`ottla.replication.factor.max`,
-//! docs/decisions/0030).
+//! docs/design/membership.md#forming-a-cluster).
 
 use std::collections::BTreeMap;
 

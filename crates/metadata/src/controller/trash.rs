@@ -1,4 +1,4 @@
-//! Deletions into the trash, restores, and the removal of entries (docs/decisions/0088).
+//! Deletions into the trash, restores, and the removal of entries (docs/design/storage.md#trash).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -109,7 +109,7 @@ impl ClientQuotasImage {
     /// Returns the quota of the most specific entity that matches a client. The user takes precedence over
     /// the client id, and for each of them a name takes precedence over the default.
     ///
-    /// Unlike in Kafka, the default also matches an empty client id (docs/decisions/0044).
+    /// Unlike in Kafka, the default also matches an empty client id (docs/design/limits.md#client-quotas).
     /// Source: KIP-55; Kafka `ClientQuotaManager.DefaultQuotaCallback`.
     #[must_use]
     pub fn find(&self, quota_type: ClientQuotaType, user: &str, client_id: &str) -> Option<ClientQuota> {

@@ -259,7 +259,7 @@ fn overrides(image: &MetadataImage, resource: &ConfigResource) -> ConfigMap {
 fn described_broker_configs_match_kafka() {
     let image = image_before(DESCRIBED_AT);
     let mut printed = include_str!("../fixtures/kafka-4.3.1/configs-broker.txt").to_owned();
-    // Ottla shows these keys on purpose (docs/decisions/0042).
+    // Ottla shows these keys on purpose (docs/design/security.md#authorizer).
     for (key, value, default) in
         [("super.users", "User:ANONYMOUS", ""), ("allow.everyone.if.no.acl.found", "true", "false")]
     {

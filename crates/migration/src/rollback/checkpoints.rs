@@ -92,7 +92,8 @@ impl Markers {
             if let Some(offset) = names().filter_map(parse_truncation_marker).min() {
                 markers.truncations.insert(partition.clone(), offset);
             }
-            // As at Ottla's startup, the leader epochs must confirm the marker (docs/decisions/0018).
+            // As at Ottla's startup, the leader epochs must confirm the marker
+            // (docs/design/recovery.md#checkpoints).
             if let Some(offset) = names().filter_map(parse_log_start_marker).max()
                 && let Some(Some(epochs)) = valid(read_epochs(disk, &dir.join(LEADER_EPOCH_CHECKPOINT)))?
                 && let Some(first) = epochs.first()

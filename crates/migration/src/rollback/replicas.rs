@@ -174,7 +174,8 @@ impl Placement {
 }
 
 /// Returns `true` if no future replica of the partition can have taken over from `kept`. Otherwise only the
-/// records tell which log is the newest, and a start of the broker compares them (docs/decisions/0015).
+/// records tell which log is the newest, and a start of the broker compares them
+/// (docs/design/recovery.md#directory-moves).
 fn supersedes_copies(node: &LocalNode, kept: &Replica) -> anyhow::Result<bool> {
     if kept.name.kind == ReplicaDirKind::Future {
         return Ok(false);

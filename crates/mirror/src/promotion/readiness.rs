@@ -1,4 +1,4 @@
-//! The proof that a planned promotion loses nothing (docs/decisions/0076).
+//! The proof that a planned promotion loses nothing (docs/design/storage.md#inventory).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The checkpoints of the source's delay topics (docs/decisions/0075).
+//! The checkpoints of the source's delay topics (docs/design/copies.md#mirrored-queues).
 //!
 //! A checkpoint that is behind the copies only repeats releases. One that is ahead of them loses records: it
 //! counts a record as released which the target's copy lacks. So the order is:

@@ -1,4 +1,5 @@
-//! The configs of the source's groups, with their links to dead-letter topics (docs/decisions/0075).
+//! The configs of the source's groups, with their links to dead-letter topics
+//! (docs/design/copies.md#mirrored-queues).
 //!
 //! A group that has never consumed follows too: without its `share.auto.offset.reset`, it would skip the jobs
 //! that wait for it.

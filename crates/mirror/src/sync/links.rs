@@ -1,5 +1,5 @@
 //! The rules that the configs of topics and of groups share: their links, and the users of those
-//! (docs/decisions/0075).
+//! (docs/design/copies.md#mirrored-queues).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The records that the copies lack before their ends, for a planned promotion (docs/decisions/0076).
+//! The records that the copies lack before their ends, for a planned promotion
+//! (docs/design/storage.md#inventory).
 
 use std::collections::BTreeMap;
 

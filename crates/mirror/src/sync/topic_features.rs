@@ -1,4 +1,5 @@
-//! The topic configs of delays, dead letters, conditional append and validation (docs/decisions/0075).
+//! The topic configs of delays, dead letters, conditional append and validation
+//! (docs/design/copies.md#mirrored-queues).
 //!
 //! They are written apart from the configs of retention, so that a refusal of either does not hold up the
 //! other, and after the creation of the topics, because a link needs both its ends.

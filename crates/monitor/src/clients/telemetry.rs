@@ -1,4 +1,4 @@
-//! The latest metrics of each client instance (docs/decisions/0047).
+//! The latest metrics of each client instance (docs/design/operations.md#client-telemetry).
 
 use std::ops::AddAssign;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! The delay topics among the copies of a mirror (docs/decisions/0075).
+//! The delay topics among the copies of a mirror (docs/design/copies.md#mirrored-queues).
 
 use anyhow::{Context, ensure};
 use ottla_client::ApiError;

@@ -1,4 +1,4 @@
-//! The readings of both clusters from which a planned promotion is judged (docs/decisions/0076).
+//! The readings of both clusters from which a planned promotion is judged (docs/design/storage.md#inventory).
 
 use std::collections::BTreeMap;
 use std::ops::Range;

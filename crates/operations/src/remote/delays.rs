@@ -1,4 +1,5 @@
-//! The delay topics whose releases are in segments that a restored cluster adopts (docs/decisions/0077).
+//! The delay topics whose releases are in segments that a restored cluster adopts
+//! (docs/design/storage.md#restores).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! `ottla migrate`: the move of a cluster from Apache Kafka to Ottla, and back (docs/decisions/0050).
+//! `ottla migrate`: the move of a cluster from Apache Kafka to Ottla, and back
+//! (docs/design/membership.md#zookeeper-takeover).
 
 mod check;
 mod connection;

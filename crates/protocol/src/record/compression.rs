@@ -9,7 +9,7 @@
 //!
 //! Compressed input is untrusted. Decompression is streamed and has a size limit. Its time and the memory
 //! that it touches depend on what the input contains, and not on the block size or the window that it
-//! declares (docs/decisions/0090).
+//! declares (docs/design/structure.md#decompression).
 
 mod cache;
 mod gzip;

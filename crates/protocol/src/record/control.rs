@@ -28,7 +28,7 @@ pub enum ControlRecordType {
     /// The quorum's voters (`VotersRecord`).
     KraftVoters,
     /// The producers of all earlier batches belonged to another cluster, and the log forgets them. Only Ottla
-    /// has this type (docs/decisions/0064). Its value is a version.
+    /// has this type (docs/design/copies.md#mirrors). Its value is a version.
     ProducerReset,
 }
 

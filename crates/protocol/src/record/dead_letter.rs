@@ -1,4 +1,5 @@
-//! The headers with which a dead letter names its *origin*: the record that has died (docs/decisions/0078).
+//! The headers with which a dead letter names its *origin*: the record that has died
+//! (docs/design/groups.md#redrive).
 
 use super::checksum::{crc32c, crc32c_append};
 use super::queue_headers::{EXPIRES_AT, is_omitted_from_copy};

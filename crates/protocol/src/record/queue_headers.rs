@@ -1,4 +1,5 @@
-//! The record headers of Ottla's queue features (docs/decisions/0061 and 0062).
+//! The record headers of Ottla's queue features (docs/design/groups.md#delay-topics and
+//! docs/design/groups.md#queue-features).
 //!
 //! Their values are numbers in ASCII digits, which every client and tool can write. If a header is repeated,
 //! its last value counts, as for Java's `Headers.lastHeader`.

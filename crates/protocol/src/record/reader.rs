@@ -1,4 +1,4 @@
-//! The bounded reader of stored records, in any message format (docs/decisions/0068).
+//! The bounded reader of stored records, in any message format (docs/design/limits.md#record-reader).
 //!
 //! A stored batch may predate every limit of its topic, and a few kilobytes can decompress to millions of
 //! records or headers. So the reader limits the decompressed size, reserves memory before it decompresses,

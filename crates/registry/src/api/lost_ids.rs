@@ -1,4 +1,5 @@
-//! The skipping of ids that `_schemas` may lack, after a restore or a forced promotion (docs/decisions/0077).
+//! The skipping of ids that `_schemas` may lack, after a restore or a forced promotion
+//! (docs/design/schemas.md#lost-ids).
 //!
 //! Records and clients may still have such ids, also in contexts that the topic has never seen. So a skip
 //! raises the [id floor](ALL_CONTEXTS). A skip that is due applies at once, and the next write stores it.

@@ -1,7 +1,7 @@
 //! Avro schemas. Source: Apache Avro specification 1.12.
 //!
 //! A schema is a graph with numbered nodes, on which comparisons and payloads can be bounded. Where Java's
-//! library differs from the specification, this follows Java (docs/decisions/0080).
+//! library differs from the specification, this follows Java (docs/design/schemas.md#avro).
 
 mod compatibility;
 mod decode;

@@ -1,4 +1,4 @@
-//! The JSON form of a payload, in both directions (docs/decisions/0081).
+//! The JSON form of a payload, in both directions (docs/design/schemas.md#values).
 //!
 //! `serde_json::Value` rounds a number to a double before its type is known, and not always to the nearest. A
 //! [`Document`] keeps the text instead, which is converted once, to the type of its field.

@@ -1,4 +1,5 @@
-//! JSON Schema, in the drafts 4, 6, 7 (the default), 2019-09 and 2020-12 (docs/decisions/0082).
+//! JSON Schema, in the drafts 4, 6, 7 (the default), 2019-09 and 2020-12
+//! (docs/design/schemas.md#json-schema).
 //!
 //! ```text
 //! texts ── value ── resources ── compile ── graph ─┬─ enforced ── validators

@@ -1,7 +1,7 @@
 //! Protobuf schemas, as `.proto` text or as a serialized `FileDescriptorProto`.
 //!
 //! Both forms are read into a [`Definition`], which is printed and serialized. `prost-reflect` resolves its
-//! names, and decodes payloads. See decision 0079.
+//! names, and decodes payloads. See docs/design/schemas.md#protobuf.
 
 mod built_in;
 mod compatibility;

@@ -12,7 +12,8 @@
 //! | `record` | header, value, Protobuf message, JSON | It is valid, and is read as this message and JSON. |
 //!
 //! Bytes are in hexadecimal, where `<id>` and `<guid>` stand for those of the last response. An absent column
-//! is `-`. A record without JSON must not be decoded, because it is encrypted or ambiguous (decision 0079).
+//! is `-`. A record without JSON must not be decoded, because it is encrypted or ambiguous
+//! (docs/design/schemas.md#protobuf).
 
 use ottla_protocol::budget::Tenant;
 use ottla_protocol::record::RecordHeader;

@@ -1,5 +1,5 @@
 //! Early detection of a hung leader, and the leader's proof that it has not been replaced
-//! (docs/decisions/0058).
+//! (docs/design/membership.md#leases).
 //!
 //! A leader puts its clock into the session id of each fetch response, which the quorum does not use
 //! otherwise, and a follower returns that *token* in its next fetch. A token from a majority proves that no

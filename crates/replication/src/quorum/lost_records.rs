@@ -1,4 +1,5 @@
-//! A replica whose disk has lost records that it may have acknowledged (docs/decisions/0071).
+//! A replica whose disk has lost records that it may have acknowledged
+//! (docs/design/recovery.md#metadata-repair).
 //!
 //! Such a replica starts no election, and votes as if it had the records. It normally fetches them from the
 //! leader. But if a majority has lost records, no leader may be electable. So any replica adds its committed

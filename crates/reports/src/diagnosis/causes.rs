@@ -1,4 +1,4 @@
-//! The reduction of findings to one for each cause (decision 0083).
+//! The reduction of findings to one for each cause (docs/design/operations.md#diagnosis).
 //!
 //! ```text
 //! fenced_broker (3) ─┬─► under_replicated (3)

@@ -1,4 +1,4 @@
-//! The trash, and the result of a restore from it (docs/decisions/0088).
+//! The trash, and the result of a restore from it (docs/design/storage.md#trash).
 
 use serde::{Deserialize, Serialize};
 

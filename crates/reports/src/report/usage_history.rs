@@ -1,4 +1,5 @@
-//! The usage rows of a node, with the periods for which they are complete (docs/decisions/0084).
+//! The usage rows of a node, with the periods for which they are complete
+//! (docs/design/operations.md#usage-history).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
 //! The parts of a TLS configuration that work with Kafka, and that Ottla accepts but treats differently
-//! (docs/decisions/0039).
+//! (docs/design/security.md#tls).
 
 use rustls::pki_types::UnixTime;
 use x509_parser::prelude::X509Version;

@@ -1,4 +1,4 @@
-//! Validation of a peer's certificate chain against a trust store (docs/decisions/0039).
+//! Validation of a peer's certificate chain against a trust store (docs/design/security.md#tls).
 //!
 //! Source: RFC 5280 section 6; the JDK's `PKIXValidator` and `EndEntityChecker`.
 

@@ -1,4 +1,4 @@
-//! The listeners for programs: the schema registry and the HTTP producer (docs/decisions/0063).
+//! The listeners for programs: the schema registry and the HTTP producer (docs/design/schemas.md#registry).
 //!
 //! ```text
 //! host and origin, of browsers ─► TLS ─► login ─► memory ─► body ─► handler

@@ -1,4 +1,4 @@
-//! The defenses against other web sites that are open in a user's browser (docs/decisions/0046).
+//! The defenses against other web sites that are open in a user's browser (docs/design/security.md#console).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -1,4 +1,5 @@
-//! The checks between a connection and the handlers of the console and the metrics (docs/decisions/0046).
+//! The checks between a connection and the handlers of the console and the metrics
+//! (docs/design/security.md#console).
 //!
 //! ```text
 //! console   host ─► origin ─► started ─► TLS ─► login ─► read-only ─► slot ─► body ─► cluster ─► handler

@@ -1,5 +1,5 @@
 //! The security of the HTTP listener, which follows from that of the node's other listeners
-//! (docs/decisions/0046).
+//! (docs/design/security.md#console).
 //!
 //! The console's connections carry the node's own credentials. It must therefore not be open if any listener
 //! is not.

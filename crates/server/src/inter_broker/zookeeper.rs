@@ -1,6 +1,6 @@
 //! A node's first start with `zookeeper.connect`: it takes over Kafka's cluster, or forms or joins a new one
-//! (docs/decisions/0050). [`ottla_migration::takeover`] decides and writes; this module waits, and sends the
-//! requests to other nodes. Later starts do not run it.
+//! (docs/design/membership.md#zookeeper-takeover). [`ottla_migration::takeover`] decides and writes; this
+//! module waits, and sends the requests to other nodes. Later starts do not run it.
 
 mod leaders;
 mod passwords;

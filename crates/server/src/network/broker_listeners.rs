@@ -1,4 +1,5 @@
-//! The broker's listeners, which follow the dynamic config `listeners` (docs/decisions/0035).
+//! The broker's listeners, which follow the dynamic config `listeners`
+//! (docs/design/structure.md#request-order).
 //!
 //! Controller listeners are not managed here, because they never change while the node runs.
 

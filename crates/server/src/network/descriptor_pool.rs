@@ -1,5 +1,5 @@
 //! The file descriptors of accepted connections, with reserves that keep a flood of clients from locking out
-//! other nodes (docs/decisions/0034).
+//! other nodes (docs/design/limits.md#file-descriptors).
 
 use std::sync::Arc;
 use std::time::Duration;

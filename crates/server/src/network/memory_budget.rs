@@ -1,5 +1,5 @@
 //! The broker-wide memory budget of connections. It covers partially received frames, requests in flight and
-//! unsent responses (docs/decisions/0025).
+//! unsent responses (docs/design/limits.md#connection-memory).
 //!
 //! The first half of the budget is available to any connection. Once it is used up, the budget is under
 //! pressure and three rules guarantee progress:
@@ -11,8 +11,9 @@
 //! * A connection that holds more than its share, or a permit, is closed unless it makes progress
 //!   ([`Allocation::is_stalled`]). A muted connection is exempt, unless it holds a permit.
 //!
-//! The rules do not apply to a tenant that the headroom above the first half admits (docs/decisions/0057). A
-//! tenant with many connections would otherwise shrink the shares, and fill the queues, of all others.
+//! The rules do not apply to a tenant that the headroom above the first half admits
+//! (docs/design/limits.md#tenants). A tenant with many connections would otherwise shrink the shares, and
+//! fill the queues, of all others.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;

@@ -1,4 +1,5 @@
-//! The warehouse of the Iceberg tables: an object store, and perhaps a REST catalog (docs/decisions/0092).
+//! The warehouse of the Iceberg tables: an object store, and perhaps a REST catalog
+//! (docs/design/copies.md#tables).
 //!
 //! Its settings are checked at the start. Its threads and its default directory come with the first table.
 

@@ -1,4 +1,5 @@
-//! Divides the process's file descriptors between logs and connections (docs/decisions/0034).
+//! Divides the process's file descriptors between logs and connections
+//! (docs/design/limits.md#file-descriptors).
 //!
 //! | share | use |
 //! |---|---|

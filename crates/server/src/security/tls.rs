@@ -1,4 +1,4 @@
-//! The TLS settings of a node's listeners, which can be replaced while it runs (docs/decisions/0039).
+//! The TLS settings of a node's listeners, which can be replaced while it runs (docs/design/security.md#tls).
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,4 @@
-//! The audit events of the registry's requests (docs/decisions/0086).
+//! The audit events of the registry's requests (docs/design/security.md#audit-queue).
 
 use ottla_metadata::audit::{Action, Author, Event, Outcome, Resource};
 use ottla_monitor::Sources;

@@ -75,7 +75,7 @@ impl World {
         let last = &log[target.batches.end - 1];
         let offsets = first.header.base_offset..last.header.next_offset();
         let is_committed = status.log_start_offset < offsets.end && offsets.end <= status.high_watermark;
-        // Both are known gaps of docs/decisions/0013.
+        // Both are known gaps of docs/design/recovery.md#verified-reads.
         let is_undetectable = (may_have_gaps && target.stays_in_gap(&log))
             || target.keeps_epochs_in_order(&log, status.leader_epoch);
         if !is_committed || is_undetectable {
@@ -83,7 +83,7 @@ impl World {
         }
 
         // An append and the cleaner bring pages into the cache, and sampling the cache cannot detect that
-        // (docs/decisions/0013).
+        // (docs/design/recovery.md#verified-reads).
         let is_closed = first.segment + 1 < names.len();
         Some(Corruption {
             kind: target.kind,

@@ -62,7 +62,7 @@ pub struct Delivery {
     /// The delivery count, including this delivery.
     pub count: i16,
     /// Whether the record survives any crash. A single node serves records before they are synced
-    /// (docs/decisions/0003).
+    /// (docs/design/durability.md#acknowledgements).
     pub is_durable: bool,
 }
 

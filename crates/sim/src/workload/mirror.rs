@@ -152,7 +152,8 @@ impl Mirror {
     }
 
     fn has_queue(&self) -> bool {
-        // With one node, workers get records before they are synced (docs/decisions/0003).
+        // With one node, workers get records before they are synced
+        // (docs/design/durability.md#acknowledgements).
         self.has(Clients::Delays) && self.source.sim.nodes() > 1
     }
 

@@ -1,4 +1,4 @@
-//! The Iceberg table of an audited topic, for which real writers compete (docs/decisions/0092).
+//! The Iceberg table of an audited topic, for which real writers compete (docs/design/copies.md#tables).
 //!
 //! ```text
 //! producers ─► topic ─► writers ─► host ─► warehouse, catalog ◄─ engine

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Any thread that opens a segment may close an idle one of any log, so no shard and no code path can hoard
-//! descriptors. See docs/decisions/0034.
+//! descriptors. See docs/design/limits.md#file-descriptors.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -298,7 +298,7 @@ impl PosixFile {
 
     /// Disables readahead. The thread that touches a page pays for it, up to the configured megabytes, which
     /// can stall a shard for 20 ms. Pages that are read ahead would also bypass verification
-    /// (docs/decisions/0013).
+    /// (docs/design/recovery.md#verified-reads).
     fn disable_readahead(&self) {
         if !self.is_readahead_disabled.load(Ordering::Relaxed) {
             self.is_readahead_disabled.store(true, Ordering::Relaxed);

@@ -1,5 +1,5 @@
 //! The *absent prefix*: the offsets that a log gave up when its tiering was disabled, because it had them
-//! only in remote storage (docs/decisions/0056).
+//! only in remote storage (docs/design/recovery.md#evidence).
 //!
 //! ```text
 //!  deleted_end        log_start_offset         log_end_offset

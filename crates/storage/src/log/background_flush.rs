@@ -1,4 +1,4 @@
-//! The schedule of the flushes that no request requires (docs/decisions/0089).
+//! The schedule of the flushes that no request requires (docs/design/durability.md#steady-latency).
 //!
 //! A busy log that is synced only when it rolls sends up to a whole segment to the disk at once. That takes
 //! seconds, in which an append waits whenever the file system must read or write its metadata. A flush after

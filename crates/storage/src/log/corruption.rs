@@ -1,5 +1,5 @@
 //! Corrupt ranges that a log keeps, while it serves and appends the batches around them
-//! (docs/decisions/0060).
+//! (docs/design/recovery.md#corrupt-ranges).
 //!
 //! ```text
 //! segment  ├── readable ──┤ corrupt range ├── readable ──►

@@ -1,4 +1,5 @@
-//! Corrupt ranges below the log start offset that may have held a transaction marker (docs/decisions/0060).
+//! Corrupt ranges below the log start offset that may have held a transaction marker
+//! (docs/design/recovery.md#corrupt-ranges).
 //!
 //! No replica serves such a marker any more, and without it the transaction would stay open forever. But the
 //! records before the marker are deleted too, so its outcome does not matter. The log therefore forgets all

@@ -1,4 +1,5 @@
-//! The check of a batch's leader epoch, which its CRC does not cover (docs/decisions/0060).
+//! The check of a batch's leader epoch, which its CRC does not cover
+//! (docs/design/recovery.md#corrupt-ranges).
 //!
 //! The leader epoch checkpoint has no checksum either, and may be stale. So a batch is blamed only if neither
 //! the checkpoint nor a neighboring batch has its epoch, and no flipped bit in the checkpoint explains that.

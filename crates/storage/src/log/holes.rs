@@ -1,5 +1,5 @@
 //! Holes: the offsets that a log has lost, because a segment file was removed or cut short
-//! (docs/decisions/0070).
+//! (docs/design/recovery.md#holes).
 //!
 //! The evidence is the segment's [seal](super::seals), or its size in memory. The file is then made to end
 //! with an incomplete batch, if need be of a single byte. So a hole is an ordinary

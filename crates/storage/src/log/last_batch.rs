@@ -1,4 +1,5 @@
-//! The rules of recovery for the last batch of a log, which no later batch confirms (docs/decisions/0060).
+//! The rules of recovery for the last batch of a log, which no later batch confirms
+//! (docs/design/recovery.md#corrupt-ranges).
 
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::record::legacy::AnyHeader;

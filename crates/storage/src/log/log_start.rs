@@ -3,8 +3,8 @@
 //! The log start offset checkpoint covers a whole log directory and is written once a minute. Until then, an
 //! empty file in the partition directory, named after the offset, stands in for it at a cost that is
 //! independent of the number of partitions. Like the checkpoint, the marker is validated against the leader
-//! epochs (docs/decisions/0018), so one that a truncation has made stale is harmless. Apache Kafka ignores
-//! the file.
+//! epochs (docs/design/recovery.md#checkpoints), so one that a truncation has made stale is harmless. Apache
+//! Kafka ignores the file.
 
 use std::path::Path;
 

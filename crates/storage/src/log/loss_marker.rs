@@ -1,4 +1,5 @@
-//! The loss marker, an empty file in the directory of a log that may lack records (docs/decisions/0019).
+//! The loss marker, an empty file in the directory of a log that may lack records
+//! (docs/design/durability.md#process-crashes).
 //!
 //! A start erases the signs of removed records: it replays the journal, deletes orphaned indexes, and
 //! rewrites the checkpoints. The marker keeps that evidence across restarts, until the controller knows of

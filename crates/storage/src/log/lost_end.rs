@@ -1,4 +1,5 @@
-//! The lost end of a sole replica's log, which becomes a [hole](super::holes) (docs/decisions/0070).
+//! The lost end of a sole replica's log, which becomes a [hole](super::holes)
+//! (docs/design/recovery.md#holes).
 //!
 //! The active segment has no seal. The evidence is the *former end*: an offset that the checkpoints or the
 //! journal show the log to have reached. If recovery ends below it, the active segment gets a broken seal,

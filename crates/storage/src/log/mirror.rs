@@ -1,5 +1,5 @@
-//! The parts of a log that the leader of a mirror topic needs (docs/decisions/0064). It appends the source's
-//! batches, and those built here, with [`Log::append_as_follower`].
+//! The parts of a log that the leader of a mirror topic needs (docs/design/copies.md#mirrors). It appends the
+//! source's batches, and those built here, with [`Log::append_as_follower`].
 
 use std::sync::Arc;
 

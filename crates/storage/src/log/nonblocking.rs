@@ -1,4 +1,5 @@
-//! The nonblocking mode, in which a log neither syncs nor scans a segment (docs/decisions/0052).
+//! The nonblocking mode, in which a log neither syncs nor scans a segment
+//! (docs/design/durability.md#log-jobs).
 //!
 //! An operation that needs such work records it, and fails with [`StorageError::is_would_block`]. The log
 //! stays usable. Its owner calls [`Log::run_deferred_work`] on another thread, and repeats the operation.

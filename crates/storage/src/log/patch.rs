@@ -1,5 +1,5 @@
 //! Replacement of a log's corrupt ranges: by the batches of another replica, or by a gap in the offsets
-//! (docs/decisions/0060).
+//! (docs/design/recovery.md#corrupt-ranges).
 
 use std::io::IoSlice;
 use std::ops::Range;

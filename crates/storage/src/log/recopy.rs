@@ -1,5 +1,5 @@
 //! The *recopy* of a compacted log: the replacement of all its segments with the batches of one other replica
-//! (docs/decisions/0060).
+//! (docs/design/recovery.md#corrupt-ranges).
 //!
 //! Replicas compact independently, so a part of one log does not fit into another:
 //!

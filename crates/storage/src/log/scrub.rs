@@ -1,5 +1,5 @@
 //! Verification of a whole log in small steps on other threads, while the log stays in use
-//! (docs/decisions/0072).
+//! (docs/design/recovery.md#scrubber).
 //!
 //! A step opens its segment by name, so it may meet a file that was compacted, truncated, deleted or moved
 //! meanwhile. Each of these drops the segment's [`VerifiedRanges`], so a result counts only if that object is

@@ -1,4 +1,4 @@
-//! Seals: the evidence of the closed segments that a log has (docs/decisions/0070).
+//! Seals: the evidence of the closed segments that a log has (docs/design/recovery.md#holes).
 //!
 //! A gap in the offsets shows no loss, because compaction leaves gaps too. So an empty file records each
 //! closed segment and its size. The log removes that seal before it deletes, replaces or truncates the

@@ -1,5 +1,5 @@
 //! Staging of a large [patch](super::patch) in a file, so that the repair of a whole segment needs little
-//! memory (docs/decisions/0070).
+//! memory (docs/design/recovery.md#holes).
 
 use std::io::IoSlice;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Copies of records that a log is about to drop, in a `-stray` directory (docs/decisions/0056).
+//! Copies of records that a log is about to drop, in a `-stray` directory (docs/design/recovery.md#evidence).
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
 //! Suspected holes: missing offsets without a [seal](super::seals), which are a [hole](super::holes) only if
-//! another copy has them (docs/decisions/0070).
+//! another copy has them (docs/design/recovery.md#holes).
 //!
 //! The open of a replicated log gives such offsets a segment of their own, whose seal names the
 //! [`Suspicion`]. No reader passes it until a repair has either filled or dismissed it.

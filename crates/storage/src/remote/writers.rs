@@ -11,7 +11,8 @@
 //! time.
 //!
 //! A broker without the newest token writes only if another broker's object names its incarnation, which
-//! shows that both use the same controller. Otherwise an operator must confirm it (docs/decisions/0056).
+//! shows that both use the same controller. Otherwise an operator must confirm it
+//! (docs/design/recovery.md#evidence).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

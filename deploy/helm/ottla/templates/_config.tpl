@@ -1,6 +1,6 @@
 {{/*
 The configuration files. They do not set process.roles, so the nodes keep Ottla's own defaults and form their
-cluster with --join (docs/decisions/0030).
+cluster with --join (docs/design/membership.md#forming-a-cluster).
 */}}
 
 {{/* The configs that the chart derives from its values, as YAML. They are the same on all pods. */}}

@@ -1,4 +1,5 @@
-//! The audit events of the control plane's changes that are no metadata records (docs/decisions/0086).
+//! The audit events of the control plane's changes that are no metadata records
+//! (docs/design/security.md#audit-queue).
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
 //! The broker's previous incarnation, which is reported to the controller at registration so that the
-//! broker's replicas stay eligible leaders (KIP-966, docs/decisions/0019).
+//! broker's replicas stay eligible leaders (KIP-966, docs/design/durability.md#process-crashes).
 
 use std::path::Path;
 

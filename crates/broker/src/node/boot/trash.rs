@@ -1,4 +1,4 @@
-//! The replicas of the trash at startup (docs/decisions/0088).
+//! The replicas of the trash at startup (docs/design/storage.md#trash).
 //!
 //! | directory | topic | action |
 //! |---|---|---|

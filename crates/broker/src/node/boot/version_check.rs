@@ -63,7 +63,7 @@ pub(super) fn check_compatibility(dir: &LogDir) -> Result<BTreeSet<String>, Boot
 }
 
 /// Rejects a log directory with a replica of one of `tiered_topics`, for a broker without remote storage
-/// (docs/decisions/0033).
+/// (docs/design/security.md#unsupported-configs).
 pub(super) fn reject_tiered_replicas(
     dir: &LogDir,
     tiered_topics: &BTreeSet<String>,

@@ -1,4 +1,4 @@
-//! The audit events of the controller's decisions (docs/decisions/0085).
+//! The audit events of the controller's decisions (docs/design/security.md#audit-receipts).
 
 use ottla_metadata::audit::{Difference, Event, LOG_TARGET, Origin, Receipt};
 use ottla_metadata::config::AuditConfig;

@@ -1,4 +1,4 @@
-//! The limit on the rate of a tenant's audited changes (docs/decisions/0085).
+//! The limit on the rate of a tenant's audited changes (docs/design/security.md#audit-receipts).
 //!
 //! Each change has an event that is kept for months, and one copier writes the events of all tenants. Without
 //! a limit, one tenant could fill the disks, and delay the events of the others until they are lost.

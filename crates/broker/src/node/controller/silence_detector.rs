@@ -1,4 +1,4 @@
-//! Detection of brokers that hang, long before their sessions expire (docs/decisions/0058).
+//! Detection of brokers that hang, long before their sessions expire (docs/design/membership.md#leases).
 //!
 //! Each heartbeat response grants a *lease*: the controller does not fence the broker until a *threshold* has
 //! passed, and the broker relies on nine tenths of that. A broker is fenced early only if all of these hold:

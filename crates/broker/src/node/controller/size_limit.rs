@@ -1,4 +1,5 @@
-//! The limit on the size of the cluster metadata, and each tenant's share of it (docs/decisions/0057).
+//! The limit on the size of the cluster metadata, and each tenant's share of it
+//! (docs/design/limits.md#tenants).
 //!
 //! Every node holds all metadata in memory, and several copies of it while it writes or loads a snapshot.
 //! Without a limit, clients could create more than a node can load. The active controller charges the growth

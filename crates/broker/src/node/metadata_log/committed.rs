@@ -2,10 +2,11 @@
 //!
 //! Raft needs no such file, because a majority never forgets a committed record. A majority that was restored
 //! from backups or added by editing the voters does, and so does a log whose segments were deleted. With the
-//! file, the node still refuses after a restart to give up committed records (docs/decisions/0056).
+//! file, the node still refuses after a restart to give up committed records
+//! (docs/design/recovery.md#evidence).
 //!
 //! A second line has the end of the synced records, which the node may have acknowledged to a leader. If the
-//! log loses them, the node must still vote as if it had them (docs/decisions/0071).
+//! log loses them, the node must still vote as if it had them (docs/design/recovery.md#metadata-repair).
 //!
 //! Each line has a checksum. The file is overwritten in place, and synced only when the second line is
 //! lowered. It names only synced records, so a power loss can make it too low, but not too high.

@@ -1,5 +1,5 @@
 //! The files that outlast a corruption of the metadata log: its voters, its former end, and the corrupt
-//! files themselves (docs/decisions/0071).
+//! files themselves (docs/design/recovery.md#metadata-repair).
 //!
 //! The first two start with the CRC-32C of their other bytes, and an offset of 8 bytes. The voters follow as
 //! a VotersRecord. The former end is followed by its epoch and the salvaged batches.

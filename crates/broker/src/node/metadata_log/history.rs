@@ -2,7 +2,7 @@
 //!
 //! Raft compares only offsets and epochs. Controllers that were emptied or restored from a backup use both
 //! again, so the first fetch after a start or a lost connection is replaced by one for the last committed
-//! batch, whose checksum must match (docs/decisions/0056).
+//! batch, whose checksum must match (docs/design/recovery.md#evidence).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,6 @@
 //! The inspection of the metadata log's files at a start, and their reduction to the part that can be
-//! replayed: the newest intact snapshot, and the run that continues it (docs/decisions/0071).
+//! replayed: the newest intact snapshot, and the run that continues it
+//! (docs/design/recovery.md#metadata-repair).
 //!
 //! ```text
 //!                      snapshot           kept end            former end

@@ -1,4 +1,4 @@
-//! The repair of the metadata log of a running node (docs/decisions/0071).
+//! The repair of the metadata log of a running node (docs/design/recovery.md#metadata-repair).
 //!
 //! A running node has all its metadata in memory, so it needs no other node, and keeps its role. It starts a
 //! new segment, writes a snapshot of its image, and deletes everything before that snapshot. It repeats the

@@ -1,5 +1,5 @@
 //! The background verification of the metadata log and its newest snapshot, which a running node otherwise
-//! reads only for other nodes (docs/decisions/0071).
+//! reads only for other nodes (docs/design/recovery.md#metadata-repair).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

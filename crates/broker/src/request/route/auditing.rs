@@ -1,4 +1,4 @@
-//! The table of the audit events of every API (docs/decisions/0086).
+//! The table of the audit events of every API (docs/design/security.md#audit-queue).
 //!
 //! It is a `match` without a catch-all arm, so a new API does not compile until it has a row. A test sends
 //! every API, and fails if the node does not behave as its row states.

@@ -20,7 +20,8 @@ use crate::request::response::{self, FrameWriter, ResponseSink};
 use crate::request::route::is_served;
 use crate::shard::context::ShardContext;
 
-/// APIs that are always served, but advertised only while a subscription exists (docs/decisions/0047).
+/// APIs that are always served, but advertised only while a subscription exists
+/// (docs/design/operations.md#client-telemetry).
 const TELEMETRY_APIS: &[ApiKey] = &[ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry];
 
 /// Cache of encoded response bodies. A response stays the same until the metadata image changes.

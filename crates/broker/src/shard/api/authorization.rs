@@ -4,8 +4,9 @@
 //! passes through [`resources`], once the request has the memory to be decoded.
 //!
 //! Without an authorizer, inter-broker requests are accepted only on the inter-broker listener. Other
-//! listeners reject them with Kafka's errors for a missing `CLUSTER_ACTION` (docs/decisions/0028). Otherwise
-//! a client could fetch as a follower, and get records acknowledged that no follower has.
+//! listeners reject them with Kafka's errors for a missing `CLUSTER_ACTION`
+//! (docs/design/security.md#inter-broker-apis). Otherwise a client could fetch as a follower, and get records
+//! acknowledged that no follower has.
 //!
 //! Source: Kafka `KafkaApis`, `AuthHelper`; CVE-2018-1288.
 

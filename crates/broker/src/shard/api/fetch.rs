@@ -365,7 +365,7 @@ pub(crate) fn force_complete(apis: &mut Apis<'_>, waiter: DelayedOperationId, no
 }
 
 /// Completes the delayed fetch of a follower on `connection`, if there is one. The follower has a partition
-/// to add, and cannot send its next fetch before the response (docs/decisions/0035).
+/// to add, and cannot send its next fetch before the response (docs/design/structure.md#request-order).
 pub(crate) fn interrupt_follower(apis: &mut Apis<'_>, connection: ConnectionId, now: Now) {
     for waiter in apis.state.purgatory.ids_of(connection) {
         if let Some(DelayedOperation::Fetch(delayed)) = apis.state.purgatory.get_mut(waiter)

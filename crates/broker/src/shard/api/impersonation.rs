@@ -1,4 +1,4 @@
-//! OttlaImpersonate, with which a node's console acts for its user (docs/decisions/0046).
+//! OttlaImpersonate, with which a node's console acts for its user (docs/design/security.md#console).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! Requests that wait while a job has a log that they need (docs/decisions/0052).
+//! Requests that wait while a job has a log that they need (docs/design/durability.md#log-jobs).
 //!
 //! A request that inspects logs waits as a whole, before its handler runs. A consumer's Fetch waits as it
 //! does for a cold read, and a produced batch in the validation queue. WriteTxnMarkers does not wait: a

@@ -1,4 +1,5 @@
-//! Hints that make librdkafka refresh its metadata after another broker was fenced (docs/decisions/0058).
+//! Hints that make librdkafka refresh its metadata after another broker was fenced
+//! (docs/design/membership.md#leases).
 //!
 //! A producer waits a minute for a hung broker, and learns nothing from the others meanwhile. After a
 //! refresh, librdkafka 2.10 and later drops a broker that is no longer listed, and sends its batches to the

@@ -1,11 +1,11 @@
-//! Admission of requests by the memory that handling them needs (docs/decisions/0032).
+//! Admission of requests by the memory that handling them needs (docs/design/limits.md#request-limits).
 //!
 //! Every request is measured before it is decoded. A small one is handled at once. Any other reserves its
 //! estimate from a broker-wide budget until its response is built; if the budget is exhausted, it waits, and
 //! so do the later requests of its connection.
 //!
 //! A request also waits here while its client is throttled, has too many requests in the control plane, or
-//! has just sent another large one (docs/decisions/0057).
+//! has just sent another large one (docs/design/limits.md#tenants).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

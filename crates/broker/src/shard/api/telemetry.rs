@@ -1,5 +1,5 @@
 //! GetTelemetrySubscriptions and PushTelemetry. A shard only validates a push and queues it for the monitor,
-//! which decompresses and decodes it (docs/decisions/0047).
+//! which decompresses and decodes it (docs/design/operations.md#client-telemetry).
 //!
 //! Source: KIP-714; Kafka `ClientMetricsManager`.
 

@@ -1,4 +1,4 @@
-//! The audit events of the changes that a shard makes (docs/decisions/0086).
+//! The audit events of the changes that a shard makes (docs/design/security.md#audit-queue).
 
 use ottla_metadata::audit::{Action, Change, Event, Resource};
 use ottla_metadata::authorizer::AclOperation;

@@ -1,4 +1,5 @@
-//! The decision whether this process is still current enough for an action (docs/decisions/0058).
+//! The decision whether this process is still current enough for an action
+//! (docs/design/membership.md#leases).
 //!
 //! A broker that was paused or isolated does not know whether another broker has its leaderships, or another
 //! process its id. But it must keep serving if only the controllers are down. So each [`Action`] needs the

@@ -1,4 +1,4 @@
-//! Detection of a shard's own pauses, by timers that fire late (docs/decisions/0058).
+//! Detection of a shard's own pauses, by timers that fire late (docs/design/membership.md#leases).
 //!
 //! After a short pause that outlasts the lease, other brokers may have this broker's leaderships. After a
 //! long pause, another process may have its id as well. While heartbeats succeed, neither timer fires.

@@ -1,5 +1,5 @@
 //! Leadership confirmation: a group coordinator returns stable offsets only while no other broker has
-//! replaced it (docs/decisions/0020).
+//! replaced it (docs/design/groups.md#leadership-check).
 //!
 //! A broker that was paused or isolated may consider itself the leader of a partition while its successor has
 //! committed newer offsets. Its writes fail, because no follower accepts them, but a response from memory

@@ -1,4 +1,4 @@
-//! The broker-wide memory limits of coordinators (docs/decisions/0031).
+//! The broker-wide memory limits of coordinators (docs/design/limits.md#coordinator-limits).
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! The job that has a whole log, for work that syncs or scans it: opening, truncation, patching, and the work
-//! that a nonblocking log has deferred (docs/decisions/0052).
+//! that a nonblocking log has deferred (docs/design/durability.md#log-jobs).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -37,7 +37,7 @@ pub(crate) enum LogTask {
     Mark(MarkTask),
 }
 
-/// The arguments for making a directory of the trash durable (docs/decisions/0088).
+/// The arguments for making a directory of the trash durable (docs/design/storage.md#trash).
 #[derive(Debug)]
 pub(crate) struct MarkTask {
     pub partition_dir: PathBuf,

@@ -1,4 +1,5 @@
-//! The jobs with which a repair gets its batches (docs/decisions/0060). A log job then applies them.
+//! The jobs with which a repair gets its batches (docs/design/recovery.md#corrupt-ranges). A log job then
+//! applies them.
 
 use std::sync::Arc;
 

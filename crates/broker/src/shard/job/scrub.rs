@@ -1,4 +1,4 @@
-//! The disk work of the scrubber (docs/decisions/0072).
+//! The disk work of the scrubber (docs/design/recovery.md#scrubber).
 
 use std::path::Path;
 

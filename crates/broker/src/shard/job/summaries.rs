@@ -1,4 +1,5 @@
-//! The keys and expiry times of the records that a share partition delivers next (docs/decisions/0062).
+//! The keys and expiry times of the records that a share partition delivers next
+//! (docs/design/groups.md#queue-features).
 
 use ottla_coordinator::share_partition::RecordSummary;
 use ottla_protocol::budget::Reservation;

@@ -1,5 +1,5 @@
 //! The job that truncates a log. It first copies the records that may exist nowhere else to a stray
-//! directory (docs/decisions/0056).
+//! directory (docs/design/recovery.md#evidence).
 
 use std::ops::Range;
 

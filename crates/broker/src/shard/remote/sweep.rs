@@ -2,7 +2,8 @@
 //!
 //! A call that has timed out, or a leader that was replaced, can write objects after their deletion. But a
 //! segment is also unknown if the records were restored from a backup, and is then the only copy. So only
-//! leftovers and exact duplicates are deleted, and all other segments are reported (docs/decisions/0056).
+//! leftovers and exact duplicates are deleted, and all other segments are reported
+//! (docs/design/recovery.md#evidence).
 
 use std::collections::BTreeSet;
 use std::time::Duration;

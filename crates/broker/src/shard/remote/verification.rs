@@ -1,4 +1,5 @@
-//! A replica's verification of remote copies, before local retention deletes its own (docs/decisions/0053).
+//! A replica's verification of remote copies, before local retention deletes its own
+//! (docs/design/storage.md#tiered-storage).
 //!
 //! ```text
 //!  a segment expires ─► download its copy ─► intact ──► retention deletes the segment

@@ -3,7 +3,7 @@
 //! A fetcher has one request in flight, so its link is idle for one round trip per response. Large responses
 //! make up for that on a long link, but on a short one they would only delay the fetcher's other partitions.
 //! The size therefore follows the round-trip time, unless `replica.fetch.max.bytes` is set
-//! (docs/decisions/0030).
+//! (docs/design/membership.md#forming-a-cluster).
 
 use std::time::Duration;
 

@@ -11,10 +11,10 @@
 //! fetched records.
 //!
 //! The leader may hold a request for `replica.fetch.wait.max.ms`. If a partition becomes ready meanwhile, the
-//! fetcher interrupts that long poll (docs/decisions/0035).
+//! fetcher interrupts that long poll (docs/design/structure.md#request-order).
 //!
 //! A leader does not end a long poll for a new high watermark. While consumers of this follower wait for one,
-//! the fetcher therefore asks for a short wait (docs/decisions/0065).
+//! the fetcher therefore asks for a short wait (docs/design/structure.md#bounded-steps).
 //! Source: Kafka `AbstractFetcherThread`, `FetchSessionHandler`.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! The results of the jobs that open, truncate or repair a log (docs/decisions/0052).
+//! The results of the jobs that open, truncate or repair a log (docs/design/durability.md#log-jobs).
 
 use ottla_protocol::time::Now;
 use ottla_protocol::types::PartitionId;

@@ -1,5 +1,5 @@
 //! The leader of a partition of a mirror topic: it appends the batches that the mirror's fetcher passes to it
-//! (docs/decisions/0064).
+//! (docs/design/copies.md#mirrors).
 
 use ottla_metadata::config::mirrors::MirrorState;
 use ottla_protocol::error::ErrorCode;

@@ -722,7 +722,7 @@ impl Partition {
 
     /// Returns `true` if a record counts as replicated to this replica only once it is flushed. The
     /// controller may shrink the ISR to any one member at any time, so each needs the record on its disk
-    /// (docs/decisions/0029).
+    /// (docs/design/durability.md#power-loss).
     fn replicates_only_flushed(&self) -> bool {
         self.replicas.is_some()
             && self.waits_for_flush()

@@ -1,4 +1,4 @@
-//! The broker-wide limit on producer state (docs/decisions/0057).
+//! The broker-wide limit on producer state (docs/design/limits.md#tenants).
 //!
 //! A client can use a new producer id for every batch, and each id costs more memory than its batch. At the
 //! limit, a leader refuses new producers of the largest users. A follower cannot refuse what its leaders have

@@ -1,4 +1,5 @@
-//! Repair of a log's corrupt ranges with the batches of other copies (docs/decisions/0060).
+//! Repair of a log's corrupt ranges with the batches of other copies
+//! (docs/design/recovery.md#corrupt-ranges).
 //!
 //! A *round* requests each range from its [`sources`], and a job then applies all patches at once. A range
 //! that no source provides is skipped if `ottla.skip.corrupt.ranges` names it, and is otherwise left for the

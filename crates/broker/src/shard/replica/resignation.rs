@@ -2,7 +2,8 @@
 //!
 //! It proposes the ISR without itself, and the controller elects one of the remaining replicas. The partition
 //! epoch makes that atomic, so a resignation never leaves a partition without a leader. Both conditions are
-//! transient: the directory stays online, and its replicas catch up when it recovers (docs/decisions/0034).
+//! transient: the directory stays online, and its replicas catch up when it recovers
+//! (docs/design/limits.md#stalled-disks).
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! The scrubber, which reads all logs of a shard in the background, so that corruption is repaired while
-//! another copy exists (docs/decisions/0072).
+//! another copy exists (docs/design/recovery.md#scrubber).
 //!
 //! ```text
 //!  off ──► load the progress ──► wait until a pass is due ──► step ──► wait for the broker's rate

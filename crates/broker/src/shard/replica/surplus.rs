@@ -1,4 +1,5 @@
-//! Surplus replicas: those that a reassignment has removed without adding another (docs/decisions/0070).
+//! Surplus replicas: those that a reassignment has removed without adding another
+//! (docs/design/recovery.md#holes).
 //!
 //! An added replica has fetched every batch, so it is an intact copy. Without one, each remaining replica may
 //! have a corrupt range, of which the controller knows nothing. So the directory becomes stray, and is

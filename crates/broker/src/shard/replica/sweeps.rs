@@ -1,5 +1,5 @@
 //! Tasks that visit every replica of a shard. Each step visits a few, and requests run between the steps
-//! (docs/decisions/0065).
+//! (docs/design/structure.md#bounded-steps).
 //!
 //! A sweep takes its first step when it starts, so on a shard with few replicas it is complete at once.
 

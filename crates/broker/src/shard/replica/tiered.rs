@@ -3,7 +3,7 @@
 //!
 //! Such a broker would raise the log start offset to its first local segment, and the others would then
 //! delete the remote history. Its replica is therefore offline, with its files and checkpoints unchanged
-//! (docs/decisions/0033).
+//! (docs/design/security.md#unsupported-configs).
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::{Monotonic, Now};

@@ -1,4 +1,4 @@
-//! The replicas of topics in the trash (docs/decisions/0088).
+//! The replicas of topics in the trash (docs/design/storage.md#trash).
 //!
 //! ```text
 //!               rename               job: recover, sync, mark

@@ -7,7 +7,8 @@
 //!                  └────────────────────── backoff ◄────────────────────────┘
 //! ```
 //! Kafka archives the records after five failed attempts, or at once if the topic is misconfigured. Ottla
-//! retries until the write succeeds or the group has no dead-letter topic any more (decision 0038).
+//! retries until the write succeeds or the group has no dead-letter topic any more
+//! (docs/design/groups.md#dead-letters).
 //! Source: KIP-1191; Kafka `ShareGroupDLQStateManager`.
 
 mod user;
@@ -265,7 +266,8 @@ fn start_write(
 }
 
 /// Checks that the link of `group` applies to the records of `source`. The source cluster of a mirror must
-/// not choose where those of other topics go (decision 0075). Errors: the reason, with its remedy.
+/// not choose where those of other topics go (docs/design/copies.md#mirrored-queues). Errors: the reason,
+/// with its remedy.
 fn check_link_scope(cx: &ShardContext, group: &str, source: &str) -> Result<(), String> {
     let configs = &cx.image.configs;
     match configs.link_scope(&ConfigResource::group(group)) {

@@ -1,4 +1,5 @@
-//! The jobs that read ahead for share partitions with per-key order or expiry (docs/decisions/0062).
+//! The jobs that read ahead for share partitions with per-key order or expiry
+//! (docs/design/groups.md#queue-features).
 //!
 //! A fetch starts such a job if the window has space. It does not wait for the job, but is notified when that
 //! ends, as for new records.

@@ -1,4 +1,4 @@
-//! One user must not be able to hurt another (docs/decisions/0057).
+//! One user must not be able to hurt another (docs/design/limits.md#tenants).
 
 use std::time::Duration;
 

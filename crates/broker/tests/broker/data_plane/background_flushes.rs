@@ -1,4 +1,4 @@
-//! The flushes of busy logs that no request requires (docs/decisions/0089).
+//! The flushes of busy logs that no request requires (docs/design/durability.md#steady-latency).
 
 use std::path::Path;
 use std::time::Duration;

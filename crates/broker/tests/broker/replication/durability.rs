@@ -1,5 +1,5 @@
-//! A replica that lacks acknowledged records does not make the others truncate theirs (docs/decisions/0019,
-//! 0029).
+//! A replica that lacks acknowledged records does not make the others truncate theirs
+//! (docs/design/durability.md#process-crashes, docs/design/durability.md#power-loss).
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! A lost segment is repaired, and is neither served around nor replicated (docs/decisions/0070).
+//! A lost segment is repaired, and is neither served around nor replicated (docs/design/recovery.md#holes).
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
 //! The shards of the other brokers, and of a leader itself, when it hangs or is isolated
-//! (docs/decisions/0058).
+//! (docs/design/membership.md#leases).
 
 use ottla_broker::testkit::requests::{idempotent, produce_to as request, produced as result};
 use ottla_broker::testkit::{BrokerHost, metadata};

@@ -1,4 +1,5 @@
-//! A corrupt range is repaired from another replica, or skipped on request (docs/decisions/0060).
+//! A corrupt range is repaired from another replica, or skipped on request
+//! (docs/design/recovery.md#corrupt-ranges).
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! A repair uses every intact copy, and brings back no deleted key (docs/decisions/0060).
+//! A repair uses every intact copy, and brings back no deleted key (docs/design/recovery.md#corrupt-ranges).
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! The scrubber finds corruption that no client reads, at a limited rate (docs/decisions/0072).
+//! The scrubber finds corruption that no client reads, at a limited rate (docs/design/recovery.md#scrubber).
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
 //! A replicated topic comes back from the trash with its records, whatever its brokers have missed
-//! (docs/decisions/0088).
+//! (docs/design/storage.md#trash).
 
 use std::path::{Path, PathBuf};
 

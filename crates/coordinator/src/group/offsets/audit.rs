@@ -1,4 +1,5 @@
-//! The audit events of reset and deleted offsets, and of deleted groups (docs/decisions/0086).
+//! The audit events of reset and deleted offsets, and of deleted groups
+//! (docs/design/security.md#audit-queue).
 //!
 //! The host calls [`GroupCoordinator::expected_events`] before it passes a request, because the previous
 //! offsets are gone afterwards. [`confirmed_events`] then reduces those events to what the response confirms.

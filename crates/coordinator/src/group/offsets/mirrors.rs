@@ -1,4 +1,4 @@
-//! The fences against late requests of a mirror's synchronizer (docs/decisions/0074).
+//! The fences against late requests of a mirror's synchronizer (docs/design/structure.md#synchronizer-epoch).
 
 use ottla_metadata::config::mirrors::{MIRROR_ID_PREFIX, is_mirror_client};
 use ottla_protocol::types::Offset;

@@ -1,4 +1,4 @@
-//! The offsets of topics in the trash (docs/decisions/0088).
+//! The offsets of topics in the trash (docs/design/storage.md#trash).
 //!
 //! An offset's key has the topic's name, which a new topic may use at once. So while a topic is in the trash,
 //! each of its offsets is stored under [`trash::name_of`] its id, and no request shows it. A restore moves

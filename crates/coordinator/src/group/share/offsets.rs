@@ -68,7 +68,7 @@ impl GroupCoordinator {
                     return altered(index, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
                 }
                 // The share coordinator would treat -1 as a late retry of an initialization, and ignore it
-                // (docs/decisions/0016).
+                // (docs/design/groups.md#share-differences).
                 if Offset(partition.start_offset) == Offset::UNKNOWN {
                     let error_message = Some(NO_START_OFFSET.to_owned());
                     return AlteredSharePartition {

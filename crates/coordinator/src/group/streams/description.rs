@@ -4,7 +4,7 @@
 //! StreamsGroupTopologyDescriptionUpdate, and StreamsGroupDescribe returns it. As with Kafka's
 //! `InMemoryTopologyDescriptionPlugin`, a description is not written to the log. Unlike Kafka, the
 //! coordinator neither reads nor changes the `StoredDescriptionTopologyEpoch` of the group's record, so every
-//! new coordinator requests the description again (docs/decisions/0037).
+//! new coordinator requests the description again (docs/design/groups.md#topology-descriptions).
 //!
 //! Source: Kafka `StreamsGroupTopologyDescriptionManager`, `StreamsGroupTopologyDescriptionBackoff`.
 

@@ -296,7 +296,7 @@ impl Heartbeat<'_> {
             group.endpoint_epoch = group.endpoint_epoch.saturating_add(1);
         }
         // Resend the assignment if the member reports other tasks, because a response may be lost. Kafka
-        // sends it only once (docs/decisions/0024).
+        // sends it only once (docs/design/groups.md#resent-assignments).
         let sends_assignment =
             is_new_assignment || owned(self.request).is_some_and(|owned| !owns_exactly(&owned, assigned));
         let sends_endpoints = group.endpoint_epoch != self.request.endpoint_information_epoch;

@@ -35,7 +35,7 @@ use super::topics::Topics;
 const LOG: &[u8] = include_bytes!("../../fixtures/streams_groups_4_3_1.log");
 const REQUESTS: &str = include_str!("../../fixtures/streams_groups_4_3_1.txt");
 /// Fixture line in which a member reports fewer tasks than it was assigned. Ottla resends the assignment and
-/// Kafka does not (docs/decisions/0024).
+/// Kafka does not (docs/design/groups.md#resent-assignments).
 const RESENT_ASSIGNMENT_LINE: usize = 19;
 
 fn kafka_records() -> Vec<Record> {

@@ -1,5 +1,5 @@
 //! The synchronizer epoch, which fences the requests of a mirror's former synchronizers
-//! (docs/decisions/0074).
+//! (docs/design/structure.md#synchronizer-epoch).
 
 use std::fmt;
 

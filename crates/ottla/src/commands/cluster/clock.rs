@@ -1,4 +1,4 @@
-//! `ottla cluster accept-clock`: the operator's confirmation of the time (docs/decisions/0073).
+//! `ottla cluster accept-clock`: the operator's confirmation of the time (docs/design/recovery.md#clocks).
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! The registry's part in the end of a mirror (docs/decisions/0077).
+//! The registry's part in the end of a mirror (docs/design/schemas.md#imports).
 
 use std::time::Duration;
 

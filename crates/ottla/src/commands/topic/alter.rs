@@ -127,7 +127,7 @@ impl Topics {
         Ok(())
     }
 
-    /// Rejects a factor that the controller would raise again (docs/decisions/0030).
+    /// Rejects a factor that the controller would raise again (docs/design/membership.md#forming-a-cluster).
     async fn check_automatic_factor(&self, topic: &str, factor: usize) -> anyhow::Result<()> {
         if !topic_name::is_internal(topic) && topic != topic_name::REMOTE_LOG_METADATA {
             return Ok(());

@@ -1,6 +1,7 @@
 //! The message indexes of a record: the position of its message in the file, and in each enclosing message.
 //!
-//! Clients differ in which messages they count, and a record does not name its client (decision 0079).
+//! Clients differ in which messages they count, and a record does not name its client
+//! (docs/design/schemas.md#protobuf).
 //!
 //! ```text
 //! message Events {                     text    descriptor

@@ -1,5 +1,5 @@
 //! The description of a batch that a redrive commits before it sends the batch. After a kill or an outage,
-//! the next redrive uses it to find out whether the batch has arrived (docs/decisions/0078).
+//! the next redrive uses it to find out whether the batch has arrived (docs/design/groups.md#redrive).
 
 use ottla_client::{
     ConsumerRecord, Headers, IsolationLevel, Offset, OffsetSpec, Timestamp, TimestampType, TopicPartition,

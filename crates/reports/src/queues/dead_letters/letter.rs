@@ -1,4 +1,4 @@
-//! One dead letter, and the identity of its record (docs/decisions/0078).
+//! One dead letter, and the identity of its record (docs/design/groups.md#redrive).
 
 use ottla_client::{ConsumerRecord, Headers, Offset, Timestamp, TimestampType, TopicPartition};
 use ottla_protocol::record::dead_letter::{self, KAFKA_PREFIX, ORIGIN_CHECKSUM, ORIGIN_TOPIC_ID};

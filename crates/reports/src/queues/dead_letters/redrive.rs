@@ -1,4 +1,4 @@
-//! The redrive: sends the records of dead letters back to their topics (docs/decisions/0078).
+//! The redrive: sends the records of dead letters back to their topics (docs/design/groups.md#redrive).
 //!
 //! The progress is one offset for each partition of the dead-letter topic, so the records that were sent must
 //! be a prefix of it. Therefore only one batch is in flight, which the broker takes or rejects as a whole.

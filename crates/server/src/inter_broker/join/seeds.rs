@@ -1,4 +1,5 @@
-//! Seed probing for `--join`, and the rule for forming a new cluster (docs/decisions/0030).
+//! Seed probing for `--join`, and the rule for forming a new cluster
+//! (docs/design/membership.md#forming-a-cluster).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -1,5 +1,5 @@
 //! The rule by which a node with an empty disk takes over the id of the fenced broker at its address
-//! (docs/decisions/0030).
+//! (docs/design/membership.md#forming-a-cluster).
 
 use std::collections::BTreeSet;
 

@@ -3,9 +3,9 @@
 //! * Each version has all files of all its snapshots, and no offset has two rows.
 //! * At the end, the rows are exactly the committed records of the topic.
 //!
-//! A single node serves records before they are synced (docs/decisions/0003), so its table can have records
-//! that the log then loses. Once the operator has had a partition read again from some offset, its rows from
-//! there on are *superseded*, and the invariants apply to all other rows.
+//! A single node serves records before they are synced (docs/design/durability.md#acknowledgements), so its
+//! table can have records that the log then loses. Once the operator has had a partition read again from some
+//! offset, its rows from there on are *superseded*, and the invariants apply to all other rows.
 //!
 //! A record may be missing only if a broker has reported it as deleted, and then the table was created or the
 //! operator has decided to skip it.

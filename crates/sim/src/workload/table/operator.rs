@@ -24,7 +24,7 @@ pub async fn resume(context: &ClientContext, table: &Table, stop: &Stop) {
 
     let has_cause = match cause {
         StopCause::RolledBack => table.warehouse.borrow().checker.rolled_back_commits.contains(&commit_id),
-        // Only a single node serves records that it can lose (docs/decisions/0003).
+        // Only a single node serves records that it can lose (docs/design/durability.md#acknowledgements).
         StopCause::Truncated => sim.nodes() == 1 && has_lost_records(context, table, commit_id).await,
         StopCause::Gap => table.warehouse.borrow().checker.has_gap(commit_id),
         StopCause::OtherTopic | StopCause::Missing => false,

@@ -1,4 +1,4 @@
-//! The removal of large files in pieces (docs/decisions/0089).
+//! The removal of large files in pieces (docs/design/durability.md#steady-latency).
 //!
 //! A file system frees all blocks of a removed file at once. If it is mounted with `discard`, a segment of
 //! 1 GiB keeps the disk busy for seconds, and appends to other files wait for it. So a large file is unlinked

@@ -1,4 +1,4 @@
-//! Reads that leave the page cache as it is, for the scrubber (docs/decisions/0072).
+//! Reads that leave the page cache as it is, for the scrubber (docs/design/recovery.md#scrubber).
 
 use std::io::IoSliceMut;
 use std::num::NonZero;

@@ -20,7 +20,7 @@ impl Drop for SyncGuard {
 
 impl SimulatedDisk {
     /// Forbids syncs of files, directories and the file system. The hosts of a shard hold the guard during
-    /// each of its steps (docs/decisions/0052).
+    /// each of its steps (docs/design/durability.md#log-jobs).
     pub fn forbid_syncs(&self) -> SyncGuard {
         self.sync_guard_count.fetch_add(1, Ordering::Relaxed);
         SyncGuard(Arc::clone(&self.sync_guard_count))

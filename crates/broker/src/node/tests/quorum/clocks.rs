@@ -1,4 +1,4 @@
-//! Tests of nodes whose wall clocks are wrong (docs/decisions/0073).
+//! Tests of nodes whose wall clocks are wrong (docs/design/recovery.md#clocks).
 
 use ottla_metadata::image::SUSPECT_CLOCK_BROKERS;
 

@@ -1,4 +1,4 @@
-//! Tests of the repair of a corrupt metadata log (docs/decisions/0071).
+//! Tests of the repair of a corrupt metadata log (docs/design/recovery.md#metadata-repair).
 
 use std::ops::Range;
 

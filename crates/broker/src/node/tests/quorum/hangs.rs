@@ -1,4 +1,4 @@
-//! Tests of the early fencing of nodes that hang (docs/decisions/0058).
+//! Tests of the early fencing of nodes that hang (docs/design/membership.md#leases).
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! The audit events of AlterShareGroupOffsets and DeleteShareGroupOffsets (docs/decisions/0086).
+//! The audit events of AlterShareGroupOffsets and DeleteShareGroupOffsets
+//! (docs/design/security.md#audit-queue).
 //!
 //! The group coordinator does not know a share group's start offsets. So while the audit topic is on, such a
 //! request first reads them from the share coordinators. If that fails, it continues without them.

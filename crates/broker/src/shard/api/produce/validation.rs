@@ -1,11 +1,12 @@
-//! Validation of batches that would occupy the shard for too long (docs/decisions/0032).
+//! Validation of batches that would occupy the shard for too long (docs/design/limits.md#request-limits).
 //!
 //! A batch is validated on the shard if that takes time in proportion to its size. Otherwise it is queued for
 //! a job, and every later batch from the same connection is queued after it, so appends keep their order.
 //! Connections are served round-robin, and a shard runs one job at a time in each [`Lane`].
 //!
-//! A batch also waits here while a job has its partition's log (docs/decisions/0052), and while the
-//! node reads the latest schemas, because the batch names an unknown one (docs/decisions/0063).
+//! A batch also waits here while a job has its partition's log (docs/design/durability.md#log-jobs), and
+//! while the node reads the latest schemas, because the batch names an unknown one
+//! (docs/design/schemas.md#registry).
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

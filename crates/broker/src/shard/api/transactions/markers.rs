@@ -159,7 +159,8 @@ fn is_from_operator(cx: &ShardContext, origin: &RequestOrigin) -> bool {
     !(has_id_of_broker && cx.access(&origin.context).allows_on_cluster(AclOperation::ClusterAction))
 }
 
-/// Like [`append`], for a coordinator that may have been restored from a backup (docs/decisions/0077).
+/// Like [`append`], for a coordinator that may have been restored from a backup
+/// (docs/design/storage.md#restores).
 fn append_for_coordinator(apis: &mut Apis<'_>, id: PartitionId, marker: TxnMarker, now: Now) -> State {
     if is_held(apis, id) {
         return State::Done(ErrorCode::REQUEST_TIMED_OUT);

@@ -1,4 +1,4 @@
-//! A leader's table of recently written keys, for conditional append (docs/decisions/0062).
+//! A leader's table of recently written keys, for conditional append (docs/design/groups.md#queue-features).
 
 use std::sync::Arc;
 

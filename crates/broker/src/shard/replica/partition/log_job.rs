@@ -1,5 +1,5 @@
 //! Access to a partition's log, and its handover to a job for work that would block the shard
-//! (docs/decisions/0052).
+//! (docs/design/durability.md#log-jobs).
 //!
 //! ```text
 //!            create, on the shard               truncation, deferred work

@@ -1,4 +1,4 @@
-//! A replica of a topic that has come back from the trash (docs/decisions/0088).
+//! A replica of a topic that has come back from the trash (docs/design/storage.md#trash).
 
 use ottla_protocol::types::LeaderEpoch;
 use ottla_storage::log::{Log, LogFence};

@@ -1,4 +1,4 @@
-//! The recopy of a compacted log from one replica after another (docs/decisions/0060).
+//! The recopy of a compacted log from one replica after another (docs/design/recovery.md#corrupt-ranges).
 //!
 //! ```text
 //!  begin ─► fetch ─► append, in a job ─► fetch … ─► complete

@@ -1,4 +1,4 @@
-//! The rights and the quota with which a group's dead letters are written (docs/decisions/0069).
+//! The rights and the quota with which a group's dead letters are written (docs/design/security.md#flows).
 
 use ottla_metadata::config::flows::{FLOW_USER, Flow, FlowUser, MissingRight};
 use ottla_metadata::image::ConfigResource;
