@@ -191,18 +191,10 @@ impl Log {
         self.hole_from = None;
         let jitter_ms = self.draw_jitter_ms();
         let mut unlink = Unlink::default();
-        // Delete from the end, so that a crash in between leaves no gap.
-        while let Some(last) = self.segments.len().checked_sub(1) {
-            if let Err(error) = self.drop_segment(last, &mut unlink) {
-                self.has_failed = true;
-                self.segments.push_back(Segment::new(offset, now, jitter_ms));
-                return Err(error);
-            }
-        }
-
-        for snapshot in std::mem::take(&mut self.snapshots) {
-            self.snapshots.insert(snapshot);
-            self.drop_snapshot(snapshot, &mut unlink)?;
+        if let Err(error) = self.drop_segments_and_snapshots(&mut unlink) {
+            self.has_failed = true;
+            self.segments.push_back(Segment::new(offset, now, jitter_ms));
+            return Err(error);
         }
 
         // A log must always have a segment, so the state is updated even if the file cannot be created.
@@ -228,6 +220,19 @@ impl Log {
                 Err(error)
             }
         }
+    }
+
+    /// Leaves the log without a segment, possibly also after an error. The caller must add one.
+    fn drop_segments_and_snapshots(&mut self, unlink: &mut Unlink) -> Result<(), StorageError> {
+        // Delete from the end, so that a crash in between leaves no gap.
+        while let Some(last) = self.segments.len().checked_sub(1) {
+            self.drop_segment(last, unlink)?;
+        }
+
+        while let Some(&snapshot) = self.snapshots.first() {
+            self.drop_snapshot(snapshot, unlink)?;
+        }
+        Ok(())
     }
 
     /// Returns `true` if a power loss may restore a truncated tail of the active segment, so that the next

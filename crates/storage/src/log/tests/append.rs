@@ -276,6 +276,25 @@ fn empty_follower_can_start_inside_batch() {
 }
 
 #[test]
+fn log_has_a_segment_after_any_failure_of_a_full_truncation() {
+    for after in 0.. {
+        let mut log = Fixture::new(small_segments(100));
+        for sequence in 0..3 {
+            log.append_from(AppendOrigin::Client, &idempotent(1, 0, sequence, 1)).unwrap();
+        }
+        assert!(!log.log().snapshots.is_empty());
+
+        log.disk.inject(Fault { operation: None, after, count: 1, kind: FaultKind::Io { torn: 0 } });
+        let result = log.log().truncate_fully_and_start_at(Offset(10), None, at(0).wall);
+
+        assert!(!log.log().segments.is_empty(), "operation {after} has failed");
+        if result.is_ok() {
+            break;
+        }
+    }
+}
+
+#[test]
 fn failed_write_is_rolled_back() {
     for kind in [FaultKind::Io { torn: 5 }, FaultKind::Full { torn: 70 }, FaultKind::Full { torn: 0 }] {
         let mut log = Fixture::new(small_segments(10_000));
