@@ -39,7 +39,7 @@ const LOAD_BUFFER: &str = "coordinator logs are loaded incrementally, regardless
 const METRICS: &str = "metrics are served over HTTP, not through Java reporters";
 pub(super) const NO_OP: &str = "an idle controller writes no NoOpRecords";
 const NO_WINDOWS: &str = "each transfer delays the next one, without sample windows";
-pub(super) const ONE_BATCH: &str = "a metadata batch is written as soon as the previous one is committed";
+pub(super) const ONE_BATCH: &str = "a metadata batch is written as soon as the previous one is synced";
 const PLUGIN: &str = "Java classes cannot be loaded";
 const POLICY_PLUGIN: &str = "Java classes cannot be loaded; the built-in policies are ottla.policy.topic.name.pattern, \
     ottla.policy.partitions.max, ottla.policy.replication.factor.min and ottla.policy.config.bounds";
