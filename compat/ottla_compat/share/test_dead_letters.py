@@ -67,7 +67,7 @@ def dead_letters(env, count, seconds=60):
 
 
 def without_added_headers(letter):
-    """Checks and removes the headers that Ottla adds after those of Kafka 4.4.0 (docs/design/groups.md#redrive)."""
+    """Checks and removes the headers that Ottla adds to Kafka 4.4.0's (docs/design/groups.md#redrive)."""
     kafkas, is_ottla, added = letter.partition(" | ottla-origin-topic-id=")
     if is_ottla:
         own = r" \| trace=1" if "=record " in kafkas else ""
