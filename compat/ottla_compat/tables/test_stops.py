@@ -124,6 +124,26 @@ def test_missing_table_is_created_again_only_on_request(new_lake, work_dir):
         assert node.status("lost")["mode"] == "json"
 
 
+def test_table_that_has_lost_its_older_files_fails_until_they_are_back(node_of):
+    node = node_of("directory")
+    node.create_table("damaged", "bytes")
+    for count, value in enumerate(["first", "second"], 1):
+        append(node, "damaged", value)
+        node.wait_for_rows("damaged", count)
+
+    # A deletion of the directory that overlaps a commit leaves only the files of that commit.
+    table = node.lake.load("damaged")
+    oldest = table.current_snapshot().manifests(table.io)[-1].manifest_path.removeprefix("file://")
+    os.rename(oldest, f"{oldest}.away")
+    append(node, "damaged", "third")
+
+    assert "has lost its manifest" in node.wait_for_state("damaged", "failing")["failure"]["error"]
+
+    os.rename(f"{oldest}.away", oldest)
+    node.wait_for_rows("damaged", 3)
+    assert table_contents(node, "damaged") == [(0, "first"), (1, "second"), (2, "third")]
+
+
 def test_stop_after_a_backup_outlasts_its_evidence(new_lake, work_dir):
     with Node(work_dir, new_lake("directory")) as node:
         for topic in ("emptied", "shrunk"):

@@ -13,7 +13,7 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use ottla_protocol::planted::{Bug, has_bug};
 
 use crate::catalog::{Catalog, Table};
@@ -213,6 +213,7 @@ impl Commit {
         }
         if let Some(parent) = parent {
             let inherited = ManifestList::load(parent, warehouse, host).await?.manifests;
+            check_oldest_manifest(&inherited, warehouse, host).await?;
             manifests.extend(self.merge(inherited, sequence_number, base, environment).await);
         }
 
@@ -280,6 +281,28 @@ impl Commit {
             snapshot_id: self.contents.checkpoint.commit_id,
         }
     }
+}
+
+/// Errors: the table has lost the last of its `manifests`, so no engine can read it.
+///
+/// A commit can land while somebody deletes the table's directory. Its version then survives, but the older
+/// files do not. Such a table must fail, and not look healthy while it gets more rows.
+async fn check_oldest_manifest(
+    manifests: &[ManifestFile],
+    warehouse: &Warehouse,
+    host: &dyn Host,
+) -> anyhow::Result<()> {
+    // Another engine may have written a manifest outside the warehouse, which the host cannot reach.
+    let Some(Ok(key)) = manifests.last().map(|manifest| warehouse.key_of(&manifest.url)) else {
+        return Ok(());
+    };
+
+    ensure!(
+        host.exists(&key).await.context("cannot check a manifest")?,
+        "the table has lost its manifest {key}, so no engine can read it: bring its files back, or stop the \
+         table, drop it, and start it again"
+    );
+    Ok(())
 }
 
 /// Returns the first of `keys` whose file does not exist.
