@@ -43,11 +43,11 @@ pub fn run() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns one message for each test command in the guide, whose readers are users.
+/// Returns one message for each citation or test command in the guide, whose readers are users.
 fn check_guide(files: &[SourceFile]) -> Vec<String> {
     let mut violations = Vec::new();
     for SourceFile { path, text } in files.iter().filter(|file| file.path.starts_with("docs/guide/")) {
-        let found = ["xtask full", "xtask compat"].into_iter();
+        let found = ["docs/design/", "xtask full", "xtask compat"].into_iter();
         let found = found.filter(|phrase| text.contains(phrase));
         violations.extend(found.map(|phrase| format!("{path}: \"{phrase}\" is for contributors: remove it")));
     }
