@@ -285,7 +285,7 @@ impl Commit {
 
 /// Errors: the table has lost the last of its `manifests`, so no engine can read it.
 ///
-/// A commit can land while somebody deletes the table's directory. Its version then survives, but the older
+/// A commit can land while an operator deletes the table's directory. Its version then survives, but older
 /// files do not. Such a table must fail, and not look healthy while it gets more rows.
 async fn check_oldest_manifest(
     manifests: &[ManifestFile],
