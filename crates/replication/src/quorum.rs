@@ -124,7 +124,7 @@ pub struct Quorum {
     committed_at_start: OffsetAndEpoch,
     /// See [`Self::load_former_log`].
     former_log: Option<FormerLog>,
-    /// The last epoch that another process with this id was said to lead, and since when.
+    /// The last epoch that another process with this id was said to lead, and when that was first reported.
     foreign_epoch: Option<(LeaderEpoch, Monotonic)>,
     /// See [`Self::is_caught_up`].
     is_caught_up: bool,
@@ -132,21 +132,25 @@ pub struct Quorum {
     controllers: BTreeSet<BrokerId>,
     /// See [`Self::last_leader_contact`].
     last_leader_contact: Option<(BrokerId, Monotonic)>,
-    /// The epoch of that contact.
+    /// The epoch of `last_leader_contact`.
     last_contact_epoch: LeaderEpoch,
     /// See [`Self::predecessor`].
     predecessor: Option<BrokerId>,
     /// The start of this replica's latest candidacy.
     candidate_since: Monotonic,
-    /// The waits for fetch responses.
+    /// The longest recent waits for a fetch response, from which the suspicion timeout is derived.
     leader_gaps: Gaps,
-    /// The fetch timeout that the latest early pre-vote has anticipated.
+    /// The fetch deadline that the latest early suspicion has replaced. Until that time, only this replica's
+    /// suspicion speaks against the leader.
     suspected_until: Monotonic,
     connections: Connections,
     random: Random,
     outbox: Outbox,
+    /// Whether [`Input::Start`] has arrived. Until then, all other inputs are ignored.
     is_started: bool,
+    /// Whether [`Input::Shutdown`] has arrived. It is never reset.
     is_shutting_down: bool,
+    /// See [`Self::poll_deadline`].
     wake_at: Monotonic,
     #[cfg(feature = "planted-bugs")]
     planted: Option<Bug>,
@@ -166,6 +170,7 @@ impl Quorum {
     ) -> Self {
         let bootstrap = bootstrap_servers(&config, &static_voters);
         let limits = config.limits;
+
         Self {
             connections: Connections::new(bootstrap, limits.request_timeout, limits.retry_backoff),
             config,
@@ -225,6 +230,7 @@ impl Quorum {
         if !self.is_started {
             return;
         }
+
         match input {
             Input::Start | Input::Tick => {}
             Input::Request { context, request } => self.on_request(context, request, now),
@@ -234,7 +240,7 @@ impl Quorum {
                 self.maybe_advance_high_watermark(now);
             }
             Input::Appended { epoch, base_offset, last_offset, control } => {
-                self.on_appended(epoch, (base_offset, last_offset), &control, now);
+                self.on_appended(epoch, base_offset..=last_offset, &control, now);
             }
             Input::Synced(point) => {
                 self.log.synced(point);
@@ -251,11 +257,14 @@ impl Quorum {
             Input::Resign(epoch) => self.on_resign(epoch, now),
             Input::Shutdown => self.is_shutting_down = true,
         }
+
         if self.is_caught_up {
             // This frees the salvaged batches.
             self.former_log = None;
         }
+
         self.poll(now);
+        self.check_invariants();
     }
 
     /// Returns the next effect that the host must perform.
@@ -373,9 +382,32 @@ impl Quorum {
         let is_alone = self.membership.voters().is_only_voter(local);
         let is_acknowledged =
             matches!(&self.state, State::Resigned(resigned) if resigned.is_acknowledged_by_all());
+
         self.is_shutting_down && (!self.is_voter() || is_alone || is_led_by_another || is_acknowledged)
     }
 
+    /// Checks, in debug builds, that the role agrees with the election state.
+    fn check_invariants(&self) {
+        let local = self.config.local.key;
+        let ElectionState { leader, voted, .. } = self.election;
+
+        match self.state {
+            State::Unattached(_) | State::Prospective(_) => {}
+            State::Follower(_) => {
+                debug_assert!(leader.is_some(), "a follower knows its leader");
+                debug_assert_ne!(leader, Some(local.id), "a replica cannot follow itself");
+            }
+            State::Candidate(_) => {
+                debug_assert_eq!(leader, None, "an election ends when its epoch has a leader");
+                debug_assert_eq!(voted, Some(local), "a candidate has voted for itself");
+            }
+            State::Leader(_) | State::Resigned(_) => {
+                debug_assert_eq!(leader, Some(local.id), "a leader is recorded in the election state");
+            }
+        }
+    }
+
+    /// Dispatches a request. A handler that returns no response sends it itself, now or later.
     fn on_request(&mut self, context: RequestContext, request: Request, now: Now) {
         let response = match request {
             Request::Vote(request) => Some(self.on_vote(&request, &context, now).into()),
@@ -396,6 +428,7 @@ impl Quorum {
             // The host serves ApiVersions itself.
             Request::ApiVersions(_) => None,
         };
+
         if let Some(response) = response {
             self.respond(context.id, response, None);
         }
@@ -407,10 +440,12 @@ impl Quorum {
         result: Result<Response, RequestFailure>,
         now: Now,
     ) {
+        // A response is no longer expected after a role change, or after its request was given up.
         let Some(source) = self.connections.expects(correlation_id) else {
             planted_bug_hook!(self.faulty_on_unexpected_response(result, now));
             return;
         };
+
         let is_success = match result {
             Ok(response) => self.on_expected_response(source, response, now),
             Err(failure) => self.on_failure(source, failure, now),
@@ -434,10 +469,13 @@ impl Quorum {
         }
     }
 
+    /// Handles a request that got no response. Returns `true` if the next request to the peer needs no
+    /// backoff.
     fn on_failure(&mut self, source: BrokerId, failure: RequestFailure, now: Now) -> bool {
         match (&self.state, failure) {
             // The peer does not support pre-vote, so skip that phase. Source: Kafka `handleVoteResponse`.
-            // An early suspicion is too weak a reason for that.
+            // That raises the epoch and deposes the leader, so it is not done for an early suspicion, but
+            // only once the whole fetch timeout has passed.
             (State::Prospective(_), RequestFailure::UnsupportedVersion)
                 if now.mono >= self.suspected_until =>
             {
@@ -462,8 +500,9 @@ impl Quorum {
         // Without external input the role changes only a few times: a sole voter goes from Follower through
         // Prospective and Candidate to Leader.
         for _ in 0..8 {
-            let before = self.role();
-            let epoch = self.election.epoch;
+            let role_before = self.role();
+            let epoch_before = self.election.epoch;
+
             self.wake_at = match self.state {
                 State::Unattached(_) => self.poll_unattached(now),
                 State::Follower(_) => self.poll_follower(now),
@@ -471,10 +510,13 @@ impl Quorum {
                 State::Leader(_) => self.poll_leader(now),
                 State::Resigned(_) => self.poll_resigned(now),
             };
-            if (before, epoch) == (self.role(), self.election.epoch) {
+
+            if self.role() == role_before && self.election.epoch == epoch_before {
                 return;
             }
         }
+
+        // The role is still changing, so continue with the next tick.
         self.wake_at = now.mono;
     }
 
@@ -496,13 +538,17 @@ impl Quorum {
             election.epoch,
             self.election.epoch
         );
+
         if election != self.election {
             self.election = election;
             self.outbox.persist(self.election.clone());
         }
     }
 
+    /// Raises the high watermark to `offset`, and notifies the host. A lower offset is ignored.
     fn advance_high_watermark(&mut self, offset: Offset) {
+        debug_assert!(offset <= self.log.end_offset(), "high watermark {offset} is above the log end");
+
         if self.high_watermark.is_none_or(|current| current < offset) {
             self.high_watermark = Some(offset);
             self.outbox.push(Effect::AdvanceHighWatermark(offset));
@@ -523,6 +569,8 @@ impl Quorum {
     fn committed_end(&self) -> Offset {
         // Offsets below the log start are in a snapshot, which holds only committed records.
         let current = self.high_watermark.unwrap_or(Offset::ZERO).max(self.log.start_offset());
+
+        // An earlier run may have known more to be committed, but the log may have lost some of that.
         current.max(self.committed_at_start.offset.min(self.log.end_offset()))
     }
 
@@ -551,18 +599,23 @@ impl Quorum {
     /// epoch of a live leader (Ongaro, 4.2.3).
     fn check_epoch_claim(&self, sender: i32, epoch: i32) -> Result<(BrokerId, LeaderEpoch), ErrorCode> {
         let epoch = LeaderEpoch(epoch);
-        let epoch_max = LeaderEpoch(self.election.epoch.0.saturating_add(1)).clamp(EPOCH_JUMP_MAX, EPOCH_MAX);
-        if epoch > epoch_max {
+
+        // A request may jump to any epoch up to `EPOCH_JUMP_MAX`. Above that, it may only name the next
+        // epoch, so that a few requests cannot exhaust the epochs.
+        let next_epoch = LeaderEpoch(self.election.epoch.0.saturating_add(1));
+        if epoch > next_epoch.clamp(EPOCH_JUMP_MAX, EPOCH_MAX) {
             return Err(ErrorCode::INVALID_REQUEST);
         }
         if epoch < self.election.epoch {
             return Err(ErrorCode::FENCED_LEADER_EPOCH);
         }
+
         let sender = rpc::node(sender).ok_or(ErrorCode::INVALID_REQUEST)?;
         let is_known = self.membership.voters().voter(sender).is_some() || self.controllers.contains(&sender);
         if epoch > self.election.epoch && !is_known && self.has_live_leader() {
             return Err(ErrorCode::INCONSISTENT_VOTER_SET);
         }
+
         Ok((sender, epoch))
     }
 
@@ -570,6 +623,7 @@ impl Quorum {
     /// `validateLeaderOnlyRequest`.
     fn check_is_leader(&self, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
         planted_bug_hook!(self.faulty_check_is_leader(epoch));
+
         if epoch < self.election.epoch {
             Err(ErrorCode::FENCED_LEADER_EPOCH)
         } else if epoch > self.election.epoch {
@@ -607,52 +661,73 @@ impl Quorum {
         if epoch > EPOCH_MAX {
             return Some(false);
         }
+
+        // Only this replica can know that it leads. If a peer reports it as the leader of another epoch, a
+        // second process has this id.
         if leader == Some(self.config.local.key.id) && self.is_replaced_as_leader(epoch, now) {
             self.outbox.push(Effect::Halt(Fault::Replaced { epoch }));
             return Some(false);
         }
-        if let (Some(leader), true) = (leader, endpoints.is_empty()) {
+
+        if let Some(leader) = leader
+            && endpoints.is_empty()
+        {
             endpoints = self.known_endpoints(leader);
         }
+
+        // The peer is in an earlier epoch than this replica.
         if self.is_stale_response(epoch) || error == ErrorCode::UNKNOWN_LEADER_EPOCH {
-            Some(false)
-        } else if epoch > self.election.epoch
+            return Some(false);
+        }
+
+        // This replica's epoch or leader is outdated. The next request needs no backoff only if the response
+        // has changed that.
+        let is_outdated = epoch > self.election.epoch
             || error == ErrorCode::FENCED_LEADER_EPOCH
-            || error == ErrorCode::NOT_LEADER_OR_FOLLOWER
-        {
-            let before = (self.election.clone(), self.role());
+            || error == ErrorCode::NOT_LEADER_OR_FOLLOWER;
+        if is_outdated {
+            let election_before = self.election.clone();
+            let role_before = self.role();
             let is_consistent = self.maybe_transition(leader, epoch, endpoints, now);
-            Some(is_consistent && before != (self.election.clone(), self.role()))
-        } else if leader.is_some()
-            && (self.election.leader.is_none() || matches!(self.state, State::Unattached(_)))
-        {
-            // The leader or its endpoints were unknown until now.
+            let has_changed = self.election != election_before || self.role() != role_before;
+            return Some(is_consistent && has_changed);
+        }
+
+        // The leader of the current epoch, or its endpoints, were unknown until now.
+        let lacks_leader = self.election.leader.is_none() || matches!(self.state, State::Unattached(_));
+        if leader.is_some() && lacks_leader {
             if !self.maybe_transition(leader, epoch, endpoints, now) {
                 return Some(false);
             }
-            (error != ErrorCode::NONE).then_some(true)
-        } else {
-            match error {
-                // The peer is not ready, or is not the expected replica. Kafka retries `INVALID_VOTER_KEY`
-                // without a backoff.
-                ErrorCode::BROKER_NOT_AVAILABLE
-                | ErrorCode::INVALID_REQUEST
-                | ErrorCode::INVALID_VOTER_KEY => Some(false),
-                _ => None,
+
+            // A response without an error has more content, such as fetched records.
+            return if error == ErrorCode::NONE { None } else { Some(true) };
+        }
+
+        match error {
+            // The peer is not ready, or is not the expected replica. Kafka retries `INVALID_VOTER_KEY`
+            // without a backoff.
+            ErrorCode::BROKER_NOT_AVAILABLE | ErrorCode::INVALID_REQUEST | ErrorCode::INVALID_VOTER_KEY => {
+                Some(false)
             }
+            _ => None,
         }
     }
 
-    /// Handles the information that this replica's id leads `epoch`. Returns `true` if another process does
-    /// so, and has for long. One that the voters cannot reach at this id's address soon loses its epoch.
+    /// Handles a response that names this replica's id as the leader of `epoch`. Returns `true` if another
+    /// process has led that epoch for `REPLACED_FETCH_TIMEOUTS` fetch timeouts. The wait spares this replica
+    /// if the voters cannot reach the other process at this id's address, because that process then soon
+    /// loses its epoch.
     fn is_replaced_as_leader(&mut self, epoch: LeaderEpoch, now: Now) -> bool {
         let is_own = epoch == self.election.epoch && self.election.leader == Some(self.config.local.key.id);
         if is_own || epoch < self.election.epoch {
             return false;
         }
+
         let since =
             self.foreign_epoch.filter(|(known, _)| *known == epoch).map_or(now.mono, |(_, since)| since);
         self.foreign_epoch = Some((epoch, since));
+
         now.mono.since(since) > self.config.limits.fetch_timeout * REPLACED_FETCH_TIMEOUTS
     }
 
@@ -668,27 +743,31 @@ impl Quorum {
         endpoints: Vec<VoterEndpoint>,
         now: Now,
     ) -> bool {
-        let known = self.election.leader;
+        // An earlier epoch changes nothing, and contradicts nothing.
         if epoch < self.election.epoch {
             return true;
         }
+
         if leader == Some(self.config.local.key.id) {
             return epoch == self.election.epoch && self.is_leader();
         }
+
         if epoch > self.election.epoch {
             self.enter_higher_epoch(epoch, leader, endpoints, now);
             return true;
         }
-        match (leader, known) {
-            (Some(leader), Some(known)) if leader != known => false,
-            (Some(leader), known) => {
-                if known.is_none() || endpoints.len() > self.leader_endpoints().len() {
-                    self.become_follower(epoch, leader, endpoints, now);
-                }
-                true
-            }
-            (None, _) => true,
+
+        let Some(leader) = leader else { return true };
+        let known_leader = self.election.leader;
+        if known_leader.is_some_and(|known| known != leader) {
+            return false;
         }
+
+        // A replica that knows the leader already starts over as its follower only to use more endpoints.
+        if known_leader.is_none() || endpoints.len() > self.leader_endpoints().len() {
+            self.become_follower(epoch, leader, endpoints, now);
+        }
+        true
     }
 }
 
@@ -699,6 +778,7 @@ fn bootstrap_servers(config: &QuorumReplicaConfig, static_voters: &VoterSet) -> 
         let local = &config.local.endpoints;
         to.id != config.local.key.id && !local.iter().any(|at| at.host == to.host && at.port == to.port)
     };
+
     if config.bootstrap_servers.is_empty() {
         let of_voter = |voter: &Voter| {
             let VoterEndpoint { host, port, .. } = endpoint(&voter.endpoints, &config.listener)?;
@@ -706,10 +786,14 @@ fn bootstrap_servers(config: &QuorumReplicaConfig, static_voters: &VoterSet) -> 
         };
         return static_voters.voters().filter_map(of_voter).filter(is_other).collect();
     }
-    let servers = config.bootstrap_servers.iter().zip((2..).map(|number: i32| BrokerId(-number)));
-    let server =
-        |((host, port), id): (&(String, u16), BrokerId)| Destination { id, host: host.clone(), port: *port };
-    servers.map(server).filter(is_other).collect()
+
+    // The ids are -2, -3 and so on, because -1 means no node.
+    let ids = (2..).map(|number: i32| BrokerId(-number));
+    let servers = config.bootstrap_servers.iter().zip(ids);
+    servers
+        .map(|((host, port), id)| Destination { id, host: host.clone(), port: *port })
+        .filter(is_other)
+        .collect()
 }
 
 #[cfg(test)]

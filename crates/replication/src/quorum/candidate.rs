@@ -20,6 +20,7 @@ use super::voters::{ReplicaKey, VoterEndpoint, VoterSet};
 /// The votes of one election, among the voter set at its start.
 #[derive(Debug)]
 pub(super) struct Tally {
+    /// Each voter's key, and whether it has granted its vote. That is `None` until the voter has responded.
     votes: BTreeMap<BrokerId, (ReplicaKey, Option<bool>)>,
 }
 
@@ -89,20 +90,26 @@ impl Nominee {
 }
 
 impl Quorum {
+    /// Counts a vote or pre-vote. Returns `true` if the next request to the peer needs no backoff.
     pub(super) fn on_vote_response(&mut self, source: BrokerId, response: &VoteResponse, now: Now) -> bool {
         let Some(partition) = singleton!(response.topics, topic_name, partition_index) else { return false };
         if response.error_code != 0 {
             return false;
         }
+
         let nodes = response.node_endpoints.iter().map(|node| (node.node_id, node.host.clone(), node.port));
         let hint = LeaderHint::new(partition.error_code, partition.leader_epoch, partition.leader_id)
             .with_endpoints(nodes, &self.config.listener);
         if let Some(handled) = self.on_leader_hint(hint, now) {
             return handled;
         }
+
         if partition.error_code != 0 {
             return false;
         }
+
+        // A role change forgets the requests in flight, so this response belongs to the current pre-vote or
+        // election.
         if let State::Prospective(nominee) | State::Candidate(nominee) = &mut self.state {
             nominee.tally.record(source, partition.vote_granted);
             if !partition.vote_granted {
@@ -141,6 +148,7 @@ impl Quorum {
         let State::Prospective(nominee) = &self.state else { return };
         let endpoints = nominee.leader_endpoints.clone();
         let epoch = self.election.epoch;
+
         match self.election.leader {
             Some(leader) if leader != self.config.local.key.id && !endpoints.is_empty() => {
                 self.become_follower(epoch, leader, endpoints, now);
@@ -149,6 +157,8 @@ impl Quorum {
         }
     }
 
+    /// Ends an election that has timed out, or sends Vote requests to the voters that have not responded.
+    /// Returns the time of the next poll.
     pub(super) fn poll_nominee(&mut self, now: Now) -> Monotonic {
         let (nominee, pre_vote) = match &self.state {
             State::Prospective(nominee) => (nominee, true),
@@ -156,9 +166,11 @@ impl Quorum {
             _ => return Monotonic::NEVER,
         };
         let deadline = nominee.election_deadline;
+
         // A node that is shutting down continues its election. If it wins, it resigns.
         if deadline <= now.mono && !self.is_shutting_down {
-            // The replica may have been removed from the voter set in the meantime.
+            // A candidate tries again with a new pre-vote, unless it was removed from the voters in the
+            // meantime.
             if pre_vote || !self.may_start_election() {
                 self.abandon_election(now);
             } else {
@@ -166,10 +178,12 @@ impl Quorum {
             }
             return now.mono;
         }
+
         let mut wake_at = if self.is_shutting_down { Monotonic::NEVER } else { deadline };
         if nominee.tally.is_lost() {
             return wake_at;
         }
+
         let unrecorded: Vec<_> = nominee.tally.unrecorded_voters().collect();
         for voter in unrecorded {
             wake_at = wake_at.min(self.send_vote_request(voter, pre_vote, now));
@@ -185,6 +199,7 @@ impl Quorum {
         }
     }
 
+    /// Sends a Vote request, unless the voter is busy or backing off. Returns the time at which to try again.
     fn send_vote_request(&mut self, voter: ReplicaKey, pre_vote: bool, now: Now) -> Monotonic {
         let Some(to) = self.voter_destination(voter.id) else { return Monotonic::NEVER };
         match self.connections.begin(to.id, now.mono) {
@@ -210,6 +225,7 @@ impl Quorum {
             last_offset: last.offset.0,
             pre_vote,
         };
+
         VoteRequest {
             cluster_id: Some(self.config.cluster_id.clone()),
             voter_id: voter.id.0,

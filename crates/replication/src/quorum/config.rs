@@ -32,7 +32,8 @@ pub struct QuorumLimits {
     /// `controller.quorum.election.timeout.ms`: each election waits a random time between this and twice
     /// this.
     pub election_timeout: Duration,
-    /// `controller.quorum.election.backoff.max.ms`.
+    /// `controller.quorum.election.backoff.max.ms`: the longest wait before an election after the leader has
+    /// resigned. The wait after a rejected vote is a fraction of it.
     pub election_backoff_max: Duration,
     /// `controller.quorum.fetch.timeout.ms`: the time without a fetch response after which a voter starts an
     /// election.
@@ -40,16 +41,17 @@ pub struct QuorumLimits {
     /// The shortest wait for a fetch response after which a follower suspects a leader that runs Ottla.
     /// `None` leaves that to `fetch_timeout`.
     pub suspicion_timeout: Option<Duration>,
-    /// `controller.quorum.request.timeout.ms`.
+    /// `controller.quorum.request.timeout.ms`: the time after which a request without a response is given up.
+    /// It also limits a voter change.
     pub request_timeout: Duration,
-    /// `controller.quorum.retry.backoff.ms`.
+    /// `controller.quorum.retry.backoff.ms`: the time after a failed request in which its peer gets no other.
     pub retry_backoff: Duration,
     /// Maximum time that the leader delays a Fetch for which it has no data. Source: Kafka
     /// `KafkaRaftClient.MAX_FETCH_WAIT_MS`.
     pub fetch_wait_max: Duration,
-    /// `controller.quorum.fetch.max.bytes`.
+    /// `controller.quorum.fetch.max.bytes`: the size of the records that one Fetch requests.
     pub fetch_bytes_max: i32,
-    /// `controller.quorum.fetch.snapshot.max.bytes`.
+    /// `controller.quorum.fetch.snapshot.max.bytes`: the size of the chunk that one FetchSnapshot requests.
     pub fetch_snapshot_bytes_max: i32,
 }
 

@@ -38,6 +38,7 @@ impl ElectionState {
         let leader = self.leader.unwrap_or(BrokerId::NONE);
         let voted = self.voted.map_or(BrokerId::NONE, |voted| voted.id);
         let epoch = self.epoch;
+
         match version {
             KRaftVersion::Static => {
                 let voters: Vec<_> = voters.map(|id| format!("{{\"voterId\":{id}}}")).collect();
@@ -65,15 +66,18 @@ impl ElectionState {
         let line = text.lines().next().unwrap_or_default();
         let object: Map<String, Value> =
             serde_json::from_str(line).map_err(|error| ElectionStateError::Malformed(error.to_string()))?;
+
         let version = integer(&object, "data_version")?;
         if !(0..=1).contains(&version) {
             return Err(ElectionStateError::UnknownVersion(version));
         }
+
         let epoch = number(&object, "leaderEpoch")?;
         let leader = id(number(&object, "leaderId")?);
         let voted_id = id(number(&object, "votedId")?);
         let directory_id = if version == 1 { voted_directory(&object)? } else { None };
         let voted = voted_id.map(|id| ReplicaKey { id, directory_id });
+
         // Kafka writes a negative epoch before the first election. The first elected epoch is 1 either way.
         Ok((Self { epoch: LeaderEpoch(epoch.max(0)), leader, voted }, current_voters(&object)?))
     }

@@ -11,6 +11,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use ottla_protocol::collect::CollectTree;
@@ -45,6 +46,8 @@ pub(super) struct Progress {
     /// first fetch.
     pub(super) end_offset: Option<Offset>,
     pub(super) last_fetch: Option<Now>,
+    /// The last time at which the replica had all of the leader's records, for DescribeQuorum and for
+    /// admitting a new voter.
     pub(super) last_caught_up: Option<Timestamp>,
     pub(super) confirmation: Confirmation,
     /// The leader's log end offset at the replica's last fetch.
@@ -67,13 +70,16 @@ impl Progress {
         self.last_fetch.is_some_and(|at| now.mono.since(at.mono) < OBSERVER_SESSION_TIMEOUT)
     }
 
-    /// Source: Kafka `ReplicaState.updateFollowerState`.
+    /// Records a fetch at offset `from`. Source: Kafka `ReplicaState.updateFollowerState`.
     fn on_fetch(&mut self, from: Offset, leader_end: Offset, now: Now) {
+        // Under constant appends, a replica may never fetch at the current log end. So it also counts as
+        // caught up, as of its previous fetch, if it now has all that the leader had then.
         if from >= leader_end {
             self.last_caught_up = self.last_caught_up.max(Some(now.wall));
         } else if self.end_offset_at_last_fetch > Offset::ZERO && from >= self.end_offset_at_last_fetch {
             self.last_caught_up = self.last_caught_up.max(self.last_fetch.map(|at| at.wall));
         }
+
         self.end_offset_at_last_fetch = leader_end;
         self.last_fetch = Some(now);
         self.end_offset = Some(from);
@@ -84,16 +90,20 @@ impl Progress {
 #[derive(Debug)]
 pub(super) struct Leader {
     local: ReplicaKey,
+    /// Offset of the epoch's first record.
     pub(super) epoch_start_offset: Offset,
     /// Sequence number of the election state that records this leadership.
     pub(super) election_sequence: u64,
+    /// The voters of the latest voter set in the log. They include this leader, unless it is being removed.
     voters: BTreeMap<BrokerId, Progress>,
     pub(super) observers: BTreeMap<ReplicaKey, Progress>,
     /// The high watermark that this leader reports. `None` until it has committed a record of its own epoch.
     high_watermark: Option<Offset>,
     /// Voters that have fetched since `check_quorum_deadline` was last set.
     fetched: BTreeSet<BrokerId>,
+    /// The time at which the leader resigns, unless a majority has fetched by then.
     check_quorum_deadline: Monotonic,
+    /// The time of the next check for voters that need BeginQuorumEpoch.
     begin_quorum_epoch_at: Monotonic,
     pub(super) delayed_fetches: Vec<DelayedFetch>,
     /// The voter change in progress, if any.
@@ -162,10 +172,13 @@ impl Leader {
         self.voters.get_mut(&key.id).filter(|voter| voter.key.matches(key))
     }
 
+    /// Returns the progress of a voter or an observer, and starts to track an unknown observer. Returns
+    /// `None` if there are too many observers for that.
     fn progress_mut(&mut self, key: ReplicaKey) -> Option<&mut Progress> {
         if self.voters.get(&key.id).is_some_and(|voter| voter.key.matches(key)) {
             return self.voters.get_mut(&key.id);
         }
+
         if !self.observers.contains_key(&key) && self.observers.len() >= OBSERVERS_MAX {
             return None;
         }
@@ -182,14 +195,14 @@ impl Leader {
         let mut former = std::mem::take(&mut self.voters);
         for voter in voters.voters() {
             let was_voter = former.get(&voter.key.id).is_some_and(|former| former.key.matches(voter.key));
-            let known = match was_voter {
-                true => former.remove(&voter.key.id),
-                false => self.observers.remove(&voter.key),
-            };
+            let known =
+                if was_voter { former.remove(&voter.key.id) } else { self.observers.remove(&voter.key) };
             let mut progress = known.unwrap_or_else(|| Progress::new(voter.key));
             progress.key = voter.key;
             self.voters.insert(voter.key.id, progress);
         }
+
+        // A removed voter continues as an observer, and no longer counts for check-quorum.
         for (_, removed) in former {
             self.fetched.remove(&removed.key.id);
             self.observers.entry(removed.key).or_insert(removed);
@@ -206,6 +219,8 @@ impl Leader {
         if self.voters.get(&key.id).is_some_and(|voter| voter.key.matches(key)) {
             self.fetched.insert(key.id);
         }
+
+        // A leader that is a voter counts toward the majority without fetching.
         let majority = self.voters.len() / 2 + 1;
         let needed = if self.leads_as_voter() { majority - 1 } else { majority };
         if self.fetched.len() >= needed {
@@ -226,6 +241,8 @@ impl Leader {
 
     /// Returns the highest offset that a majority of the voters has synced.
     fn majority_offset(&self) -> Option<Offset> {
+        // In descending order, a majority has at least the offset in the middle. For example, with the ends
+        // 9, 7, 4 and 2, three of the four voters have offset 4.
         let mut ends: Vec<_> = self.voters.values().map(|voter| voter.end_offset).collect();
         ends.sort_by_key(|end| Reverse(*end));
         ends.get(ends.len() / 2).copied().flatten()
@@ -237,15 +254,20 @@ impl Quorum {
     pub(super) fn on_appended(
         &mut self,
         epoch: LeaderEpoch,
-        (base_offset, last_offset): (Offset, Offset),
+        offsets: RangeInclusive<Offset>,
         control: &[ControlRecord],
         now: Now,
     ) {
         assert_eq!(epoch, self.election.epoch, "append in an epoch other than the current one");
+
+        let (base_offset, last_offset) = offsets.into_inner();
         self.log.append(base_offset, last_offset, epoch);
-        for (record, at) in control.iter().zip(0..) {
-            self.membership.add(base_offset.plus(at), record);
+        for (record, index) in control.iter().zip(0..) {
+            self.membership.add(base_offset.plus(index), record);
         }
+
+        // A new voter set takes effect at once, so its own record is committed by a majority of the new
+        // voters.
         if let State::Leader(leader) = &mut self.state {
             if control.iter().any(|record| matches!(record, ControlRecord::Voters(_))) {
                 leader.is_voters_record_pending = false;
@@ -260,12 +282,15 @@ impl Quorum {
     /// Handles a valid fetch at offset `from`, which means that the replica has synced everything before it.
     pub(super) fn on_replica_progress(&mut self, replica: ReplicaKey, from: Offset, now: Now) {
         planted_bug_hook!(self.faulty_on_replica_progress(replica, from, now));
+
         let leader_end = self.log.end_offset();
         let State::Leader(leader) = &mut self.state else { return };
+
         leader.expire_observers(now);
         if let Some(progress) = leader.progress_mut(replica) {
             progress.on_fetch(from, leader_end, now);
         }
+
         leader.update_check_quorum(replica, &self.config.limits, now);
         self.maybe_advance_high_watermark(now);
     }
@@ -282,24 +307,30 @@ impl Quorum {
     /// `LeaderState.maybeUpdateHighWatermark`.
     pub(super) fn maybe_advance_high_watermark(&mut self, now: Now) {
         let State::Leader(leader) = &mut self.state else { return };
+
+        // If a sole voter forgot its epoch in a crash, no other replica would remember it.
         let is_leadership_durable = leader.election_sequence <= self.outbox.persisted_sequence();
         if !is_leadership_durable {
             return;
         }
+
         leader.set_local_end_offset(self.log.synced_offset());
         let Some(offset) = self.commit_offset() else { return };
         let State::Leader(leader) = &mut self.state else { return };
         if leader.high_watermark >= Some(offset) {
             return;
         }
-        if let Some(high_watermark) = self.high_watermark.filter(|before| *before > offset) {
-            let epoch = self.election.epoch;
-            return self.outbox.push(Effect::Halt(Fault::LeaderBehindHighWatermark {
-                epoch,
-                offset,
-                high_watermark,
-            }));
+
+        // An elected leader has all committed records, and its own epoch starts after them. A lower offset
+        // therefore means that committed records were lost.
+        if let Some(high_watermark) = self.high_watermark
+            && high_watermark > offset
+        {
+            let fault =
+                Fault::LeaderBehindHighWatermark { epoch: self.election.epoch, offset, high_watermark };
+            return self.outbox.push(Effect::Halt(fault));
         }
+
         leader.high_watermark = Some(offset);
         self.is_caught_up = true;
         self.advance_high_watermark(offset);
@@ -314,6 +345,8 @@ impl Quorum {
         if is_sole_voter { Monotonic::NEVER } else { leader.check_quorum_deadline }
     }
 
+    /// Resigns if the node stops or has lost its majority, and otherwise runs the leader's timers. Returns
+    /// the time of the next poll.
     pub(super) fn poll_leader(&mut self, now: Now) -> Monotonic {
         let State::Leader(leader) = &self.state else { return Monotonic::NEVER };
         let check_quorum = self.check_quorum_deadline(leader);
@@ -321,6 +354,7 @@ impl Quorum {
             self.resign(now);
             return now.mono;
         }
+
         let voter_change = self.poll_voter_change(now);
         let begin = self.poll_begin_quorum_epoch(now);
         let delayed_fetches = self.poll_delayed_fetches(now);
@@ -338,11 +372,14 @@ impl Quorum {
         if now.mono < leader.begin_quorum_epoch_at {
             return leader.begin_quorum_epoch_at;
         }
+
         let is_silent =
             |progress: &&Progress| progress.last_fetch.is_none_or(|at| now.mono.since(at.mono) >= period);
         let local = self.config.local.key.id;
         let others = leader.voters.values().filter(|voter| voter.key.id != local);
         let silent: Vec<_> = others.filter(is_silent).map(|voter| voter.key).collect();
+
+        // A voter that is busy or backing off is skipped until the next period.
         for voter in silent {
             let Some(to) = self.voter_destination(voter.id) else { continue };
             if let Ok(correlation_id) = self.connections.begin(voter.id, now.mono) {
@@ -350,6 +387,7 @@ impl Quorum {
                 self.send(to, correlation_id, request.into());
             }
         }
+
         let State::Leader(leader) = &mut self.state else { return Monotonic::NEVER };
         leader.begin_quorum_epoch_at = now.mono + period;
         leader.begin_quorum_epoch_at
@@ -367,6 +405,7 @@ impl Quorum {
             host: at.host.clone(),
             port: at.port,
         };
+
         BeginQuorumEpochRequest {
             cluster_id: Some(self.config.cluster_id.clone()),
             voter_id: voter.id.0,

@@ -10,8 +10,11 @@ use std::collections::VecDeque;
 use super::Effect;
 use super::election_state::ElectionState;
 
+/// The effects that the host has not taken yet. Invariant: `persisted <= requested`, and every held message
+/// waits for a sequence number above `persisted`.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
+    /// Effects that are ready for the host, in order.
     effects: VecDeque<Effect>,
     /// Held messages, each with the sequence number of the election state that it depends on, in ascending
     /// order.
@@ -31,6 +34,7 @@ impl Outbox {
     /// Queues a message once all earlier election states are durable.
     pub(super) fn send(&mut self, message: Effect) {
         if self.is_durable() {
+            debug_assert!(self.held.is_empty(), "a message must not overtake a held one");
             self.effects.push_back(message);
         } else {
             self.held.push_back((self.requested, message));
@@ -47,8 +51,9 @@ impl Outbox {
     /// Marks all states up to `sequence` as durable, and releases the messages that waited for them.
     pub(super) fn persisted(&mut self, sequence: u64) {
         self.persisted = self.persisted.max(sequence.min(self.requested));
-        while self.held.front().is_some_and(|(needs, _)| *needs <= self.persisted) {
-            self.effects.extend(self.held.pop_front().map(|(_, message)| message));
+
+        while let Some((_, message)) = self.held.pop_front_if(|(needed, _)| *needed <= self.persisted) {
+            self.effects.push_back(message);
         }
     }
 

@@ -51,6 +51,7 @@ impl Resigned {
 }
 
 impl Quorum {
+    /// Handles a new leader's announcement, by following it.
     pub(super) fn on_begin_quorum_epoch(
         &mut self,
         request: &BeginQuorumEpochRequest,
@@ -65,23 +66,18 @@ impl Quorum {
             let error_code = ErrorCode::INVALID_REQUEST.into();
             return BeginQuorumEpochResponse { error_code, ..Default::default() };
         };
+
+        // The leader is followed even if its request was meant for another directory of this node.
         let endpoints = request.leader_endpoints.iter().map(|at| (&at.name, &at.host, at.port));
-        let error = match self.on_leader_claim(
-            request_partition.leader_id,
-            request_partition.leader_epoch,
-            endpoints,
-            now,
-        ) {
+        let claim =
+            self.on_leader_claim(request_partition.leader_id, request_partition.leader_epoch, endpoints, now);
+        let voter = ReplicaKey::from_wire(request.voter_id, request_partition.voter_directory_id);
+        let error = match claim {
             Err(error) => error,
-            Ok(_) => {
-                let voter = ReplicaKey::from_wire(request.voter_id, request_partition.voter_directory_id);
-                if self.is_local_voter_key(request.voter_id, voter) {
-                    ErrorCode::NONE
-                } else {
-                    ErrorCode::INVALID_VOTER_KEY
-                }
-            }
+            Ok(_) if self.is_local_voter_key(request.voter_id, voter) => ErrorCode::NONE,
+            Ok(_) => ErrorCode::INVALID_VOTER_KEY,
         };
+
         let partition = begin::PartitionData {
             partition_index: METADATA_PARTITION,
             error_code: error.into(),
@@ -110,15 +106,18 @@ impl Quorum {
         if response.error_code != 0 {
             return false;
         }
+
         let nodes = response.node_endpoints.iter().map(|node| (node.node_id, node.host.clone(), node.port));
         let hint = LeaderHint::new(partition.error_code, partition.leader_epoch, partition.leader_id)
             .with_endpoints(nodes, &self.config.listener);
         if let Some(handled) = self.on_leader_hint(hint, now) {
             return handled;
         }
+
         partition.error_code == 0
     }
 
+    /// Handles a leader's resignation, by scheduling this replica's pre-vote.
     pub(super) fn on_end_quorum_epoch(
         &mut self,
         request: &EndQuorumEpochRequest,
@@ -133,6 +132,9 @@ impl Quorum {
             let error_code = ErrorCode::INVALID_REQUEST.into();
             return EndQuorumEpochResponse { error_code, ..Default::default() };
         };
+
+        // The replica first becomes a follower of the resigned leader, if it is not one yet. It then replaces
+        // its fetch deadline, at which a follower starts a pre-vote.
         let endpoints = request.leader_endpoints.iter().map(|at| (&at.name, &at.host, at.port));
         let claim =
             self.on_leader_claim(request_partition.leader_id, request_partition.leader_epoch, endpoints, now);
@@ -144,6 +146,7 @@ impl Quorum {
                 follower.fetch_deadline = now.mono + wait;
             }
         }
+
         let partition = end::PartitionData {
             partition_index: METADATA_PARTITION,
             error_code: claim.err().unwrap_or(ErrorCode::NONE).into(),
@@ -161,6 +164,8 @@ impl Quorum {
         }
     }
 
+    /// Records that a voter has acknowledged the resignation. Returns `true` if the next request to the peer
+    /// needs no backoff.
     pub(super) fn on_end_quorum_epoch_response(
         &mut self,
         source: BrokerId,
@@ -171,13 +176,17 @@ impl Quorum {
         if response.error_code != 0 {
             return false;
         }
+
         let nodes = response.node_endpoints.iter().map(|node| (node.node_id, node.host.clone(), node.port));
         let hint = LeaderHint::new(partition.error_code, partition.leader_epoch, partition.leader_id)
             .with_endpoints(nodes, &self.config.listener);
         if let Some(handled) = self.on_leader_hint(hint, now) {
             return handled;
         }
-        if let (State::Resigned(resigned), 0) = (&mut self.state, partition.error_code) {
+
+        if let State::Resigned(resigned) = &mut self.state
+            && partition.error_code == 0
+        {
             resigned.unacknowledged.remove(&source);
         }
         partition.error_code == 0
@@ -193,6 +202,7 @@ impl Quorum {
         now: Now,
     ) -> Result<BrokerId, ErrorCode> {
         let (leader, epoch) = self.check_epoch_claim(leader_id, epoch)?;
+
         let mut endpoints: Vec<_> = endpoints
             .map(|(listener, host, port)| VoterEndpoint {
                 listener: listener.clone(),
@@ -203,6 +213,7 @@ impl Quorum {
         if endpoints.is_empty() {
             endpoints = self.known_endpoints(leader);
         }
+
         if self.maybe_transition(Some(leader), epoch, endpoints, now) {
             Ok(leader)
         } else {
@@ -217,6 +228,9 @@ impl Quorum {
         if successors.is_empty() {
             return self.random_wait(backoff_max / 8);
         }
+
+        // The wait doubles with each position. For example, with four successors and a maximum of 1 s, they
+        // wait for 0, 125, 250 and 500 ms.
         let position = successors.iter().position(|successor| successor.matches(self.config.local.key));
         match position {
             Some(0) => Duration::ZERO,
@@ -242,6 +256,8 @@ impl Quorum {
         self.become_resigned(successors, now);
     }
 
+    /// Sends EndQuorumEpoch to the voters that have not acknowledged it, until the election deadline. Returns
+    /// the time of the next poll.
     pub(super) fn poll_resigned(&mut self, now: Now) -> Monotonic {
         let State::Resigned(resigned) = &self.state else { return Monotonic::NEVER };
         let deadline = resigned.election_deadline;
@@ -251,6 +267,7 @@ impl Quorum {
             self.become_unattached(LeaderEpoch(epoch), None, now);
             return now.mono;
         }
+
         let unacknowledged: Vec<_> = resigned.unacknowledged.iter().copied().collect();
         let mut wake_at = if self.is_shutting_down { Monotonic::NEVER } else { deadline };
         for voter in unacknowledged {
@@ -275,6 +292,7 @@ impl Quorum {
         let State::Resigned(Resigned { successors, .. }) = &self.state else {
             return EndQuorumEpochRequest::default();
         };
+
         let partition = end_request::PartitionData {
             partition_index: METADATA_PARTITION,
             leader_id: self.config.local.key.id.0,
@@ -288,6 +306,7 @@ impl Quorum {
                 })
                 .collect(),
         };
+
         let endpoint = |at: &VoterEndpoint| LeaderEndpoint {
             name: at.listener.clone(),
             host: at.host.clone(),
@@ -310,6 +329,7 @@ fn preferred_candidates(request_partition: &end_request::PartitionData) -> Vec<R
         let by_node = |id: &i32| ReplicaKey { id: BrokerId(*id), directory_id: None };
         return request_partition.preferred_successors.iter().map(by_node).collect();
     }
+
     let by_replica =
         |info: &ReplicaInfo| ReplicaKey::from_wire(info.candidate_id, info.candidate_directory_id);
     request_partition.preferred_candidates.iter().map(by_replica).collect()

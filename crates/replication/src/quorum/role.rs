@@ -25,7 +25,7 @@ pub enum Role {
     Unattached,
     /// Fetches from the leader.
     Follower {
-        /// The leader.
+        /// The node id of the leader, which is never this replica's own.
         leader: BrokerId,
     },
     /// Requests pre-votes, without raising the epoch.
@@ -52,6 +52,7 @@ pub(super) enum State {
     Resigned(Resigned),
 }
 
+/// The state of a replica that does not know the leader, or cannot reach it for lack of an endpoint.
 #[derive(Debug)]
 pub(super) struct Unattached {
     /// The time at which a voter starts a pre-vote. `NEVER` for an observer.
@@ -93,12 +94,14 @@ impl Quorum {
             return;
         }
         self.is_started = true;
+
         let last_epoch = self.log.end().epoch;
         let local = self.config.local.key;
         if self.election.epoch < last_epoch {
             // The log has a later epoch than `quorum-state`, so this replica has not voted in that epoch.
             self.set_election(ElectionState { epoch: last_epoch, ..ElectionState::FIRST });
         }
+
         let timeout = self.election_deadline(now);
         match self.election.leader {
             Some(leader) if leader == local.id => self.start_as_former_leader(now),
@@ -113,7 +116,9 @@ impl Quorum {
             }
             None => self.state = State::unattached(timeout),
         }
+
         self.announce_role();
+
         // A sole voter need not wait for a timeout, because there can be no other leader.
         if self.is_only_voter() && !self.is_leader() {
             self.become_prospective(now);
@@ -149,6 +154,7 @@ impl Quorum {
     /// Becomes unattached, after a higher epoch has started or after losing a pre-vote without a known
     /// leader.
     pub(super) fn become_unattached(&mut self, epoch: LeaderEpoch, leader: Option<BrokerId>, now: Now) {
+        // The deadline of the former role is kept if it has one that is still running.
         let deadline = match &self.state {
             _ if !self.may_start_election() => Monotonic::NEVER,
             // Another replica's election does not postpone this replica's own.
@@ -158,6 +164,8 @@ impl Quorum {
             State::Resigned(resigned) => resigned.election_deadline,
             _ => self.election_deadline(now),
         };
+
+        // A vote holds for its whole epoch, whatever roles the replica goes through.
         let voted = if epoch == self.election.epoch { self.election.voted } else { None };
         self.transition(ElectionState { epoch, leader, voted }, State::unattached(deadline));
     }
@@ -172,9 +180,11 @@ impl Quorum {
         now: Now,
     ) {
         assert_ne!(leader, self.config.local.key.id, "a replica cannot follow itself");
+
         if self.destination(leader, &endpoints).is_none() {
             return self.become_unattached(epoch, Some(leader), now);
         }
+
         let voted = if epoch == self.election.epoch { self.election.voted } else { None };
         let deadline = now.mono + self.config.limits.fetch_timeout;
         let follower = Follower::new(endpoints, deadline, deadline);
@@ -185,12 +195,16 @@ impl Quorum {
     /// Starts a pre-vote, which does not change the durable state.
     pub(super) fn become_prospective(&mut self, now: Now) {
         assert!(self.may_start_election(), "only a voter can start a pre-vote");
-        let endpoints = self.state.leader_endpoints(&self.config.local).to_vec();
-        let endpoints =
-            if self.election.leader == Some(self.config.local.key.id) { Vec::new() } else { endpoints };
+
+        // The replica returns to its leader if it loses the pre-vote, unless it was that leader itself.
+        let was_leader = self.election.leader == Some(self.config.local.key.id);
+        let endpoints = if was_leader { Vec::new() } else { self.leader_endpoints().to_vec() };
+
         let deadline = self.election_deadline(now);
         let nominee = Nominee::new(self.membership.voters(), self.config.local.key.id, deadline, endpoints);
         self.transition(self.election.clone(), State::Prospective(nominee));
+
+        // A sole voter wins with its own vote.
         self.maybe_win(now);
     }
 
@@ -200,38 +214,59 @@ impl Quorum {
             matches!(self.state, State::Prospective(_)),
             "only a prospective replica can become a candidate"
         );
+
         let epoch = self.election.epoch.0.checked_add(1).expect("a log cannot have seen 2^31 elections");
         let local = self.config.local.key;
         self.candidate_since = now.mono;
         let election = ElectionState { epoch: LeaderEpoch(epoch), leader: None, voted: Some(local) };
+
         let deadline = self.election_deadline(now);
         let nominee = Nominee::new(self.membership.voters(), local.id, deadline, Vec::new());
         self.transition(election, State::Candidate(nominee));
+
+        // A sole voter wins with its own vote.
         self.maybe_win(now);
     }
 
     /// Becomes the leader and appends the epoch's first control batch.
     pub(super) fn become_leader(&mut self, now: Now) {
         let State::Candidate(nominee) = &self.state else { panic!("only a candidate is elected") };
+        debug_assert!(self.log.end().epoch < self.election.epoch, "a new epoch has no records yet");
+        debug_assert!(!self.has_lost_records(), "a replica that has lost records must not lead");
+
         let granting: Vec<_> = nominee.tally.granting_voters().collect();
         let election = ElectionState { leader: Some(self.config.local.key.id), voted: None, ..self.election };
         self.lead(election, &granting, now);
     }
 
+    /// Takes the Leader role in the epoch of `election`. `granting` are the voters that have elected this
+    /// replica.
     pub(super) fn lead(&mut self, election: ElectionState, granting: &[BrokerId], now: Now) {
         let local = self.config.local.clone();
         let voters = self.membership.voters();
         let records = self.start_of_epoch(&local, granting);
-        let in_memory = (self.membership.kraft_version() == KRaftVersion::Static)
-            .then(|| voters.updated_ignoring_directory(&local))
-            .flatten();
+
+        // Static voters report their directories to each new leader. This one starts with its own.
+        let in_memory = match self.membership.kraft_version() {
+            KRaftVersion::Static => voters.updated_ignoring_directory(&local),
+            KRaftVersion::Reconfigurable => None,
+        };
         let epoch_start_offset = self.log.end_offset();
         let leader = Leader::new(local.key, voters, in_memory, epoch_start_offset, &self.config.limits, now);
+
+        // If the log has records of a later epoch than the last contact, another leader came in between.
+        self.predecessor = if self.log.end().epoch <= self.last_contact_epoch {
+            self.last_leader_contact.map(|(id, _)| id)
+        } else {
+            None
+        };
+
         let epoch = election.epoch;
-        let contact = self.last_leader_contact.filter(|_| self.log.end().epoch <= self.last_contact_epoch);
-        self.predecessor = contact.map(|(id, _)| id);
         self.transition(election, State::Leader(Box::new(leader)));
         self.outbox.push(Effect::AppendControl { epoch, records });
+
+        // The transition has requested the write of this leadership. Nothing is committed until that is
+        // durable.
         let sequence = self.outbox.requested_sequence();
         if let State::Leader(leader) = &mut self.state {
             leader.election_sequence = sequence;
@@ -244,6 +279,7 @@ impl Quorum {
         assert!(self.is_leader(), "only a leader resigns");
         let local = self.config.local.key.id;
         let others = self.membership.voters().ids().filter(|id| *id != local).collect_set();
+
         // The Resigned role needs a deadline even if this replica is no longer a voter.
         let deadline = self.random_election_deadline(now);
         self.transition(self.election.clone(), State::Resigned(Resigned::new(others, successors, deadline)));
@@ -255,23 +291,41 @@ impl Quorum {
         let voters = self.membership.voters();
         let mut records =
             vec![ControlRecord::leader_change(local.key.id, voters.ids(), granting.iter().copied())];
+
         let version = self.membership.kraft_version();
         if version == KRaftVersion::Static {
             return records;
         }
+
+        // The voters are written if this leader's own entry is outdated, or if they are only in the bootstrap
+        // snapshot, which has a negative offset and is never replicated.
         let updated = voters.updated_with(local);
         let is_logged = self.membership.voters_offset().is_some_and(|offset| offset >= Offset::ZERO);
         if updated.is_some() || !is_logged {
             records.extend(ControlRecord::membership(version, updated.as_ref().unwrap_or(voters)));
         }
+
         records
     }
 
+    /// Enters a role, and has its election state persisted. Responses to the requests of the former role will
+    /// be ignored.
     fn transition(&mut self, election: ElectionState, state: State) {
+        if election.epoch == self.election.epoch {
+            if self.election.leader.is_some() {
+                debug_assert_eq!(election.leader, self.election.leader, "an epoch has only one leader");
+            }
+            if !matches!(state, State::Leader(_)) {
+                debug_assert_eq!(election.voted, self.election.voted, "a vote holds for its whole epoch");
+            }
+        }
+
         self.connections.reset_all();
         self.set_election(election);
         let former = std::mem::replace(&mut self.state, state);
         self.announce_role();
+
+        // This follows the change of the role, so that the error responses name the new epoch and leader.
         if let State::Leader(former) = former {
             self.last_leader_contact = None;
             self.fail_pending_requests(*former);
@@ -310,11 +364,14 @@ impl Quorum {
         let State::Unattached(Unattached { election_deadline: mut deadline }) = self.state else {
             return Monotonic::NEVER;
         };
-        // The voter set may have changed since the deadline was set.
+
+        // The voter set may have changed since the deadline was set. A new voter needs a deadline, and a
+        // former voter must lose its own.
         if may_start_election != (deadline < Monotonic::NEVER) {
             deadline = self.election_deadline(now);
             self.state = State::unattached(deadline);
         }
+
         if may_start_election && self.is_shutting_down {
             return Monotonic::NEVER;
         }
@@ -322,6 +379,7 @@ impl Quorum {
             self.become_prospective(now);
             return now.mono;
         }
+
         self.send_fetch_to_bootstrap(now).min(deadline)
     }
 

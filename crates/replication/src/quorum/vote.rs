@@ -31,6 +31,7 @@ impl Quorum {
         let Some(partition) = singleton!(request.topics, topic_name, partition_index) else {
             return error_response(ErrorCode::INVALID_REQUEST);
         };
+
         let vote = self.vote(request.voter_id, partition, now);
         self.vote_response(vote, context)
     }
@@ -42,33 +43,45 @@ impl Quorum {
             epoch: LeaderEpoch(request.last_offset_epoch),
             offset: Offset(request.last_offset),
         };
+
         // A candidate cannot have records of its new epoch. A prospective replica still uses the epoch of its
         // last leader.
-        let is_illegal = match request.pre_vote {
-            true => request.last_offset_epoch > request.replica_epoch,
-            false => request.last_offset_epoch >= request.replica_epoch,
+        let is_illegal = if request.pre_vote {
+            request.last_offset_epoch > request.replica_epoch
+        } else {
+            request.last_offset_epoch >= request.replica_epoch
         };
         if last.offset < Offset::ZERO || last.epoch < LeaderEpoch(0) || is_illegal {
             return Err(ErrorCode::INVALID_REQUEST);
         }
+
+        // A higher epoch is adopted even if the vote is then rejected.
         let (_, epoch) = self.check_epoch_claim(request.replica_id, request.replica_epoch)?;
         if epoch > self.election.epoch {
             self.enter_higher_epoch(epoch, None, Vec::new(), now);
         }
+
         if !self.is_local_voter_key(voter_id, ReplicaKey::from_wire(voter_id, request.voter_directory_id)) {
             return Err(ErrorCode::INVALID_VOTER_KEY);
         }
+
         let candidate = ReplicaKey::from_wire(request.replica_id, request.replica_directory_id);
         let is_up_to_date = self.is_up_to_date(last) && !self.may_be_replaced();
+
         if request.pre_vote {
-            // The sender has lost its leader too, and cannot win. It would grant what it has rejected.
+            // If this replica is prospective too, the sender may have rejected its pre-vote because the
+            // sender still had a leader. Now the sender has lost that leader, and its log is behind, so it
+            // cannot win itself. It would grant a second request.
             if let State::Prospective(nominee) = &mut self.state
                 && !is_up_to_date
             {
                 nominee.tally.forget_rejection(candidate.id);
             }
+
             return Ok(is_up_to_date && !self.has_live_leader());
         }
+
+        // A repeated request from the same candidate is granted again, and changes nothing.
         let is_granted = self.may_vote(candidate, is_up_to_date);
         if is_granted && self.election.voted.is_none_or(|voted| !voted.matches(candidate)) {
             self.set_election(ElectionState { voted: Some(candidate), ..self.election });
@@ -89,11 +102,13 @@ impl Quorum {
         last >= self.log.end() && self.lost_end().is_none_or(|end| last >= end)
     }
 
+    /// Returns `true` if this replica may give `candidate` its binding vote in the current epoch.
     fn may_vote(&self, candidate: ReplicaKey, is_up_to_date: bool) -> bool {
         let is_free = matches!(self.state, State::Unattached(_) | State::Prospective(_));
         if !is_free || candidate.id == self.config.local.key.id {
             return false;
         }
+
         planted_bug_hook!(self.faulty_may_vote(is_up_to_date));
         match self.election.voted {
             Some(voted) => voted.matches(candidate),
@@ -119,6 +134,7 @@ impl Quorum {
             leader_epoch: self.election.epoch.0,
             vote_granted: vote == Ok(true),
         };
+
         let leader = leader_endpoint(self.election.leader, self.leader_endpoints(), &context.listener);
         VoteResponse {
             topics: vec![TopicData { topic_name: METADATA_TOPIC.into(), partitions: vec![partition] }],
