@@ -9,7 +9,7 @@ const WINDOW: Duration = Duration::from_secs(300);
 /// Ratio of the timeout to the longest gap.
 const FACTOR: u32 = 3;
 
-/// The longest wait for a live peer's message in the last five to ten minutes.
+/// The longest *gap*, which is a wait for a live peer's message, in the last five to ten minutes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Gaps {
     /// The number of the latest window with a gap.
@@ -25,7 +25,8 @@ impl Gaps {
         *self = Self { window: window_of(now), longest: [current.max(gap), previous] };
     }
 
-    /// Records that `timeout` has expired, which doubles it.
+    /// Records that `timeout` has expired, which doubles it. For example, after a timeout of 900 ms, a gap of
+    /// 600 ms is recorded, and the next timeout is three times that.
     pub fn record_timeout(&mut self, timeout: Duration, now: Monotonic) {
         self.record(timeout * 2 / FACTOR, now);
     }
@@ -37,6 +38,7 @@ impl Gaps {
         min.max(current.max(previous) * FACTOR)
     }
 
+    /// Returns the longest gaps of the window that contains `now`, and of the one before it.
     fn longest_at(&self, now: Monotonic) -> [Duration; 2] {
         match window_of(now).saturating_sub(self.window) {
             0 => self.longest,

@@ -39,8 +39,10 @@ pub(super) enum Status {
     BackingOff { until: Monotonic },
 }
 
+/// The requests in flight and the backoffs. A peer without an entry is ready.
 #[derive(Debug)]
 pub(super) struct Connections {
+    /// The servers that a replica asks for the leader.
     bootstrap: Vec<Destination>,
     connections: BTreeMap<BrokerId, Connection>,
     request_timeout: Duration,
@@ -75,6 +77,7 @@ impl Connections {
             Status::Awaiting { until } | Status::BackingOff { until } => return Err(until),
             Status::Ready | Status::TimedOut => {}
         }
+
         self.last_correlation_id += 1;
         let correlation_id = CorrelationId(self.last_correlation_id);
         let until = now + self.request_timeout;
@@ -92,8 +95,10 @@ impl Connections {
 
     /// Returns the peer from which a response with `correlation_id` is expected.
     pub(super) fn expects(&self, correlation_id: CorrelationId) -> Option<BrokerId> {
-        let matches_id = |connection: &Connection| matches!(connection, Connection::Awaiting { correlation_id: expected, .. } if *expected == correlation_id);
-        self.connections.iter().find(|(_, connection)| matches_id(connection)).map(|(id, _)| *id)
+        self.connections.iter().find_map(|(id, connection)| match connection {
+            Connection::Awaiting { correlation_id: expected, .. } if *expected == correlation_id => Some(*id),
+            _ => None,
+        })
     }
 
     /// Completes a request, and starts the backoff if it failed. An unexpected response changes nothing.
@@ -115,7 +120,8 @@ impl Connections {
     /// Forgets the in-flight request to `peer`, and backs off from it until `until`, also as a bootstrap
     /// server.
     pub(super) fn avoid(&mut self, peer: &Destination, until: Monotonic) {
-        let aliases = self.bootstrap.iter().filter(|it| it.host == peer.host && it.port == peer.port);
+        let aliases =
+            self.bootstrap.iter().filter(|server| server.host == peer.host && server.port == peer.port);
         for id in aliases.map(|alias| alias.id).chain([peer.id]) {
             self.connections.insert(id, Connection::BackingOff { until });
         }
@@ -131,11 +137,13 @@ impl Connections {
         self.bootstrap = bootstrap;
     }
 
-    /// Returns the timeout of an in-flight request, or `None` if there is none.
+    /// Returns the timeout of an in-flight request, or `None` if there is none. It first forgets the requests
+    /// that have timed out, so that their responses are ignored.
     pub(super) fn any_in_flight(&mut self, now: Monotonic) -> Option<Monotonic> {
         self.connections.retain(|_, connection| match connection {
             Connection::Awaiting { until, .. } | Connection::BackingOff { until } => *until > now,
         });
+
         self.connections.values().find_map(|connection| match connection {
             Connection::Awaiting { until, .. } => Some(*until),
             Connection::BackingOff { .. } => None,
@@ -152,6 +160,8 @@ impl Connections {
         if let Some(until) = self.any_in_flight(now) {
             return Err(until);
         }
+
+        // Try each server once, starting at a random one.
         let count = self.bootstrap.len();
         let first = random.below(count.max(1));
         let mut soonest = Monotonic::NEVER;

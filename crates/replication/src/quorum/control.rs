@@ -94,6 +94,7 @@ pub(super) fn records_of(batch: &BatchView<'_>) -> Result<Vec<(Offset, ControlRe
     if !header.attributes.is_control() {
         return Ok(Vec::new());
     }
+
     let bytes = batch.uncompressed_records(CONTROL_BATCH_SIZE_MAX).map_err(|error| error.to_string())?;
     let mut found = Vec::new();
     for record in records(&bytes, header.record_count) {
@@ -107,6 +108,7 @@ pub(super) fn records_of(batch: &BatchView<'_>) -> Result<Vec<(Offset, ControlRe
 /// Maximum uncompressed size of a control batch, in bytes.
 const CONTROL_BATCH_SIZE_MAX: usize = 8 << 20;
 
+/// Decodes a control record's value, whose first two bytes are its version.
 fn decode<M: Message>(value: &[u8]) -> Result<M, DecodeError> {
     let stored = value.first_chunk().map_or(0, |bytes| i16::from_be_bytes(*bytes));
     M::decode(&mut Reader::new(value).trusted(), stored.clamp(*M::VERSIONS.start(), *M::VERSIONS.end()))

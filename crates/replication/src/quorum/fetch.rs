@@ -36,7 +36,9 @@ const DELAYED_FETCHES_MAX: usize = 10_000;
 #[derive(Clone, Debug)]
 struct FetchParams {
     replica: ReplicaKey,
+    /// The epoch whose leader the replica wants to fetch from.
     epoch: LeaderEpoch,
+    /// The end of the replica's log.
     position: OffsetAndEpoch,
     /// The replica's high watermark. Before version 18 it has the maximum value.
     high_watermark: Offset,
@@ -57,6 +59,7 @@ pub(super) struct DelayedFetch {
 }
 
 impl Quorum {
+    /// Validates a Fetch request, and responds to it now or later.
     pub(super) fn on_fetch(&mut self, request: &FetchRequest, context: RequestContext, now: Now) {
         if !self.has_valid_cluster_id(request.cluster_id.as_deref()) {
             return self.reject_fetch(&context, ErrorCode::INCONSISTENT_CLUSTER_ID);
@@ -64,6 +67,7 @@ impl Quorum {
         let Some(partition) = metadata_partition(request) else {
             return self.reject_fetch(&context, ErrorCode::INVALID_REQUEST);
         };
+
         let Ok(max_wait) = u64::try_from(request.max_wait_ms) else {
             return self.respond_with_partition_error(&context, ErrorCode::INVALID_REQUEST);
         };
@@ -73,6 +77,7 @@ impl Quorum {
         if is_illegal {
             return self.respond_with_partition_error(&context, ErrorCode::INVALID_REQUEST);
         }
+
         // Up to version 14 the replica id is a top-level field.
         let replica_id = match request.replica_id {
             -1 => request.replica_state.replica_id,
@@ -90,6 +95,9 @@ impl Quorum {
             max_wait: Duration::from_millis(max_wait),
             token: request.session_id,
         };
+
+        // A replica that has lost records gets committed ones even from a replica that does not lead, because
+        // no leader may be electable without it (see `lost_records`).
         if request.rack_id == REPAIR_RACK_ID
             && let Err(error) = self.check_is_leader(params.epoch)
         {
@@ -97,9 +105,11 @@ impl Quorum {
             let records = self.committed_records_after(params.position, params.max_bytes);
             return self.respond(context.id, response.into(), records);
         }
+
         self.fetch(context, params, now);
     }
 
+    /// Records the replica's progress, and responds unless the fetch must wait for new data.
     fn fetch(&mut self, context: RequestContext, mut params: FetchParams, now: Now) {
         if let Err(error) = self.check_is_leader(params.epoch) {
             return self.respond_with_partition_error(&context, error);
@@ -108,24 +118,32 @@ impl Quorum {
         if params.replica.id == local {
             return self.respond_with_partition_error(&context, ErrorCode::INVALID_REQUEST);
         }
+
         if self.on_token(params.replica, params.token, now) {
             // The lease of this node's broker needs frequent tokens, also from voters that would wait longer.
             params.max_wait = params.max_wait.min(self.config.limits.fetch_wait_max);
         }
+
+        // Only a prefix of this log counts as progress. A fetch with a negative id is from a client, not from
+        // a replica.
         let validity = self.validate_fetch_position(params.position);
         if validity == Validity::Valid && params.replica.id.0 >= 0 {
             self.on_replica_progress(params.replica, params.position.offset, now);
         }
+
         // The progress may have ended the leadership: a leader resigns once its own removal is committed.
         let State::Leader(leader) = &self.state else {
             return self.respond_with_partition_error(&context, ErrorCode::NOT_LEADER_OR_FOLLOWER);
         };
+
         let has_new_data = validity != Validity::Valid
             || params.position.offset < self.log.end_offset()
             || leader.high_watermark() > Some(params.high_watermark);
+
         // No records of the epoch may be sent before the leadership is durable.
         let may_respond = self.outbox.is_durable();
         let may_wait = params.max_wait > Duration::ZERO && leader.delayed_fetches.len() < DELAYED_FETCHES_MAX;
+
         if may_respond && (has_new_data || !may_wait) {
             self.complete_fetch(&context, &params, validity, now);
         } else {
@@ -157,9 +175,11 @@ impl Quorum {
         if !self.outbox.is_durable() {
             return Monotonic::NEVER;
         }
+
         let end_offset = self.log.end_offset();
         let State::Leader(leader) = &mut self.state else { return Monotonic::NEVER };
         let high_watermark = leader.high_watermark();
+
         let is_due = |delayed: &mut DelayedFetch| {
             delayed.deadline <= now.mono
                 || delayed.params.position.offset < end_offset
@@ -169,6 +189,7 @@ impl Quorum {
         let due: Vec<_> = leader.delayed_fetches.extract_if(.., is_due).collect();
         let next =
             leader.delayed_fetches.iter().map(|delayed| delayed.deadline).min().unwrap_or(Monotonic::NEVER);
+
         for delayed in due {
             let validity = self.validate_fetch_position(delayed.params.position);
             self.complete_fetch(&delayed.context, &delayed.params, validity, now);
@@ -176,6 +197,8 @@ impl Quorum {
         next
     }
 
+    /// Responds to a fetch with the records, the point of divergence or the snapshot that `validity` calls
+    /// for.
     fn complete_fetch(
         &mut self,
         context: &RequestContext,
@@ -183,9 +206,15 @@ impl Quorum {
         validity: Validity,
         now: Now,
     ) {
+        debug_assert!(
+            self.outbox.is_durable(),
+            "a leader serves fetches only once its leadership is durable"
+        );
+
         let State::Leader(leader) = &self.state else { return };
         let mut partition = self.partition_data(ErrorCode::NONE);
         partition.high_watermark = high_watermark_on_wire(leader);
+
         let mut attachment = None;
         match validity {
             Validity::Diverging(end) => {
@@ -202,6 +231,7 @@ impl Quorum {
             }
             Validity::Valid => {}
         }
+
         let session_id = self.issue_token(params.replica, now);
         let response = FetchResponse { session_id, ..self.fetch_response(partition, context) };
         self.respond(context.id, response.into(), attachment);

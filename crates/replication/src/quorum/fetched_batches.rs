@@ -29,6 +29,7 @@ pub(super) fn validate_batches(
     let mut end = end;
     let mut size = 0;
     let mut accepted = Vec::new();
+
     for batch in batches(bytes).map_while(Result::ok) {
         let header = batch.header();
         let is_contiguous = header.base_offset == end.offset && header.last_offset_delta >= 0;
@@ -37,10 +38,12 @@ pub(super) fn validate_batches(
             break;
         }
         let Ok(control) = control::records_of(&batch) else { break };
+
         let last_offset = header.base_offset.plus(i64::from(header.last_offset_delta));
         let base_offset = header.base_offset;
         let epoch = header.leader_epoch;
         accepted.push(FetchedBatch { base_offset, last_offset, epoch, control });
+
         end = OffsetAndEpoch { epoch, offset: last_offset.next() };
         size += header.size_bytes;
     }

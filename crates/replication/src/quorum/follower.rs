@@ -40,7 +40,8 @@ pub(super) struct Follower {
     pub(super) fetch_deadline: Monotonic,
     /// The time of the next check for a membership request (see `observer`).
     pub(super) update_voter_at: Monotonic,
-    /// Whether the leader has responded to a fetch in this epoch.
+    /// Whether the leader has responded since this replica became its follower. If so, pre-votes are
+    /// rejected.
     pub(super) has_fetched: bool,
     /// Whether this epoch's leader has received this voter's endpoints and versions. Used under
     /// `kraft.version` 0.
@@ -74,6 +75,7 @@ impl Follower {
         }
     }
 
+    /// Records a response from the leader, which restarts the fetch timeout.
     pub(super) fn on_leader_contact(&mut self, now: Now, fetch_timeout: Duration) {
         self.fetch_deadline = now.mono + fetch_timeout;
         self.has_fetched = true;
@@ -82,13 +84,17 @@ impl Follower {
 }
 
 impl Quorum {
+    /// Starts a pre-vote if the leader has been silent for too long, and otherwise sends the follower's
+    /// requests. Returns the time of the next poll.
     pub(super) fn poll_follower(&mut self, now: Now) -> Monotonic {
         self.maybe_suspect_leader(now);
         self.maybe_forget_leader_contact(now);
+
         let State::Follower(follower) = &self.state else { return Monotonic::NEVER };
         if self.is_shutting_down {
             return Monotonic::NEVER;
         }
+
         // While the host stores a fetched snapshot, no fetches are sent, so the fetch timeout does not apply.
         let is_storing = follower.fetching.as_ref().is_some_and(|fetching| fetching.is_complete);
         let may_start_election = self.may_start_election() && !is_storing;
@@ -96,10 +102,13 @@ impl Quorum {
             self.become_prospective(now);
             return now.mono;
         }
+
+        // An observer has no fetch timeout. It keeps fetching, from the leader or from a bootstrap server.
         let fetch_deadline = if may_start_election { follower.fetch_deadline } else { Monotonic::NEVER };
         let Some(to) = self.leader_destination() else { return fetch_deadline };
         let update = self.poll_membership_request(&to, now);
         let fetch = self.send_fetch_to_best(&to, now);
+
         let State::Follower(follower) = &self.state else { return Monotonic::NEVER };
         let suspect_at = follower.pending_fetch.map_or(Monotonic::NEVER, |pending| pending.suspect_at);
         fetch_deadline.min(update).min(fetch).min(suspect_at)
@@ -109,22 +118,27 @@ impl Quorum {
         self.destination(self.election.leader?, self.leader_endpoints())
     }
 
+    /// Sends the request with which this replica updates, adds or removes its own voter entry, if one is due
+    /// (see `observer`). Returns the time of the next check.
     fn poll_membership_request(&mut self, to: &Destination, now: Now) -> Monotonic {
         let period = self.config.limits.fetch_timeout;
         let is_joining = self.is_joining();
         let State::Follower(follower) = &mut self.state else { return Monotonic::NEVER };
+
         if is_joining {
             follower.update_voter_at = follower.update_voter_at.min(now.mono + period / 20);
         }
         if now.mono < follower.update_voter_at {
             return follower.update_voter_at;
         }
+
         if let Some(request) = self.membership_request() {
             match self.connections.begin(to.id, now.mono) {
                 Ok(correlation_id) => self.send(to.clone(), correlation_id, request),
                 Err(until) => return until,
             }
         }
+
         let State::Follower(follower) = &mut self.state else { return Monotonic::NEVER };
         follower.update_voter_at = now.mono + period;
         follower.update_voter_at
@@ -147,6 +161,8 @@ impl Quorum {
         }
     }
 
+    /// Sends the next Fetch or FetchSnapshot request. Returns `NEVER` while the host must first sync the log
+    /// or store a snapshot, because its input will cause the next poll.
     fn send_fetch_or_fetch_snapshot(&mut self, to: Destination, now: Now) -> Monotonic {
         let State::Follower(follower) = &self.state else { return Monotonic::NEVER };
         let request: Request = match &follower.fetching {
@@ -155,6 +171,7 @@ impl Quorum {
             None if self.must_sync_first() => return Monotonic::NEVER,
             None => self.fetch_request().into(),
         };
+
         match self.connections.begin(to.id, now.mono) {
             Ok(correlation_id) => {
                 let id = to.id;
@@ -179,15 +196,18 @@ impl Quorum {
         if self.must_sync_first() {
             return Monotonic::NEVER;
         }
+
         if self.config.bootstrap_servers.is_empty() {
             // The voter set may have changed, and may no longer contain this replica.
             let voters = super::bootstrap_servers(&self.config, self.latest_known_voters());
             self.connections.set_bootstrap(voters);
         }
+
         let to = match self.connections.ready_bootstrap_server(&mut self.random, now.mono) {
             Ok(to) => to,
             Err(until) => return until,
         };
+
         match self.connections.begin(to.id, now.mono) {
             Ok(correlation_id) => {
                 let id = to.id;
@@ -211,6 +231,7 @@ impl Quorum {
             high_watermark: self.high_watermark.map_or(-1, |offset| offset.0),
             ..Default::default()
         };
+
         let limits = &self.config.limits;
         FetchRequest {
             cluster_id: Some(self.config.cluster_id.clone()),
@@ -230,28 +251,37 @@ impl Quorum {
         }
     }
 
+    /// Handles a fetch response: truncates the log, starts to fetch a snapshot, or appends the records.
+    /// Returns `true` if the next request to the peer needs no backoff.
     pub(super) fn on_fetch_response(&mut self, response: FetchResponse, now: Now) -> bool {
         if response.error_code != 0 {
             return false;
         }
+
         let nodes = response.node_endpoints.iter();
         let nodes: Vec<_> = nodes
             .filter_map(|node| Some((node.node_id, node.host.clone(), u16::try_from(node.port).ok()?)))
             .collect();
         let token = response.session_id;
         let Some(partition) = metadata_partition(response) else { return false };
+
+        // A replica that rejects the fetch adds committed records, if this replica has lost some (see
+        // `lost_records`).
         if partition.error_code != 0 {
             self.maybe_restore(&partition.records.clone().unwrap_or_default());
         }
+
         let leader = &partition.current_leader;
         let hint = LeaderHint::new(partition.error_code, leader.leader_epoch, leader.leader_id)
             .with_endpoints(nodes.into_iter(), &self.config.listener);
         if let Some(handled) = self.on_leader_hint(hint, now) {
             return handled;
         }
+
         if partition.error_code != 0 || !matches!(self.state, State::Follower(_)) {
             return false;
         }
+
         let diverging = &partition.diverging_epoch;
         let snapshot = &partition.snapshot_id;
         if diverging.epoch >= 0 {
@@ -265,18 +295,15 @@ impl Quorum {
                 OffsetAndEpoch { epoch: LeaderEpoch(snapshot.epoch), offset: Offset(snapshot.end_offset) };
             self.begin_fetching_snapshot(name);
         } else if snapshot.epoch >= 0 || snapshot.end_offset >= 0 {
+            // Half of a snapshot id is a malformed response.
             return false;
         } else {
             self.append_fetched(&partition.records.unwrap_or_default());
             if partition.high_watermark >= 0 {
-                self.advance_high_watermark(Offset(partition.high_watermark).min(self.log.end_offset()));
-                self.is_caught_up |= Offset(partition.high_watermark) <= self.log.end_offset();
-                if self.is_caught_up && self.log.end_offset() < self.committed_at_start.offset {
-                    // The lost records are gone from the whole quorum, and others will take their offsets.
-                    self.committed_at_start = OffsetAndEpoch::ZERO;
-                }
+                self.on_leader_high_watermark(Offset(partition.high_watermark));
             }
         }
+
         self.on_token_received(token, now);
         let fetch_timeout = self.config.limits.fetch_timeout;
         if let State::Follower(follower) = &mut self.state {
@@ -287,9 +314,23 @@ impl Quorum {
         true
     }
 
+    /// Adopts the high watermark of a leader, of whose log the local log is a prefix.
+    fn on_leader_high_watermark(&mut self, high_watermark: Offset) {
+        // The response may have had room for only some of the committed records.
+        let log_end = self.log.end_offset();
+        self.advance_high_watermark(high_watermark.min(log_end));
+
+        self.is_caught_up |= high_watermark <= log_end;
+        if self.is_caught_up && log_end < self.committed_at_start.offset {
+            // The lost records are gone from the whole quorum, and others will take their offsets.
+            self.committed_at_start = OffsetAndEpoch::ZERO;
+        }
+    }
+
     /// Truncates the log to the point at which it diverges from the leader's.
     fn truncate_to_leader(&mut self, leader_end: EpochEnd) {
-        // If the logs diverge within the local snapshot, no truncation of the log helps.
+        // At least one record must go, or the next fetch would get the same response. If the logs diverge
+        // within the local snapshot, that record is committed, and the replica halts.
         let offset = self.log.truncation_offset(leader_end).min(self.log.end_offset().plus(-1));
         planted_bug_hook!(self.faulty_truncate(offset));
         self.truncate(offset);
@@ -306,20 +347,25 @@ impl Quorum {
                 high_watermark: committed,
             }));
         }
+
         self.log.truncate(offset);
         self.membership.truncate_to(offset);
         self.outbox.push(Effect::Truncate(offset));
     }
 
+    /// Appends the batches at the start of `bytes` that are valid and continue the log. The others are
+    /// dropped.
     pub(super) fn append_fetched(&mut self, bytes: &Bytes) {
         let end = self.log.end();
         let (batches, size) = fetched_batches::validate_batches(bytes, end, self.election.epoch);
+
         for batch in &batches {
             self.log.append(batch.base_offset, batch.last_offset, batch.epoch);
             for (offset, record) in &batch.control {
                 self.membership.add(*offset, record);
             }
         }
+
         if !batches.is_empty() {
             let bytes = bytes.slice(..size);
             self.outbox.push(Effect::AppendFetched { base_offset: end.offset, bytes });
@@ -331,9 +377,12 @@ impl Quorum {
         if self.election.leader != Some(source) {
             return;
         }
+
         // Add jitter, so that voters that lose the leader together do not start their pre-votes together.
         let jitter = self.random_wait(self.config.limits.election_timeout / 8);
         let State::Follower(follower) = &mut self.state else { return };
+
+        // Only the second failure in a row shortens the deadline. Later ones do not draw it forward again.
         follower.failures = follower.failures.saturating_add(1);
         if follower.failures == FAILURES_MAX {
             follower.fetch_deadline = follower.fetch_deadline.min(now.mono + jitter);
@@ -341,12 +390,13 @@ impl Quorum {
     }
 }
 
+/// Returns the response's partition, or `None` unless the metadata partition is its only one. Up to version
+/// 12 the topic is identified by name.
 fn metadata_partition(response: FetchResponse) -> Option<PartitionData> {
-    let mut topics = response.responses.into_iter();
-    let topic = topics.next().filter(|topic| {
-        topic.topic_id == TopicId::METADATA.0 || topic.topic_id.is_zero() && topic.topic == METADATA_TOPIC
-    })?;
-    let mut partitions = topic.partitions.into_iter();
-    let partition = partitions.next().filter(|partition| partition.partition_index == METADATA_PARTITION)?;
-    (topics.next().is_none() && partitions.next().is_none()).then_some(partition)
+    let [topic] = <[_; 1]>::try_from(response.responses).ok()?;
+    let is_metadata =
+        topic.topic_id == TopicId::METADATA.0 || topic.topic_id.is_zero() && topic.topic == METADATA_TOPIC;
+
+    let [partition] = <[_; 1]>::try_from(topic.partitions).ok()?;
+    (is_metadata && partition.partition_index == METADATA_PARTITION).then_some(partition)
 }

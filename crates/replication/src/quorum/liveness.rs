@@ -35,12 +35,15 @@ pub(super) struct Confirmation {
     responded_at: [Monotonic; 2],
 }
 
-/// A follower's wait for its leader's next fetch response.
+/// A follower's wait for its leader's next fetch response. It starts with the first fetch that has none yet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PendingFetch {
     sent_at: Monotonic,
+    /// The suspicion timeout at `sent_at`, without jitter.
     timeout: Duration,
+    /// The time at which the follower suspects the leader.
     pub(super) suspect_at: Monotonic,
+    /// Whether `suspect_at` was already postponed by [`GRACE_PERIOD`], which happens only once.
     has_grace_period: bool,
 }
 
@@ -49,9 +52,13 @@ impl Quorum {
     #[must_use]
     pub fn confirmed_at(&self, now: Monotonic) -> Option<Monotonic> {
         let State::Leader(leader) = &self.state else { return None };
+
         let local = self.config.local.key;
-        let mut times: Vec<_> =
-            leader.voters().map(|it| if it.key.matches(local) { now } else { it.confirmation.at }).collect();
+        let mut times: Vec<_> = leader
+            .voters()
+            .map(|voter| if voter.key.matches(local) { now } else { voter.confirmation.at })
+            .collect();
+
         times.sort_unstable_by(|one, other| other.cmp(one));
         Some(times.get(times.len() / 2).map_or(self.candidate_since, |at| self.candidate_since.max(*at)))
     }
@@ -59,13 +66,16 @@ impl Quorum {
     /// Handles the session id of a fetch in this leader's epoch. Returns `true` if the sender is a voter.
     pub(super) fn on_token(&mut self, replica: ReplicaKey, token: i32, now: Now) -> bool {
         let Some(confirmation) = self.confirmation_mut(replica) else { return false };
+
         let at = match token {
-            // A Kafka voter has one fetch in flight. At most one retry can have waited in the socket beside
-            // it before this leader resigns, so this fetch follows the response before the last.
+            // A Kafka voter returns no token, but has only one fetch in flight. Before this leader resigns,
+            // at most one retry can have waited in the socket beside that fetch. So the voter has sent this
+            // fetch after it received the second to last response.
             0 => confirmation.responded_at[1],
             1.. => time_of(token, now.mono),
             _ => Monotonic(0),
         };
+
         confirmation.at = confirmation.at.max(at);
         true
     }
@@ -87,8 +97,10 @@ impl Quorum {
     pub(super) fn on_fetch_sent(&mut self, now: Now) {
         let Some(min) = self.config.limits.suspicion_timeout else { return };
         let timeout = self.leader_gaps.timeout(min, now.mono);
+
         // Voters whose fetches were completed together must not start their pre-votes together.
         let jitter = self.random_wait(min / 16);
+
         if let State::Follower(follower) = &mut self.state
             && follower.token > 0
         {
@@ -102,7 +114,9 @@ impl Quorum {
     pub(super) fn on_token_received(&mut self, token: i32, now: Now) {
         let State::Follower(follower) = &mut self.state else { return };
         follower.token = if token > 0 { token } else { NO_TOKEN };
-        // A longer wait was no jitter, but an outage.
+
+        // A wait of a whole fetch timeout was an outage. It says nothing about the delays of a healthy
+        // leader.
         let gap = follower.pending_fetch.take().map(|pending| now.mono.since(pending.sent_at));
         if let Some(gap) = gap.filter(|gap| *gap < self.config.limits.fetch_timeout) {
             self.leader_gaps.record(gap, now.mono);
@@ -115,18 +129,23 @@ impl Quorum {
         let may_start_election = self.may_start_election();
         let leader = self.leader_destination();
         let State::Follower(follower) = &mut self.state else { return };
-        let Some(pending) = follower.pending_fetch.as_mut().filter(|it| it.suspect_at <= now.mono) else {
+        let Some(pending) = follower.pending_fetch.as_mut().filter(|pending| pending.suspect_at <= now.mono)
+        else {
             return;
         };
+
         if now.mono.since(pending.suspect_at) > LATENESS_MIN && !pending.has_grace_period {
             pending.suspect_at = now.mono + GRACE_PERIOD;
             pending.has_grace_period = true;
             return;
         }
+
         let timeout = pending.timeout.min(self.config.limits.fetch_timeout);
         follower.pending_fetch = None;
+
         // A leader that is only slow must not be deposed again and again.
         self.leader_gaps.record_timeout(timeout, now.mono);
+
         if may_start_election {
             self.suspected_until = follower.fetch_deadline;
             follower.fetch_deadline = now.mono;

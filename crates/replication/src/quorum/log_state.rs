@@ -28,7 +28,7 @@ impl OffsetAndEpoch {
 /// The start offset of an epoch in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochStart {
-    /// The epoch.
+    /// A leader epoch that has records in the log.
     pub epoch: LeaderEpoch,
     /// Offset of its first record.
     pub start_offset: Offset,
@@ -54,8 +54,8 @@ pub enum Validity {
     Snapshot(OffsetAndEpoch),
 }
 
-/// The offsets, epochs and snapshots of the log. Invariant: `start <= synced <= end`, and the epochs and
-/// their start offsets ascend strictly.
+/// The offsets, epochs and snapshots of the log. Invariant: `start_offset <= synced_offset <= end_offset`.
+/// The epochs ascend strictly, and their start offsets do not decrease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogState {
     start_offset: Offset,
@@ -80,6 +80,7 @@ impl LogState {
     ) -> Self {
         assert!(start_offset <= end_offset, "log start {start_offset} is above log end {end_offset}");
         assert!(epochs.is_sorted_by(|a, b| a.epoch < b.epoch && a.start_offset <= b.start_offset));
+
         Self { start_offset, end_offset, synced_offset: end_offset, epochs, snapshots, truncations: 0 }
     }
 
@@ -145,9 +146,13 @@ impl LogState {
     /// Source: KIP-595, KIP-630; Kafka `RaftLog.validateOffsetAndEpoch`.
     #[must_use]
     pub fn validate(&self, position: OffsetAndEpoch) -> Validity {
+        // An empty log is a prefix of every log that still has its first record.
         if self.start_offset == Offset::ZERO && position.offset == Offset::ZERO {
             return Validity::Valid;
         }
+
+        // The log cannot confirm a position before its start. At the start itself, the preceding record is in
+        // the earliest snapshot, and must have that snapshot's epoch.
         if let (Some((earliest, _)), Some(latest)) =
             (self.snapshots.first_key_value(), self.latest_snapshot())
         {
@@ -158,6 +163,7 @@ impl LogState {
                 return Validity::Snapshot(latest);
             }
         }
+
         let end = self.end_of_epoch(position.epoch);
         if end.epoch == position.epoch && end.end_offset >= position.offset {
             Validity::Valid
@@ -176,10 +182,12 @@ impl LogState {
         if epoch >= end.epoch {
             return EpochEnd { epoch: end.epoch, end_offset: end.offset };
         }
+
         let next = self.epochs.iter().position(|entry| entry.epoch > epoch);
         let end_offset = next.map_or(self.end_offset, |next| self.epochs[next].start_offset);
         let own = next.and_then(|next| next.checked_sub(1)).map(|index| self.epochs[index].epoch);
         let earliest = self.snapshots.first_key_value().map(|(name, _)| *name);
+
         match (own, earliest) {
             (Some(epoch), _) => EpochEnd { epoch, end_offset },
             // The snapshot covers the offsets before the log's first epoch.
@@ -196,14 +204,18 @@ impl LogState {
         assert!(last_offset >= base_offset);
         let last_epoch = self.end().epoch;
         assert!(epoch >= last_epoch, "epoch {epoch} is below the last epoch {last_epoch}");
+
         if self.epochs.last().is_none_or(|last| last.epoch < epoch) {
             self.epochs.push(EpochStart { epoch, start_offset: base_offset });
         }
         self.end_offset = last_offset.next();
+
+        self.check_invariants();
     }
 
     /// Records the success of a sync that started at `point`.
     pub(super) fn synced(&mut self, point: SyncPoint) {
+        // After a truncation, other records may have the offsets that the sync has covered.
         if point.truncations == self.truncations {
             self.synced_offset = self.synced_offset.max(point.up_to);
         }
@@ -217,6 +229,8 @@ impl LogState {
         if end.epoch == LeaderEpoch(0) {
             return self.end_offset.min(end.end_offset);
         }
+
+        // If this log lacks the leader's epoch, everything after its own preceding epoch diverges.
         let own = self.end_of_epoch(end.epoch);
         if own.epoch == end.epoch { own.end_offset.min(end.end_offset) } else { own.end_offset }
     }
@@ -224,12 +238,15 @@ impl LogState {
     /// Truncates the log to `offset`. Panics if that is below the log start offset.
     pub(super) fn truncate(&mut self, offset: Offset) {
         assert!(offset >= self.start_offset, "truncation to {offset} below log start {}", self.start_offset);
+
         if offset < self.end_offset {
             self.end_offset = offset;
             self.synced_offset = self.synced_offset.min(offset);
             self.epochs.retain(|entry| entry.start_offset < offset);
             self.truncations += 1;
         }
+
+        self.check_invariants();
     }
 
     /// Replaces the whole log with a snapshot.
@@ -250,11 +267,14 @@ impl LogState {
     /// Advances the log start offset, and drops the snapshots that end below it.
     pub(super) fn advance_start(&mut self, offset: Offset) {
         assert!(offset <= self.end_offset);
+
         self.start_offset = self.start_offset.max(offset);
         self.synced_offset = self.synced_offset.max(self.start_offset);
         self.snapshots.retain(|name, _| name.offset >= offset);
+
         let kept = self.epochs.iter().rposition(|entry| entry.start_offset <= offset).unwrap_or(0);
         self.epochs.drain(..kept);
+
         // As in Kafka's leader epoch cache, an epoch that ends at the log start is dropped, and the first
         // epoch starts at the log start.
         if let Some(first) = self.epochs.first_mut() {
@@ -263,6 +283,14 @@ impl LogState {
         if self.start_offset == self.end_offset {
             self.epochs.clear();
         }
+
+        self.check_invariants();
+    }
+
+    /// Checks the order of the offsets, in debug builds.
+    fn check_invariants(&self) {
+        debug_assert!(self.start_offset <= self.synced_offset, "the log start is synced");
+        debug_assert!(self.synced_offset <= self.end_offset, "only existing records are synced");
     }
 }
 

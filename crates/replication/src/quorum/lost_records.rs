@@ -119,6 +119,7 @@ impl Quorum {
     fn salvaged_continuation(&self) -> Option<Bytes> {
         let salvaged = &self.former_log.as_ref()?.salvaged;
         let end = self.log.end();
+
         let mut position = 0;
         let mut epoch_before = None;
         for batch in batches(salvaged).map_while(Result::ok) {
@@ -128,9 +129,10 @@ impl Quorum {
                 // that offset is committed in both.
                 let is_same_history = epoch_before.unwrap_or(header.leader_epoch) == end.epoch
                     || end.offset <= self.committed_at_start.offset;
-                return (header.base_offset == end.offset && is_same_history)
-                    .then(|| salvaged.slice(position..));
+                let is_continuation = header.base_offset == end.offset && is_same_history;
+                return if is_continuation { Some(salvaged.slice(position..)) } else { None };
             }
+
             position += header.size_bytes;
             epoch_before = Some(header.leader_epoch);
         }

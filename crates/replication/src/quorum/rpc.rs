@@ -152,7 +152,8 @@ pub enum Attachment {
     Records {
         /// Offset of the first record.
         from: Offset,
-        /// The log end offset.
+        /// The offset at which the records end (exclusive): the log end, or the end of the committed records
+        /// for a replica that has lost some.
         up_to: Offset,
         /// Soft limit on the size, in bytes.
         max_bytes: i32,

@@ -33,7 +33,18 @@ pub(super) struct FetchingSnapshot {
     pub(super) is_complete: bool,
 }
 
+/// A valid position in one of the leader's snapshots.
+#[derive(Clone, Copy, Debug)]
+struct SnapshotPosition {
+    name: OffsetAndEpoch,
+    /// Byte position of the requested chunk, which is below `size`.
+    position: u64,
+    /// Size of the whole snapshot in bytes.
+    size: u64,
+}
+
 impl Quorum {
+    /// Responds to a FetchSnapshot request with one chunk of the snapshot.
     pub(super) fn on_fetch_snapshot(
         &mut self,
         request: &FetchSnapshotRequest,
@@ -46,11 +57,14 @@ impl Quorum {
         let ([topic], Some(requested)) = (request.topics.as_slice(), only_partition(request)) else {
             return self.reject_fetch_snapshot(context, ErrorCode::INVALID_REQUEST);
         };
+
         let is_metadata = topic.name == METADATA_TOPIC && requested.partition == METADATA_PARTITION;
-        let found = match is_metadata {
-            true => self.find_snapshot(requested),
-            false => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+        let found = if is_metadata {
+            self.find_snapshot(requested)
+        } else {
+            Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
         };
+
         let mut partition = PartitionSnapshot {
             index: requested.partition,
             error_code: found.err().unwrap_or(ErrorCode::NONE).into(),
@@ -60,36 +74,44 @@ impl Quorum {
             partition.current_leader =
                 LeaderIdAndEpoch { leader_id: self.leader_id_on_wire(), leader_epoch: self.election.epoch.0 };
         }
+
         let mut attachment = None;
-        if let Ok((name, position, size)) = found {
+        if let Ok(SnapshotPosition { name, position, size }) = found {
             partition.snapshot_id = SnapshotId { end_offset: name.offset.0, epoch: name.epoch.0 };
             partition.size = i64::try_from(size).unwrap_or(i64::MAX);
             partition.position = requested.position;
             let max_bytes = request.max_bytes.max(0);
             attachment = Some(Attachment::Snapshot { name, position, max_bytes });
+
+            // A voter sends no Fetch while it copies a snapshot, so this request counts for check-quorum
+            // instead.
             let replica = ReplicaKey::from_wire(request.replica_id, requested.replica_directory_id);
             if let State::Leader(leader) = &mut self.state {
                 leader.update_check_quorum(replica, &self.config.limits, now);
             }
         }
+
         let response = self.fetch_snapshot_response(topic.name.clone(), partition, context);
         self.respond(context.id, response.into(), attachment);
     }
 
-    /// Returns the id of the requested snapshot, the requested position, and the snapshot's size in bytes.
-    fn find_snapshot(
-        &self,
-        requested: &request::PartitionSnapshot,
-    ) -> Result<(OffsetAndEpoch, u64, u64), ErrorCode> {
+    /// Validates the epoch, the snapshot id and the position of a request.
+    fn find_snapshot(&self, requested: &request::PartitionSnapshot) -> Result<SnapshotPosition, ErrorCode> {
         self.check_is_leader(LeaderEpoch(requested.current_leader_epoch))?;
+
         let name = OffsetAndEpoch {
             epoch: LeaderEpoch(requested.snapshot_id.epoch),
             offset: Offset(requested.snapshot_id.end_offset),
         };
-        let size = self.log.snapshot_size(name).filter(|_| name != OffsetAndEpoch::ZERO);
-        let size = size.ok_or(ErrorCode::SNAPSHOT_NOT_FOUND)?;
+
+        // The bootstrap snapshot is never transferred.
+        if name == OffsetAndEpoch::ZERO {
+            return Err(ErrorCode::SNAPSHOT_NOT_FOUND);
+        }
+        let size = self.log.snapshot_size(name).ok_or(ErrorCode::SNAPSHOT_NOT_FOUND)?;
+
         match u64::try_from(requested.position) {
-            Ok(position) if position < size => Ok((name, position, size)),
+            Ok(position) if position < size => Ok(SnapshotPosition { name, position, size }),
             _ => Err(ErrorCode::POSITION_OUT_OF_RANGE),
         }
     }
@@ -121,11 +143,14 @@ impl Quorum {
         if name == OffsetAndEpoch::ZERO {
             return;
         }
-        // A leader with all committed records has no snapshot that ends before them, and that this log
-        // diverges from.
+
+        // The snapshot would replace the log, and so remove the committed records after its end. A leader
+        // that has those records never sends such a snapshot. `truncate` rejects the offset, and halts the
+        // replica.
         if name.offset < self.committed_end() {
             return self.truncate(name.offset);
         }
+
         if let State::Follower(follower) = &mut self.state {
             follower.fetching = Some(FetchingSnapshot { name, position: 0, is_complete: false });
         }
@@ -143,6 +168,7 @@ impl Quorum {
             position: i64::try_from(fetching.position).unwrap_or(i64::MAX),
             replica_directory_id: local.directory_to_wire(),
         };
+
         FetchSnapshotRequest {
             cluster_id: Some(self.config.cluster_id.clone()),
             replica_id: local.id.0,
@@ -151,10 +177,12 @@ impl Quorum {
         }
     }
 
+    /// Handles a chunk of the snapshot. Returns `true` if the next request to the peer needs no backoff.
     pub(super) fn on_fetch_snapshot_response(&mut self, response: FetchSnapshotResponse, now: Now) -> bool {
         if response.error_code != 0 {
             return false;
         }
+
         let nodes = response.node_endpoints.iter();
         let nodes: Vec<_> = nodes.map(|node| (node.node_id, node.host.clone(), node.port)).collect();
         let topic = response.topics.into_iter().find(|topic| topic.name == METADATA_TOPIC);
@@ -162,13 +190,16 @@ impl Quorum {
         let Some(partition) = partitions.find(|partition| partition.index == METADATA_PARTITION) else {
             return false;
         };
+
         let leader = &partition.current_leader;
         let hint = LeaderHint::new(partition.error_code, leader.leader_epoch, leader.leader_id)
             .with_endpoints(nodes.into_iter(), &self.config.listener);
         if let Some(handled) = self.on_leader_hint(hint, now) {
             return handled;
         }
-        // A leader that has written a corrupt snapshot again may have a shorter file with the same id.
+
+        // `POSITION_OUT_OF_RANGE` also means that the file is gone: a leader that has rewritten a corrupt
+        // snapshot may have a shorter file with the same id.
         let error = ErrorCode::from(partition.error_code);
         let is_deleted = matches!(error, ErrorCode::SNAPSHOT_NOT_FOUND | ErrorCode::POSITION_OUT_OF_RANGE)
             || partition.snapshot_id.end_offset < 0
@@ -176,9 +207,11 @@ impl Quorum {
         if partition.error_code != 0 && !is_deleted {
             return false;
         }
+
         let fetch_timeout = self.config.limits.fetch_timeout;
         let State::Follower(follower) = &mut self.state else { return false };
         follower.on_leader_contact(now, fetch_timeout);
+
         if is_deleted {
             // The leader has replaced the snapshot with a newer one.
             follower.fetching = None;
@@ -196,6 +229,7 @@ impl Quorum {
         };
         let State::Follower(follower) = &mut self.state else { return false };
         let Some(fetching) = &mut follower.fetching else { return true };
+
         let bytes: Bytes = partition.unaligned_records.clone();
         let position = fetching.position;
         let end = position.saturating_add(bytes.len() as u64);
@@ -207,6 +241,7 @@ impl Quorum {
             follower.fetching = None;
             return false;
         }
+
         fetching.position = end;
         fetching.is_complete = i64::try_from(end) == Ok(partition.size);
         let is_last = fetching.is_complete;
@@ -224,14 +259,21 @@ impl Quorum {
     ) {
         let fetch_timeout = self.config.limits.fetch_timeout;
         let State::Follower(follower) = &mut self.state else { return };
-        let Some(fetching) = follower.fetching.take_if(|it| it.is_complete && it.name == name) else {
+        let Some(fetching) =
+            follower.fetching.take_if(|fetching| fetching.is_complete && fetching.name == name)
+        else {
             return;
         };
+
+        // An unreadable snapshot is dropped, and the next fetch starts the transfer again.
         let Some(control) = control else { return };
         follower.on_leader_contact(now, fetch_timeout);
+
+        // The snapshot replaces the whole log, so it must cover every committed record.
         if self.high_watermark.is_some_and(|committed| name.offset < committed) {
             return;
         }
+
         self.log.start_at(name, fetching.position);
         self.membership.start_at_snapshot(name.offset, control);
         planted_bug_hook!(self.faulty_install_snapshot(name));
