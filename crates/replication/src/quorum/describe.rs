@@ -21,6 +21,7 @@ impl Quorum {
         if singleton!(request.topics, topic_name, partition_index).is_none() {
             return unknown_partitions(request);
         }
+
         let State::Leader(leader) = &self.state else {
             let error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
             return with_partition(PartitionData {
@@ -30,6 +31,7 @@ impl Quorum {
                 ..Default::default()
             });
         };
+
         let replica = |progress: &Progress| self.replica_state(progress, now);
         let described = with_partition(PartitionData {
             partition_index: METADATA_PARTITION,
@@ -40,6 +42,7 @@ impl Quorum {
             observers: leader.observers(now).map(replica).collect(),
             ..Default::default()
         });
+
         let nodes = self.membership.voters().voters().map(node).collect();
         DescribeQuorumResponse { nodes, ..described }
     }
@@ -50,6 +53,7 @@ impl Quorum {
         let end_offset = if is_local { Some(self.log.end_offset()) } else { progress.end_offset };
         let last_fetch = if is_local { Some(now.wall) } else { progress.last_fetch.map(|at| at.wall) };
         let last_caught_up = if is_local { Some(now.wall) } else { progress.last_caught_up };
+
         ReplicaState {
             replica_id: progress.key.id.0,
             replica_directory_id: progress.key.directory_to_wire(),

@@ -67,10 +67,12 @@ impl Membership {
     /// section 4.2.2.
     #[must_use]
     pub fn may_be_voter(&self, replica: ReplicaKey, high_watermark: Option<Offset>) -> bool {
+        // Without a high watermark, every voter set in the log may be uncommitted.
         let committed = high_watermark.map_or(BOOTSTRAP_VOTERS_OFFSET, |offset| offset.plus(-1));
         let uncommitted = self.voters.range((Bound::Excluded(committed), Bound::Unbounded));
         let last =
             self.voters.range(..=committed).next_back().map_or(&self.static_voters, |(_, voters)| voters);
+
         uncommitted.map(|(_, voters)| voters).chain([last]).any(|voters| voters.is_voter(replica))
     }
 
@@ -112,6 +114,7 @@ impl Membership {
     }
 }
 
+/// Removes the entries before the one that is in effect at `offset`.
 fn keep_last_at<T>(history: &mut BTreeMap<Offset, T>, offset: Offset) {
     if let Some((&last, _)) = history.range(..=offset).next_back() {
         *history = history.split_off(&last);

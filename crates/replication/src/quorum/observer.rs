@@ -35,22 +35,29 @@ impl Quorum {
     /// Returns the membership request that this follower needs to send, if any.
     pub(super) fn membership_request(&self) -> Option<Request> {
         let State::Follower(follower) = &self.state else { return None };
+
+        // The voters in a log that has lost records may be outdated.
         if self.has_lost_records() {
             return None;
         }
+
         let local = &self.config.local;
         let voters = self.membership.voters();
         let version = self.membership.kraft_version();
+
         if voters.is_voter(local.key) {
             let is_outdated = match version {
                 KRaftVersion::Reconfigurable => voters.updated_with(local).is_some(),
                 KRaftVersion::Static => !follower.has_updated_leader,
             };
-            return is_outdated.then(|| self.update_voter_request().into());
+            return if is_outdated { Some(self.update_voter_request().into()) } else { None };
         }
+
         if !self.is_joining() {
             return None;
         }
+
+        // A node has only one entry, so that of its previous directory must be removed first.
         match voters.voter(local.key.id) {
             Some(former) => Some(self.remove_voter_request(former).into()),
             None => Some(self.add_voter_request().into()),
@@ -64,6 +71,7 @@ impl Quorum {
             host: at.host.clone(),
             port: at.port,
         };
+
         UpdateRaftVoterRequest {
             cluster_id: Some(self.config.cluster_id.clone()),
             current_leader_epoch: self.election.epoch.0,
@@ -84,6 +92,7 @@ impl Quorum {
             host: at.host.clone(),
             port: at.port,
         };
+
         AddRaftVoterRequest {
             cluster_id: Some(self.config.cluster_id.clone()),
             timeout_ms: i32::try_from(self.config.limits.request_timeout.as_millis()).unwrap_or(i32::MAX),
@@ -103,10 +112,13 @@ impl Quorum {
         }
     }
 
+    /// Handles an UpdateRaftVoter response. Returns `true` if the next request to the peer needs no backoff.
     pub(super) fn on_update_voter_response(&mut self, response: &UpdateRaftVoterResponse, now: Now) -> bool {
         let current = &response.current_leader;
         let mut hint = LeaderHint::new(response.error_code, current.leader_epoch, current.leader_id);
-        if let (false, Ok(port)) = (current.host.is_empty(), u16::try_from(current.port)) {
+        if !current.host.is_empty()
+            && let Ok(port) = u16::try_from(current.port)
+        {
             let listener = self.config.listener.clone();
             let host = current.host.clone();
             hint.endpoints = vec![VoterEndpoint { listener, host, port }];
@@ -114,10 +126,12 @@ impl Quorum {
         if let Some(handled) = self.on_leader_hint(hint, now) {
             return handled;
         }
+
+        // A leader that does not support the request is not sent it again.
         let error = ErrorCode::from(response.error_code);
         let is_done = error == ErrorCode::NONE || error == ErrorCode::UNSUPPORTED_VERSION;
         let fetch_timeout = self.config.limits.fetch_timeout;
-        if let (State::Follower(follower), true) = (&mut self.state, is_done) {
+        if is_done && let State::Follower(follower) = &mut self.state {
             follower.has_updated_leader = true;
             follower.on_leader_contact(now, fetch_timeout);
         }
@@ -142,6 +156,7 @@ impl Quorum {
             ErrorCode::VOTER_NOT_FOUND,
         ]
         .contains(&ErrorCode::from(error));
+
         let fetch_timeout = self.config.limits.fetch_timeout;
         if let State::Follower(follower) = &mut self.state {
             follower.update_voter_at = now.mono + fetch_timeout;

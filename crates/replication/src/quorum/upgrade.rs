@@ -55,17 +55,21 @@ impl Quorum {
         if epoch != self.election.epoch {
             return Err(UpgradeError::NotLeader { epoch });
         }
+
         if version < current {
             return Err(UpgradeError::Downgrade { from: current.level(), to: version.level() });
         }
         if version == current || leader.is_voters_record_pending {
             return Ok(false);
         }
+
+        // A dynamic voter set needs the directory of every voter, which only the voter's own report provides.
         let voters = leader.in_memory_voters.as_ref().unwrap_or_else(|| self.membership.voters());
         let is_unknown = |voter: &&super::Voter| voter.key.directory_id.is_none() || !voter.supports(version);
         if let Some(voter) = voters.voters().find(is_unknown) {
             return Err(UpgradeError::Unsupported { voter: voter.key.id.0, to: version.level() });
         }
+
         if !validate_only {
             let records = ControlRecord::membership(version, voters).to_vec();
             self.append_membership(records);

@@ -38,10 +38,18 @@ const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(3600);
 pub(super) struct VoterChange {
     /// The request that waits for the commit, or `None` if its response has been sent.
     request: Option<RequestId>,
+    /// The time at which the request fails with `REQUEST_TIMED_OUT`.
     deadline: Monotonic,
     kind: Kind,
     /// Offset of the record, once it is in the log.
     offset: Option<Offset>,
+}
+
+impl VoterChange {
+    /// Returns `true` if the change waits for the ApiVersions response of node `id`.
+    fn is_checking(&self, id: BrokerId) -> bool {
+        matches!(&self.kind, Kind::CheckingVersions(new_voter) if new_voter.key.id == id)
+    }
 }
 
 #[derive(Debug)]
@@ -57,6 +65,7 @@ enum Kind {
 struct NewVoter {
     key: ReplicaKey,
     endpoints: Vec<VoterEndpoint>,
+    /// Whether the response waits for the commit, or is sent as soon as the voter qualifies (KIP-1186).
     ack_when_committed: bool,
 }
 
@@ -81,6 +90,8 @@ impl Quorum {
         }
     }
 
+    /// Validates an AddRaftVoter request, and asks the new voter for its supported versions. The change
+    /// continues in [`Self::on_api_versions_response`].
     fn begin_adding(
         &mut self,
         request: &AddRaftVoterRequest,
@@ -88,10 +99,12 @@ impl Quorum {
         now: Now,
     ) -> Result<(), Rejection> {
         self.check_change(request.cluster_id.as_deref())?;
+
         let key = ReplicaKey::from_wire(request.voter_id, request.voter_directory_id);
         if request.voter_id < 0 || key.directory_id.is_none() {
             return Err((ErrorCode::INVALID_REQUEST, "a voter needs a node id and a directory id".into()));
         }
+
         let endpoint = |at: &ottla_protocol::messages::add_raft_voter_request::Listener| VoterEndpoint {
             listener: at.name.clone(),
             host: at.host.clone(),
@@ -102,16 +115,19 @@ impl Quorum {
             let message = format!("the request has no endpoint for listener {}", self.config.listener);
             return Err((ErrorCode::INVALID_REQUEST, message));
         };
+
         let voters = self.check_voters_can_change(now)?;
         if voters.voter(key.id).is_some() {
             return Err((ErrorCode::DUPLICATE_VOTER, format!("node {} is already a voter", key.id)));
         }
+
         let Ok(correlation_id) = self.connections.begin(to.id, now.mono) else {
             return Err((
                 ErrorCode::REQUEST_TIMED_OUT,
                 format!("node {} has another request in flight", key.id),
             ));
         };
+
         let new_voter = NewVoter { key, endpoints, ack_when_committed: request.ack_when_committed };
         self.set_voter_change(VoterChange {
             request: Some(context.id),
@@ -119,6 +135,7 @@ impl Quorum {
             kind: Kind::CheckingVersions(Box::new(new_voter)),
             offset: None,
         });
+
         let request = ApiVersionsRequest {
             client_software_name: "ottla".into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
@@ -136,17 +153,19 @@ impl Quorum {
         now: Now,
     ) -> bool {
         let State::Leader(leader) = &mut self.state else { return true };
-        let is_checking = |change: &mut VoterChange| matches!(&change.kind, Kind::CheckingVersions(new_voter) if new_voter.key.id == source);
+        let is_checking = |change: &mut VoterChange| change.is_checking(source);
         let Some(mut change) = leader.voter_change.take_if(is_checking) else { return true };
         let Kind::CheckingVersions(new_voter) = std::mem::replace(&mut change.kind, Kind::Adding) else {
             return true;
         };
+
+        let ack_when_committed = new_voter.ack_when_committed;
         match self.validate_new_voter(*new_voter, response, now) {
             Err((error, message)) => {
                 self.finish_voter_change(&change, error, Some(message));
                 response.error_code == 0
             }
-            Ok((voters, ack_when_committed)) => {
+            Ok(voters) => {
                 if !ack_when_committed && let Some(id) = change.request.take() {
                     self.respond(id, AddRaftVoterResponse::default().into(), None);
                 }
@@ -157,20 +176,22 @@ impl Quorum {
         }
     }
 
-    /// Checks that the new voter qualifies. Returns the extended voter set, and whether the response waits
-    /// for the commit.
+    /// Checks that the new voter supports the `kraft.version` and has caught up. Returns the extended voter
+    /// set.
     fn validate_new_voter(
         &self,
         new_voter: NewVoter,
         response: &ApiVersionsResponse,
         now: Now,
-    ) -> Result<(VoterSet, bool), Rejection> {
-        let NewVoter { key, endpoints, ack_when_committed } = new_voter;
+    ) -> Result<VoterSet, Rejection> {
+        let NewVoter { key, endpoints, .. } = new_voter;
         if response.error_code != 0 {
             let message =
                 format!("ApiVersions request to node {} failed with error {}", key.id, response.error_code);
             return Err((ErrorCode::REQUEST_TIMED_OUT, message));
         }
+
+        // A node that does not list the feature supports only level 0.
         let range = response.supported_features.iter().find(|feature| feature.name == KRAFT_VERSION_FEATURE);
         let kraft_versions = range.map_or((0, 0), |range| (range.min_version, range.max_version));
         let voter = Voter { key, endpoints, kraft_versions };
@@ -185,6 +206,9 @@ impl Quorum {
             );
             return Err((ErrorCode::INVALID_REQUEST, message));
         }
+
+        // The new voter counts toward the majority at once, so one that is far behind could stall all
+        // commits.
         let State::Leader(leader) = &self.state else {
             return Err((ErrorCode::NOT_LEADER_OR_FOLLOWER, "this node is no longer the leader".into()));
         };
@@ -196,8 +220,9 @@ impl Quorum {
         if !has_caught_up {
             return Err((ErrorCode::REQUEST_TIMED_OUT, format!("node {} has not caught up yet", key.id)));
         }
+
         match self.membership.voters().with_added(voter) {
-            Some(voters) => Ok((voters, ack_when_committed)),
+            Some(voters) => Ok(voters),
             None => Err((ErrorCode::DUPLICATE_VOTER, format!("node {} is already a voter", key.id))),
         }
     }
@@ -219,6 +244,7 @@ impl Quorum {
         }
     }
 
+    /// Validates a RemoveRaftVoter request, and appends the voter set without that voter.
     fn begin_removing(
         &mut self,
         request: &RemoveRaftVoterRequest,
@@ -226,15 +252,18 @@ impl Quorum {
         now: Now,
     ) -> Result<(), Rejection> {
         self.check_change(request.cluster_id.as_deref())?;
+
         let key = ReplicaKey::from_wire(request.voter_id, request.voter_directory_id);
         if request.voter_id < 0 || key.directory_id.is_none() {
             return Err((ErrorCode::INVALID_REQUEST, "a voter needs a node id and a directory id".into()));
         }
+
         let Some(voters) = self.check_voters_can_change(now)?.with_removed(key) else {
             let message =
                 format!("node {} with this directory id is not a voter, or is the last voter", key.id);
             return Err((ErrorCode::VOTER_NOT_FOUND, message));
         };
+
         self.set_voter_change(VoterChange {
             request: Some(context.id),
             deadline: now.mono + self.config.limits.request_timeout,
@@ -251,6 +280,7 @@ impl Quorum {
             let message = format!("this is the cluster {local_id}, not {}", cluster_id.unwrap_or_default());
             return Err((ErrorCode::INCONSISTENT_CLUSTER_ID, message));
         }
+
         let reject = |error: ErrorCode| (error, error.message().to_string());
         self.check_is_leader(self.election.epoch).map_err(reject)
     }
@@ -258,11 +288,13 @@ impl Quorum {
     /// Checks that no voter change is pending and that this leader has committed a record of its epoch.
     /// Returns the high watermark.
     pub(super) fn check_no_pending_change(&mut self, now: Now) -> Result<Offset, Rejection> {
+        // A change that has timed out must not block this one.
         self.poll_voter_change(now);
         let State::Leader(leader) = &self.state else {
             let error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
             return Err((error, error.message().to_string()));
         };
+
         let wait = |message: &str| Err((ErrorCode::REQUEST_TIMED_OUT, message.to_string()));
         planted_bug_hook!(self.faulty_check_no_pending_change());
         if leader.voter_change.is_some() || leader.is_voters_record_pending {
@@ -277,11 +309,13 @@ impl Quorum {
     /// Checks that the voter set can be changed now, and returns it.
     pub(super) fn check_voters_can_change(&mut self, now: Now) -> Result<&VoterSet, Rejection> {
         let high_watermark = self.check_no_pending_change(now)?;
+
         let version = self.membership.kraft_version();
         if version == KRaftVersion::Static {
             let message = format!("voters cannot change under kraft.version {}", version.level());
             return Err((ErrorCode::UNSUPPORTED_VERSION, message));
         }
+
         if self.membership.voters_offset().is_none_or(|offset| offset >= high_watermark) {
             let message = "the current voter set is not committed yet".to_string();
             return Err((ErrorCode::REQUEST_TIMED_OUT, message));
@@ -324,6 +358,8 @@ impl Quorum {
         if let Some(change) = leader.voter_change.take_if(is_done) {
             self.finish_voter_change(&change, ErrorCode::NONE, None);
         }
+
+        // A leader that removes itself leads until the removal is committed.
         let is_committed = self.membership.voters_offset().is_some_and(|offset| offset < high_watermark);
         if is_committed && !self.is_voter() {
             self.resign(now);
@@ -333,7 +369,7 @@ impl Quorum {
     /// Fails the pending change if `source` is the voter that is being added.
     pub(super) fn on_voter_unreachable(&mut self, source: BrokerId) {
         let State::Leader(leader) = &mut self.state else { return };
-        let is_checking = |change: &mut VoterChange| matches!(&change.kind, Kind::CheckingVersions(new_voter) if new_voter.key.id == source);
+        let is_checking = |change: &mut VoterChange| change.is_checking(source);
         if let Some(change) = leader.voter_change.take_if(is_checking) {
             let message = format!("node {source} cannot be reached");
             self.finish_voter_change(&change, ErrorCode::REQUEST_TIMED_OUT, Some(message));
@@ -350,6 +386,8 @@ impl Quorum {
         leader.voter_change.as_ref().map_or(Monotonic::NEVER, |change| change.deadline)
     }
 
+    /// Sends the response to the request of `change`, unless it has been sent. Without a `message`, an error
+    /// has its default one.
     pub(super) fn finish_voter_change(
         &mut self,
         change: &VoterChange,
@@ -357,9 +395,11 @@ impl Quorum {
         message: Option<String>,
     ) {
         let Some(id) = change.request else { return };
+
         let default = error.is_error().then(|| error.message().to_string());
         let error_message = message.or(default);
         let error_code = error.into();
+
         let response = match change.kind {
             Kind::Removing => {
                 RemoveRaftVoterResponse { error_code, error_message, ..Default::default() }.into()

@@ -23,6 +23,7 @@ impl Quorum {
         now: Now,
     ) -> UpdateRaftVoterResponse {
         let error = self.update_voter(request, now).err().unwrap_or(ErrorCode::NONE);
+
         let leader = leader_endpoint(self.election.leader, self.leader_endpoints(), &context.listener);
         let (host, port) = leader.map_or((String::new(), 0), |(_, at)| (at.host.clone(), i32::from(at.port)));
         let leader_id = self.leader_id_on_wire();
@@ -33,11 +34,13 @@ impl Quorum {
         }
     }
 
+    /// Validates a voter's report, and appends it or keeps it in memory, depending on the `kraft.version`.
     fn update_voter(&mut self, request: &UpdateRaftVoterRequest, now: Now) -> Result<(), ErrorCode> {
         if !self.has_valid_cluster_id(request.cluster_id.as_deref()) {
             return Err(ErrorCode::INCONSISTENT_CLUSTER_ID);
         }
         self.check_is_leader(LeaderEpoch(request.current_leader_epoch))?;
+
         let key = ReplicaKey::from_wire(request.voter_id, request.voter_directory_id);
         let range = &request.kraft_version_feature;
         let endpoint =
@@ -47,6 +50,7 @@ impl Quorum {
             endpoints: request.listeners.iter().map(endpoint).collect(),
             kraft_versions: (range.min_supported_version, range.max_supported_version),
         };
+
         let is_valid = request.voter_id >= 0
             && key.directory_id.is_some()
             && self.destination(key.id, &voter.endpoints).is_some()
@@ -55,6 +59,7 @@ impl Quorum {
         if !is_valid {
             return Err(ErrorCode::INVALID_REQUEST);
         }
+
         match self.membership.kraft_version() {
             KRaftVersion::Reconfigurable => {
                 let voters = self.check_voters_can_change(now).map_err(|(error, _)| error)?;
@@ -75,6 +80,9 @@ impl Quorum {
                 leader.in_memory_voters = Some(updated.ok_or(ErrorCode::VOTER_NOT_FOUND)?);
             }
         }
+
+        // The request names this leader's epoch, so it shows, like a fetch, that the voter follows this
+        // leader.
         if let State::Leader(leader) = &mut self.state {
             leader.update_check_quorum(key, &self.config.limits, now);
         }

@@ -208,6 +208,7 @@ impl VoterSet {
         if !is_present || self.count() < 2 {
             return None;
         }
+
         let mut rest = self.clone();
         rest.voters.remove(&replica.id);
         Some(rest)
