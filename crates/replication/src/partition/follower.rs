@@ -29,7 +29,7 @@ pub struct LogBounds {
 #[must_use]
 pub fn begin(log: &LogBounds) -> Option<Offset> {
     let is_comparable = log.latest_epoch.is_some() || log.log_start == log.log_end;
-    (!is_comparable && log.high_watermark < log.log_end).then_some(log.high_watermark)
+    if !is_comparable && log.high_watermark < log.log_end { Some(log.high_watermark) } else { None }
 }
 
 /// Returns the offset to truncate a divergent log to. `leader` is the leader's end of the last epoch that
@@ -46,6 +46,7 @@ pub fn truncation(leader: EpochEnd, own: Option<EpochEnd>, log_end: Offset) -> O
         Some(own) if own.epoch < leader.epoch => own.end_offset,
         Some(own) => own.end_offset.min(leader.end_offset),
     };
+
     shared.min(log_end).max(Offset::ZERO)
 }
 

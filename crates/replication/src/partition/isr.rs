@@ -52,11 +52,15 @@ impl InSyncReplicas {
         self.proposal.is_some()
     }
 
-    /// Proposes a new ISR. Panics if a change is pending.
+    /// Proposes a new ISR, unless `members` equals the committed one. Panics if a change is pending.
     pub fn propose(&mut self, members: Vec<(BrokerId, BrokerEpoch)>) {
         assert!(self.proposal.is_none(), "an ISR change is already pending");
+
+        // The leader adds one follower at a time, and never removes itself.
         let is_new = |(member, _): &&(BrokerId, BrokerEpoch)| !self.committed.contains(member);
+        debug_assert!(members.iter().filter(is_new).count() <= 1, "a proposal adds at most one follower");
         debug_assert!(members.len() > members.iter().filter(is_new).count(), "a proposal keeps the leader");
+
         if !members.iter().map(|(member, _)| member).eq(&self.committed) {
             self.proposal = Some(Proposal { members, phase: Phase::Unsent });
         }
@@ -84,7 +88,9 @@ impl InSyncReplicas {
     /// Marks the in-flight proposal as outdated, to be resolved by the next metadata update. If that update
     /// arrived first, any unsent proposal is a newer one and is not affected.
     pub fn mark_outdated(&mut self) {
-        if let Some(proposal) = self.proposal.as_mut().filter(|proposal| proposal.phase == Phase::InFlight) {
+        if let Some(proposal) = &mut self.proposal
+            && proposal.phase == Phase::InFlight
+        {
             proposal.phase = Phase::Outdated;
         }
     }

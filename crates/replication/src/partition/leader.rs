@@ -542,6 +542,9 @@ impl Leader {
 
         let mut committed = self.synced_end.map_or(self.log_end, |synced| synced.min(self.log_end));
         for follower in &self.followers {
+            debug_assert_ne!(follower.id, self.local, "the leader is not its own follower");
+            debug_assert!(follower.log_end <= self.log_end, "a follower's log is a prefix of the leader's");
+
             // Also wait for a caught-up follower outside the ISR. Otherwise it could never reach the high
             // watermark of a busy leader.
             let is_awaited = || {
