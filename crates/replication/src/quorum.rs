@@ -85,6 +85,7 @@ pub use effect::{Effect, Fault, Input};
 pub use election_state::{ElectionState, ElectionStateError};
 pub use log_state::{EpochStart, LogState, OffsetAndEpoch, SyncPoint, Validity};
 pub use lost_records::FormerLog;
+use lost_records::LostRecords;
 pub use membership::{BOOTSTRAP_VOTERS_OFFSET, Membership};
 use outbox::Outbox;
 pub use planted::Bug;
@@ -120,14 +121,9 @@ pub struct Quorum {
     state: State,
     /// Offset below which all records are known to be committed. Never decreases.
     high_watermark: Option<Offset>,
-    /// See [`Self::load_committed`].
-    committed_at_start: OffsetAndEpoch,
-    /// See [`Self::load_former_log`].
-    former_log: Option<FormerLog>,
+    lost_records: LostRecords,
     /// The last epoch that another process with this id was said to lead, and when that was first reported.
     foreign_epoch: Option<(LeaderEpoch, Monotonic)>,
-    /// See [`Self::is_caught_up`].
-    is_caught_up: bool,
     /// The nodes that have ever registered as controllers, as reported by the host.
     controllers: BTreeSet<BrokerId>,
     /// See [`Self::last_leader_contact`].
@@ -179,10 +175,9 @@ impl Quorum {
             election: durable.unwrap_or(ElectionState::FIRST),
             state: State::unattached(Monotonic::NEVER),
             high_watermark: None,
-            committed_at_start: OffsetAndEpoch::ZERO,
-            former_log: None,
+            lost_records: LostRecords::new(),
             foreign_epoch: None,
-            is_caught_up: false,
+
             controllers: BTreeSet::new(),
             last_leader_contact: None,
             last_contact_epoch: LeaderEpoch::UNKNOWN,
@@ -213,7 +208,7 @@ impl Quorum {
     /// them. If its log has lost some, it starts no election, and votes as if it had them, until it has
     /// caught up.
     pub fn load_committed(&mut self, end: OffsetAndEpoch) {
-        self.committed_at_start = end;
+        self.lost_records.load_committed(end);
     }
 
     /// Adds nodes that have registered as controllers. They may be, or may have been, voters without this
@@ -256,11 +251,6 @@ impl Quorum {
             }
             Input::Resign(epoch) => self.on_resign(epoch, now),
             Input::Shutdown => self.is_shutting_down = true,
-        }
-
-        if self.is_caught_up {
-            // This frees the salvaged batches.
-            self.former_log = None;
         }
 
         self.poll(now);
@@ -345,7 +335,7 @@ impl Quorum {
     /// record that was committed before this replica started.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
-        self.is_caught_up
+        self.lost_records.is_caught_up()
     }
 
     /// Returns the history of voter sets and `kraft.version` levels.
@@ -571,7 +561,7 @@ impl Quorum {
         let current = self.high_watermark.unwrap_or(Offset::ZERO).max(self.log.start_offset());
 
         // An earlier run may have known more to be committed, but the log may have lost some of that.
-        current.max(self.committed_at_start.offset.min(self.log.end_offset()))
+        current.max(self.lost_records.committed_at_start().min(self.log.end_offset()))
     }
 
     /// Returns the address of the voter on node `id`.

@@ -199,8 +199,8 @@ impl Quorum {
 
         if self.config.bootstrap_servers.is_empty() {
             // The voter set may have changed, and may no longer contain this replica.
-            let voters = super::bootstrap_servers(&self.config, self.latest_known_voters());
-            self.connections.set_bootstrap(voters);
+            let voters = self.lost_records.former_voters(&self.log).unwrap_or(self.membership.voters());
+            self.connections.set_bootstrap(super::bootstrap_servers(&self.config, voters));
         }
 
         let to = match self.connections.ready_bootstrap_server(&mut self.random, now.mono) {
@@ -319,12 +319,7 @@ impl Quorum {
         // The response may have had room for only some of the committed records.
         let log_end = self.log.end_offset();
         self.advance_high_watermark(high_watermark.min(log_end));
-
-        self.is_caught_up |= high_watermark <= log_end;
-        if self.is_caught_up && log_end < self.committed_at_start.offset {
-            // The lost records are gone from the whole quorum, and others will take their offsets.
-            self.committed_at_start = OffsetAndEpoch::ZERO;
-        }
+        self.lost_records.on_leader_high_watermark(high_watermark, log_end);
     }
 
     /// Truncates the log to the point at which it diverges from the leader's.

@@ -332,7 +332,7 @@ impl Quorum {
         }
 
         leader.high_watermark = Some(offset);
-        self.is_caught_up = true;
+        self.lost_records.on_caught_up();
         self.advance_high_watermark(offset);
         self.on_committed(offset, now);
     }

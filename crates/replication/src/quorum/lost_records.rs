@@ -11,9 +11,10 @@
 use bytes::Bytes;
 use ottla_protocol::record::batches;
 use ottla_protocol::time::Now;
+use ottla_protocol::types::Offset;
 
 use super::Quorum;
-use super::log_state::{OffsetAndEpoch, Validity};
+use super::log_state::{LogState, OffsetAndEpoch, Validity};
 use super::role::State;
 use super::rpc::Attachment;
 use super::voters::VoterSet;
@@ -32,6 +33,108 @@ pub struct FormerLog {
     pub salvaged: Bytes,
 }
 
+/// The evidence from earlier runs of the records that this replica has had. The log has lost records while it
+/// ends before them.
+///
+/// Invariant: a replica that has caught up with a leader stays caught up. It has no lost records, and keeps no
+/// former log.
+#[derive(Debug)]
+pub(super) struct LostRecords {
+    /// See [`Quorum::load_committed`].
+    committed_at_start: OffsetAndEpoch,
+    /// See [`Quorum::load_former_log`].
+    former_log: Option<FormerLog>,
+    /// See [`Quorum::is_caught_up`].
+    is_caught_up: bool,
+}
+
+impl LostRecords {
+    pub(super) fn new() -> Self {
+        Self { committed_at_start: OffsetAndEpoch::ZERO, former_log: None, is_caught_up: false }
+    }
+
+    pub(super) fn load_committed(&mut self, end: OffsetAndEpoch) {
+        self.committed_at_start = end;
+    }
+
+    fn load_former_log(&mut self, former: FormerLog) {
+        assert!(!self.is_caught_up, "a replica cannot catch up before it starts");
+        self.former_log = Some(former);
+    }
+
+    /// Returns the end offset of the records that an earlier run knew to be committed. It may be above the log
+    /// end.
+    pub(super) fn committed_at_start(&self) -> Offset {
+        self.committed_at_start.offset
+    }
+
+    pub(super) fn is_caught_up(&self) -> bool {
+        self.is_caught_up
+    }
+
+    /// Returns the end of the records that `log` has lost and not fetched again, if there are any.
+    pub(super) fn end(&self, log: &LogState) -> Option<OffsetAndEpoch> {
+        // A leader's high watermark covers every record that an earlier acknowledgement has helped to commit.
+        if self.is_caught_up {
+            debug_assert!(self.former_log.is_none(), "a replica that has caught up keeps no former log");
+            return None;
+        }
+
+        let committed = Some(self.committed_at_start).filter(|end| log.end_offset() < end.offset);
+        let former = self.former_log.as_ref().map(|former| former.end).filter(|end| log.end() < *end);
+        committed.max(former)
+    }
+
+    /// Returns the voters of the former log, if they are known and may be newer than those of `log`.
+    pub(super) fn former_voters(&self, log: &LogState) -> Option<&VoterSet> {
+        let former = self.former_log.as_ref()?;
+        if self.end(log).is_some() && former.voters.count() > 0 { Some(&former.voters) } else { None }
+    }
+
+    /// Records that the log has all committed records, and frees the salvaged batches.
+    pub(super) fn on_caught_up(&mut self) {
+        self.is_caught_up = true;
+        self.former_log = None;
+    }
+
+    /// Handles the high watermark of a leader. The local log is a prefix of that leader's, and ends at
+    /// `log_end`.
+    pub(super) fn on_leader_high_watermark(&mut self, high_watermark: Offset, log_end: Offset) {
+        if high_watermark <= log_end {
+            self.on_caught_up();
+        }
+
+        // The lost records are gone from the whole quorum, and others will take their offsets.
+        if self.is_caught_up && log_end < self.committed_at_start.offset {
+            self.committed_at_start = OffsetAndEpoch::ZERO;
+        }
+    }
+
+    /// Returns the salvaged batches that continue a log with this `end`, if the former log had the same
+    /// records before them.
+    fn salvaged_continuation(&self, end: OffsetAndEpoch) -> Option<Bytes> {
+        let salvaged = &self.former_log.as_ref()?.salvaged;
+
+        let mut position = 0;
+        let mut epoch_before = None;
+        for batch in batches(salvaged).map_while(Result::ok) {
+            let header = batch.header();
+            if header.base_offset >= end.offset {
+                // Two logs are equal up to an offset if both are prefixes of the same leader's log, or if
+                // that offset is committed in both.
+                let is_same_history = epoch_before.unwrap_or(header.leader_epoch) == end.epoch
+                    || end.offset <= self.committed_at_start.offset;
+                let is_continuation = header.base_offset == end.offset && is_same_history;
+                return if is_continuation { Some(salvaged.slice(position..)) } else { None };
+            }
+
+            position += header.size_bytes;
+            epoch_before = Some(header.leader_epoch);
+        }
+        None
+    }
+}
+
 impl Quorum {
     /// Loads the remains of the log from before it was shortened. The host must keep them across restarts,
     /// until [`Self::has_lost_records`] is `false` and the log is synced.
@@ -39,13 +142,13 @@ impl Quorum {
     /// Panics after [`Input::Start`](super::Input::Start).
     pub fn load_former_log(&mut self, former: FormerLog) {
         assert!(!self.is_started, "the former log must be loaded before Input::Start");
-        self.former_log = Some(former);
+        self.lost_records.load_former_log(former);
     }
 
     /// Returns `true` while the log lacks records that this replica has had. Its voters may be outdated then.
     #[must_use]
     pub fn has_lost_records(&self) -> bool {
-        self.lost_end().is_some()
+        self.lost_records.end(&self.log).is_some()
     }
 
     /// Returns `true` if this replica is known to be the only voter.
@@ -53,26 +156,6 @@ impl Quorum {
     pub fn is_only_voter(&self) -> bool {
         // The first records of a quorum that has grown name only the node that has formed it.
         !self.has_lost_records() && self.membership.voters().is_only_voter(self.config.local.key)
-    }
-
-    /// Returns the end of the records that this replica has lost and not fetched again, if there are any.
-    pub(super) fn lost_end(&self) -> Option<OffsetAndEpoch> {
-        // A leader's high watermark covers every record that an earlier acknowledgement has helped to commit.
-        if self.is_caught_up {
-            return None;
-        }
-
-        let committed = Some(self.committed_at_start).filter(|end| self.log.end_offset() < end.offset);
-        let former = self.former_log.as_ref().map(|former| former.end).filter(|end| self.log.end() < *end);
-        committed.max(former)
-    }
-
-    /// Returns the latest voters that this replica has seen.
-    pub(super) fn latest_known_voters(&self) -> &VoterSet {
-        match &self.former_log {
-            Some(former) if self.has_lost_records() && former.voters.count() > 0 => &former.voters,
-            _ => self.membership.voters(),
-        }
     }
 
     /// Stops counting a silent leader as alive. Other voters do so by starting a pre-vote. Without this, a
@@ -110,32 +193,8 @@ impl Quorum {
         }
 
         self.append_fetched(committed);
-        if let Some(salvaged) = self.salvaged_continuation() {
+        if let Some(salvaged) = self.lost_records.salvaged_continuation(self.log.end()) {
             self.append_fetched(&salvaged);
         }
-    }
-
-    /// Returns the salvaged batches from the log end on, if the former log had the same records before them.
-    fn salvaged_continuation(&self) -> Option<Bytes> {
-        let salvaged = &self.former_log.as_ref()?.salvaged;
-        let end = self.log.end();
-
-        let mut position = 0;
-        let mut epoch_before = None;
-        for batch in batches(salvaged).map_while(Result::ok) {
-            let header = batch.header();
-            if header.base_offset >= end.offset {
-                // Two logs are equal up to an offset if both are prefixes of the same leader's log, or if
-                // that offset is committed in both.
-                let is_same_history = epoch_before.unwrap_or(header.leader_epoch) == end.epoch
-                    || end.offset <= self.committed_at_start.offset;
-                let is_continuation = header.base_offset == end.offset && is_same_history;
-                return if is_continuation { Some(salvaged.slice(position..)) } else { None };
-            }
-
-            position += header.size_bytes;
-            epoch_before = Some(header.leader_epoch);
-        }
-        None
     }
 }

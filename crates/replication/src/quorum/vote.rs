@@ -93,13 +93,13 @@ impl Quorum {
     /// Returns `true` if another process has led with this replica's id while this one ran, and this log
     /// lacks the records that it has committed.
     fn may_be_replaced(&self) -> bool {
-        self.is_caught_up && self.foreign_epoch.is_some_and(|(epoch, _)| self.log.end().epoch < epoch)
+        self.is_caught_up() && self.foreign_epoch.is_some_and(|(epoch, _)| self.log.end().epoch < epoch)
     }
 
     /// Returns `true` if a log that ends at `last` is at least as up to date as the local one.
     fn is_up_to_date(&self, last: OffsetAndEpoch) -> bool {
         planted_bug_hook!(self.faulty_is_up_to_date());
-        last >= self.log.end() && self.lost_end().is_none_or(|end| last >= end)
+        last >= self.log.end() && self.lost_records.end(&self.log).is_none_or(|end| last >= end)
     }
 
     /// Returns `true` if this replica may give `candidate` its binding vote in the current epoch.
