@@ -57,6 +57,7 @@ mod log_state;
 mod lost_records;
 mod membership;
 mod observer;
+mod other_leaders;
 mod outbox;
 mod planted;
 mod resign;
@@ -87,6 +88,7 @@ pub use log_state::{EpochStart, LogState, OffsetAndEpoch, SyncPoint, Validity};
 pub use lost_records::FormerLog;
 use lost_records::LostRecords;
 pub use membership::{BOOTSTRAP_VOTERS_OFFSET, Membership};
+use other_leaders::{ForeignEpoch, LeaderContacts};
 use outbox::Outbox;
 pub use planted::Bug;
 pub use role::Role;
@@ -122,16 +124,10 @@ pub struct Quorum {
     /// Offset below which all records are known to be committed. Never decreases.
     high_watermark: Option<Offset>,
     lost_records: LostRecords,
-    /// The last epoch that another process with this id was said to lead, and when that was first reported.
-    foreign_epoch: Option<(LeaderEpoch, Monotonic)>,
+    foreign_epoch: ForeignEpoch,
     /// The nodes that have ever registered as controllers, as reported by the host.
     controllers: BTreeSet<BrokerId>,
-    /// See [`Self::last_leader_contact`].
-    last_leader_contact: Option<(BrokerId, Monotonic)>,
-    /// The epoch of `last_leader_contact`.
-    last_contact_epoch: LeaderEpoch,
-    /// See [`Self::predecessor`].
-    predecessor: Option<BrokerId>,
+    leader_contacts: LeaderContacts,
     /// The start of this replica's latest candidacy.
     candidate_since: Monotonic,
     /// The longest recent waits for a fetch response, from which the suspicion timeout is derived.
@@ -176,12 +172,10 @@ impl Quorum {
             state: State::unattached(Monotonic::NEVER),
             high_watermark: None,
             lost_records: LostRecords::new(),
-            foreign_epoch: None,
+            foreign_epoch: ForeignEpoch::default(),
 
             controllers: BTreeSet::new(),
-            last_leader_contact: None,
-            last_contact_epoch: LeaderEpoch::UNKNOWN,
-            predecessor: None,
+            leader_contacts: LeaderContacts::default(),
             candidate_since: Monotonic(0),
             leader_gaps: Gaps::default(),
             suspected_until: Monotonic(0),
@@ -302,14 +296,14 @@ impl Quorum {
     /// to `None` when this replica's own leadership ends.
     #[must_use]
     pub fn last_leader_contact(&self) -> Option<(BrokerId, Monotonic)> {
-        self.last_leader_contact
+        self.leader_contacts.last()
     }
 
     /// Returns the last leader before this replica's latest leadership that may have committed a record, if
     /// this replica has fetched from it.
     #[must_use]
     pub fn predecessor(&self) -> Option<BrokerId> {
-        self.predecessor
+        self.leader_contacts.predecessor()
     }
 
     /// Returns the endpoints of the current leader, or an empty slice if they are unknown.
@@ -714,11 +708,8 @@ impl Quorum {
             return false;
         }
 
-        let since =
-            self.foreign_epoch.filter(|(known, _)| *known == epoch).map_or(now.mono, |(_, since)| since);
-        self.foreign_epoch = Some((epoch, since));
-
-        now.mono.since(since) > self.config.limits.fetch_timeout * REPLACED_FETCH_TIMEOUTS
+        let reported_for = self.foreign_epoch.on_report(epoch, now.mono);
+        reported_for > self.config.limits.fetch_timeout * REPLACED_FETCH_TIMEOUTS
     }
 
     /// Handles the information that `epoch` has started, and is led by `leader` if that is `Some`. Returns

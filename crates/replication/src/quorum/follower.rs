@@ -306,9 +306,10 @@ impl Quorum {
 
         self.on_token_received(token, now);
         let fetch_timeout = self.config.limits.fetch_timeout;
-        if let State::Follower(follower) = &mut self.state {
-            self.last_leader_contact = self.election.leader.map(|leader| (leader, now.mono));
-            self.last_contact_epoch = self.election.epoch;
+        if let State::Follower(follower) = &mut self.state
+            && let Some(leader) = self.election.leader
+        {
+            self.leader_contacts.on_fetch_response(leader, self.election.epoch, now.mono);
             follower.on_leader_contact(now, fetch_timeout);
         }
         true

@@ -254,13 +254,7 @@ impl Quorum {
         let epoch_start_offset = self.log.end_offset();
         let leader = Leader::new(local.key, voters, in_memory, epoch_start_offset, &self.config.limits, now);
 
-        // If the log has records of a later epoch than the last contact, another leader came in between.
-        self.predecessor = if self.log.end().epoch <= self.last_contact_epoch {
-            self.last_leader_contact.map(|(id, _)| id)
-        } else {
-            None
-        };
-
+        self.leader_contacts.on_elected(self.log.end().epoch);
         let epoch = election.epoch;
         self.transition(election, State::Leader(Box::new(leader)));
         self.outbox.push(Effect::AppendControl { epoch, records });
@@ -327,7 +321,7 @@ impl Quorum {
 
         // This follows the change of the role, so that the error responses name the new epoch and leader.
         if let State::Leader(former) = former {
-            self.last_leader_contact = None;
+            self.leader_contacts.on_leadership_ended();
             self.fail_pending_requests(*former);
         }
     }

@@ -93,7 +93,7 @@ impl Quorum {
     /// Returns `true` if another process has led with this replica's id while this one ran, and this log
     /// lacks the records that it has committed.
     fn may_be_replaced(&self) -> bool {
-        self.is_caught_up() && self.foreign_epoch.is_some_and(|(epoch, _)| self.log.end().epoch < epoch)
+        self.is_caught_up() && self.foreign_epoch.is_above(self.log.end().epoch)
     }
 
     /// Returns `true` if a log that ends at `last` is at least as up to date as the local one.
