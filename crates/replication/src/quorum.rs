@@ -77,13 +77,13 @@ use ottla_protocol::random::Random;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
-use crate::gaps::Gaps;
 pub use config::{QuorumLimits, QuorumReplicaConfig};
 use connections::Connections;
 pub use connections::Destination;
 pub use control::{ControlRecord, control_batch};
 pub use effect::{Effect, Fault, Input};
 pub use election_state::{ElectionState, ElectionStateError};
+use liveness::Suspicion;
 pub use log_state::{EpochStart, LogState, OffsetAndEpoch, SyncPoint, Validity};
 pub use lost_records::FormerLog;
 use lost_records::LostRecords;
@@ -128,13 +128,7 @@ pub struct Quorum {
     /// The nodes that have ever registered as controllers, as reported by the host.
     controllers: BTreeSet<BrokerId>,
     leader_contacts: LeaderContacts,
-    /// The start of this replica's latest candidacy.
-    candidate_since: Monotonic,
-    /// The longest recent waits for a fetch response, from which the suspicion timeout is derived.
-    leader_gaps: Gaps,
-    /// The fetch deadline that the latest early suspicion has replaced. Until that time, only this replica's
-    /// suspicion speaks against the leader.
-    suspected_until: Monotonic,
+    suspicion: Suspicion,
     connections: Connections,
     random: Random,
     outbox: Outbox,
@@ -176,9 +170,7 @@ impl Quorum {
 
             controllers: BTreeSet::new(),
             leader_contacts: LeaderContacts::default(),
-            candidate_since: Monotonic(0),
-            leader_gaps: Gaps::default(),
-            suspected_until: Monotonic(0),
+            suspicion: Suspicion::default(),
             random: Random::new(seed),
             outbox: Outbox::default(),
             is_started: false,
@@ -461,7 +453,7 @@ impl Quorum {
             // That raises the epoch and deposes the leader, so it is not done for an early suspicion, but
             // only once the whole fetch timeout has passed.
             (State::Prospective(_), RequestFailure::UnsupportedVersion)
-                if now.mono >= self.suspected_until =>
+                if !self.suspicion.is_early(now.mono) =>
             {
                 self.become_candidate(now);
                 true

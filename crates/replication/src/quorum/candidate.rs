@@ -73,6 +73,8 @@ impl Tally {
 #[derive(Debug)]
 pub(super) struct Nominee {
     pub(super) tally: Tally,
+    /// The start of this pre-vote or election.
+    pub(super) started_at: Monotonic,
     pub(super) election_deadline: Monotonic,
     /// Endpoints of the current leader, which a prospective replica follows again if it loses the pre-vote.
     pub(super) leader_endpoints: Vec<VoterEndpoint>,
@@ -84,8 +86,9 @@ impl Nominee {
         local: BrokerId,
         election_deadline: Monotonic,
         leader_endpoints: Vec<VoterEndpoint>,
+        now: Now,
     ) -> Self {
-        Self { tally: Tally::new(voters, local), election_deadline, leader_endpoints }
+        Self { tally: Tally::new(voters, local), started_at: now.mono, election_deadline, leader_endpoints }
     }
 }
 

@@ -119,7 +119,9 @@ impl Quorum {
             return self.respond_with_partition_error(&context, ErrorCode::INVALID_REQUEST);
         }
 
-        if self.on_token(params.replica, params.token, now) {
+        if let State::Leader(leader) = &mut self.state
+            && leader.on_token(params.replica, params.token, now)
+        {
             // The lease of this node's broker needs frequent tokens, also from voters that would wait longer.
             params.max_wait = params.max_wait.min(self.config.limits.fetch_wait_max);
         }
@@ -211,9 +213,10 @@ impl Quorum {
             "a leader serves fetches only once its leadership is durable"
         );
 
-        let State::Leader(leader) = &self.state else { return };
-        let mut partition = self.partition_data(ErrorCode::NONE);
-        partition.high_watermark = high_watermark_on_wire(leader);
+        let State::Leader(leader) = &mut self.state else { return };
+        let session_id = leader.issue_token(params.replica, now);
+        let high_watermark = high_watermark_on_wire(leader);
+        let mut partition = PartitionData { high_watermark, ..self.partition_data(ErrorCode::NONE) };
 
         let mut attachment = None;
         match validity {
@@ -232,7 +235,6 @@ impl Quorum {
             Validity::Valid => {}
         }
 
-        let session_id = self.issue_token(params.replica, now);
         let response = FetchResponse { session_id, ..self.fetch_response(partition, context) };
         self.respond(context.id, response.into(), attachment);
     }

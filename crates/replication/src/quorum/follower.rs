@@ -110,7 +110,7 @@ impl Quorum {
         let fetch = self.send_fetch_to_best(&to, now);
 
         let State::Follower(follower) = &self.state else { return Monotonic::NEVER };
-        let suspect_at = follower.pending_fetch.map_or(Monotonic::NEVER, |pending| pending.suspect_at);
+        let suspect_at = follower.pending_fetch.map_or(Monotonic::NEVER, |pending| pending.suspect_at());
         fetch_deadline.min(update).min(fetch).min(suspect_at)
     }
 

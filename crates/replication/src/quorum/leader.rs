@@ -24,7 +24,7 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use super::config::QuorumLimits;
 use super::control::ControlRecord;
 use super::fetch::DelayedFetch;
-use super::liveness::Confirmation;
+use super::liveness::{Confirmation, token_of};
 use super::role::State;
 use super::rpc::{METADATA_PARTITION, METADATA_TOPIC};
 use super::voter_change::VoterChange;
@@ -49,7 +49,7 @@ pub(super) struct Progress {
     /// The last time at which the replica had all of the leader's records, for DescribeQuorum and for
     /// admitting a new voter.
     pub(super) last_caught_up: Option<Timestamp>,
-    pub(super) confirmation: Confirmation,
+    confirmation: Confirmation,
     /// The leader's log end offset at the replica's last fetch.
     end_offset_at_last_fetch: Offset,
 }
@@ -92,6 +92,8 @@ pub(super) struct Leader {
     local: ReplicaKey,
     /// Offset of the epoch's first record.
     pub(super) epoch_start_offset: Offset,
+    /// The start of the election that this leader has won.
+    candidate_since: Monotonic,
     /// Sequence number of the election state that records this leadership.
     pub(super) election_sequence: u64,
     /// The voters of the latest voter set in the log. They include this leader, unless it is being removed.
@@ -121,6 +123,7 @@ impl Leader {
         voters: &VoterSet,
         in_memory_voters: Option<VoterSet>,
         epoch_start_offset: Offset,
+        candidate_since: Monotonic,
         limits: &QuorumLimits,
         now: Now,
     ) -> Self {
@@ -128,6 +131,7 @@ impl Leader {
         Self {
             local,
             epoch_start_offset,
+            candidate_since,
             election_sequence: 0,
             voters: voters.collect_map(),
             observers: BTreeMap::new(),
@@ -168,7 +172,34 @@ impl Leader {
         others.into_iter().map(|voter| voter.key).collect()
     }
 
-    pub(super) fn voter_mut(&mut self, key: ReplicaKey) -> Option<&mut Progress> {
+    /// Returns a time before which no other leader was elected.
+    pub(super) fn confirmed_at(&self, now: Monotonic) -> Monotonic {
+        let time_of =
+            |voter: &Progress| if voter.key.matches(self.local) { now } else { voter.confirmation.at() };
+        let mut times: Vec<_> = self.voters().map(time_of).collect();
+
+        // In descending order, a majority was still in this epoch at the time in the middle. Before any token
+        // has returned, the votes prove as much for the start of the election.
+        times.sort_unstable_by(|one, other| other.cmp(one));
+        times.get(times.len() / 2).map_or(self.candidate_since, |at| self.candidate_since.max(*at))
+    }
+
+    /// Handles the session id of a fetch in this leader's epoch. Returns `true` if the sender is a voter.
+    pub(super) fn on_token(&mut self, replica: ReplicaKey, token: i32, now: Now) -> bool {
+        let Some(voter) = self.voter_mut(replica) else { return false };
+        voter.confirmation.on_token(token, now.mono);
+        true
+    }
+
+    /// Returns the token for a fetch response to `replica`.
+    pub(super) fn issue_token(&mut self, replica: ReplicaKey, now: Now) -> i32 {
+        if let Some(voter) = self.voter_mut(replica) {
+            voter.confirmation.on_response(now.mono);
+        }
+        token_of(now.mono)
+    }
+
+    fn voter_mut(&mut self, key: ReplicaKey) -> Option<&mut Progress> {
         self.voters.get_mut(&key.id).filter(|voter| voter.key.matches(key))
     }
 

@@ -203,7 +203,8 @@ impl Quorum {
     }
 
     pub(super) fn faulty_start_as_former_leader(&mut self, now: Now) -> Option<()> {
-        self.has_bug(Bug::ResumeLeadershipAfterRestart).then(|| self.lead(self.election.clone(), &[], now))
+        self.has_bug(Bug::ResumeLeadershipAfterRestart)
+            .then(|| self.lead(self.election.clone(), &[], Monotonic(0), now))
     }
 }
 

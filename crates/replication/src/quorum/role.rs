@@ -201,7 +201,8 @@ impl Quorum {
         let endpoints = if was_leader { Vec::new() } else { self.leader_endpoints().to_vec() };
 
         let deadline = self.election_deadline(now);
-        let nominee = Nominee::new(self.membership.voters(), self.config.local.key.id, deadline, endpoints);
+        let nominee =
+            Nominee::new(self.membership.voters(), self.config.local.key.id, deadline, endpoints, now);
         self.transition(self.election.clone(), State::Prospective(nominee));
 
         // A sole voter wins with its own vote.
@@ -217,11 +218,11 @@ impl Quorum {
 
         let epoch = self.election.epoch.0.checked_add(1).expect("a log cannot have seen 2^31 elections");
         let local = self.config.local.key;
-        self.candidate_since = now.mono;
+
         let election = ElectionState { epoch: LeaderEpoch(epoch), leader: None, voted: Some(local) };
 
         let deadline = self.election_deadline(now);
-        let nominee = Nominee::new(self.membership.voters(), local.id, deadline, Vec::new());
+        let nominee = Nominee::new(self.membership.voters(), local.id, deadline, Vec::new(), now);
         self.transition(election, State::Candidate(nominee));
 
         // A sole voter wins with its own vote.
@@ -236,12 +237,18 @@ impl Quorum {
 
         let granting: Vec<_> = nominee.tally.granting_voters().collect();
         let election = ElectionState { leader: Some(self.config.local.key.id), voted: None, ..self.election };
-        self.lead(election, &granting, now);
+        self.lead(election, &granting, nominee.started_at, now);
     }
 
     /// Takes the Leader role in the epoch of `election`. `granting` are the voters that have elected this
-    /// replica.
-    pub(super) fn lead(&mut self, election: ElectionState, granting: &[BrokerId], now: Now) {
+    /// replica, in the election that began at `candidate_since`.
+    pub(super) fn lead(
+        &mut self,
+        election: ElectionState,
+        granting: &[BrokerId],
+        candidate_since: Monotonic,
+        now: Now,
+    ) {
         let local = self.config.local.clone();
         let voters = self.membership.voters();
         let records = self.start_of_epoch(&local, granting);
@@ -252,7 +259,15 @@ impl Quorum {
             KRaftVersion::Reconfigurable => None,
         };
         let epoch_start_offset = self.log.end_offset();
-        let leader = Leader::new(local.key, voters, in_memory, epoch_start_offset, &self.config.limits, now);
+        let leader = Leader::new(
+            local.key,
+            voters,
+            in_memory,
+            epoch_start_offset,
+            candidate_since,
+            &self.config.limits,
+            now,
+        );
 
         self.leader_contacts.on_elected(self.log.end().epoch);
         let epoch = election.epoch;
