@@ -31,6 +31,8 @@ use super::voters::ReplicaKey;
 
 /// Maximum number of delayed fetches. Each replica normally has one.
 const DELAYED_FETCHES_MAX: usize = 10_000;
+/// Maximum delay of a fetch, regardless of the wait time that it requests.
+const FETCH_DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// The parameters of a fetch request.
 #[derive(Clone, Debug)]
@@ -50,12 +52,60 @@ struct FetchParams {
 
 /// A fetch that waits for new data.
 #[derive(Debug)]
-pub(super) struct DelayedFetch {
+struct DelayedFetch {
     context: RequestContext,
     params: FetchParams,
     deadline: Monotonic,
     /// The leader's high watermark when the fetch was delayed.
     high_watermark: Option<Offset>,
+}
+
+/// The fetches that wait on a leader, in the order of their arrival.
+///
+/// Invariant: each one has a deadline within [`FETCH_DELAY_MAX`] of its arrival. Whoever removes a fetch must
+/// respond to it.
+#[derive(Debug, Default)]
+pub(super) struct DelayedFetches {
+    fetches: Vec<DelayedFetch>,
+}
+
+impl DelayedFetches {
+    fn is_full(&self) -> bool {
+        self.fetches.len() >= DELAYED_FETCHES_MAX
+    }
+
+    /// Delays a fetch. `high_watermark` is the leader's current one.
+    fn push(
+        &mut self,
+        context: RequestContext,
+        params: FetchParams,
+        high_watermark: Option<Offset>,
+        now: Now,
+    ) {
+        let deadline = now.mono + params.max_wait.min(FETCH_DELAY_MAX);
+        self.fetches.push(DelayedFetch { context, params, deadline, high_watermark });
+    }
+
+    /// Removes the fetches that have expired, or for which the leader has new records or a new high watermark.
+    fn take_due(&mut self, log_end: Offset, high_watermark: Option<Offset>, now: Now) -> Vec<DelayedFetch> {
+        let is_due = |delayed: &mut DelayedFetch| {
+            debug_assert!(
+                delayed.high_watermark <= high_watermark,
+                "a leader's high watermark never decreases"
+            );
+
+            delayed.deadline <= now.mono
+                || delayed.params.position.offset < log_end
+                || delayed.high_watermark != high_watermark
+                || high_watermark > Some(delayed.params.high_watermark)
+        };
+        self.fetches.extract_if(.., is_due).collect()
+    }
+
+    /// Returns the earliest deadline.
+    fn deadline(&self) -> Monotonic {
+        self.fetches.iter().map(|delayed| delayed.deadline).min().unwrap_or(Monotonic::NEVER)
+    }
 }
 
 impl Quorum {
@@ -134,7 +184,7 @@ impl Quorum {
         }
 
         // The progress may have ended the leadership: a leader resigns once its own removal is committed.
-        let State::Leader(leader) = &self.state else {
+        let State::Leader(leader) = &mut self.state else {
             return self.respond_with_partition_error(&context, ErrorCode::NOT_LEADER_OR_FOLLOWER);
         };
 
@@ -144,12 +194,13 @@ impl Quorum {
 
         // No records of the epoch may be sent before the leadership is durable.
         let may_respond = self.outbox.is_durable();
-        let may_wait = params.max_wait > Duration::ZERO && leader.delayed_fetches.len() < DELAYED_FETCHES_MAX;
+        let may_wait = params.max_wait > Duration::ZERO && !leader.delayed_fetches.is_full();
 
         if may_respond && (has_new_data || !may_wait) {
             self.complete_fetch(&context, &params, validity, now);
         } else {
-            self.delay_fetch(context, params, now);
+            let high_watermark = leader.high_watermark();
+            leader.delayed_fetches.push(context, params, high_watermark, now);
         }
     }
 
@@ -165,32 +216,16 @@ impl Quorum {
         }
     }
 
-    fn delay_fetch(&mut self, context: RequestContext, params: FetchParams, now: Now) {
-        let State::Leader(leader) = &mut self.state else { return };
-        let deadline = now.mono + params.max_wait.min(FETCH_DELAY_MAX);
-        let high_watermark = leader.high_watermark();
-        leader.delayed_fetches.push(DelayedFetch { context, params, deadline, high_watermark });
-    }
-
     /// Completes the delayed fetches that are ready or expired. Returns the earliest remaining deadline.
     pub(super) fn poll_delayed_fetches(&mut self, now: Now) -> Monotonic {
         if !self.outbox.is_durable() {
             return Monotonic::NEVER;
         }
 
-        let end_offset = self.log.end_offset();
         let State::Leader(leader) = &mut self.state else { return Monotonic::NEVER };
         let high_watermark = leader.high_watermark();
-
-        let is_due = |delayed: &mut DelayedFetch| {
-            delayed.deadline <= now.mono
-                || delayed.params.position.offset < end_offset
-                || delayed.high_watermark != high_watermark
-                || high_watermark > Some(delayed.params.high_watermark)
-        };
-        let due: Vec<_> = leader.delayed_fetches.extract_if(.., is_due).collect();
-        let next =
-            leader.delayed_fetches.iter().map(|delayed| delayed.deadline).min().unwrap_or(Monotonic::NEVER);
+        let due = leader.delayed_fetches.take_due(self.log.end_offset(), high_watermark, now);
+        let next = leader.delayed_fetches.deadline();
 
         for delayed in due {
             let validity = self.validate_fetch_position(delayed.params.position);
@@ -252,10 +287,10 @@ impl Quorum {
     /// Fails the delayed fetches and the pending voter change of a former leader. Source: Kafka
     /// `onBecomeFollower`, `LeaderState.close`.
     pub(super) fn fail_pending_requests(&mut self, former: Leader) {
-        for delayed in former.delayed_fetches {
+        for delayed in former.delayed_fetches.fetches {
             self.respond_with_partition_error(&delayed.context, ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
-        if let Some(change) = former.voter_change {
+        if let Some(change) = former.voter_changes.into_current() {
             self.finish_voter_change(&change, ErrorCode::NOT_LEADER_OR_FOLLOWER, None);
         }
     }
@@ -296,9 +331,6 @@ impl Quorum {
         }
     }
 }
-
-/// Maximum delay of a fetch, regardless of the wait time that it requests.
-const FETCH_DELAY_MAX: Duration = Duration::from_secs(60);
 
 fn high_watermark_on_wire(leader: &Leader) -> i64 {
     leader.high_watermark().map_or(-1, |offset| offset.0)

@@ -96,7 +96,7 @@ impl Quorum {
         }
 
         // While the host stores a fetched snapshot, no fetches are sent, so the fetch timeout does not apply.
-        let is_storing = follower.fetching.as_ref().is_some_and(|fetching| fetching.is_complete);
+        let is_storing = follower.fetching.as_ref().is_some_and(FetchingSnapshot::is_complete);
         let may_start_election = self.may_start_election() && !is_storing;
         if may_start_election && follower.fetch_deadline <= now.mono {
             self.become_prospective(now);
@@ -166,8 +166,8 @@ impl Quorum {
     fn send_fetch_or_fetch_snapshot(&mut self, to: Destination, now: Now) -> Monotonic {
         let State::Follower(follower) = &self.state else { return Monotonic::NEVER };
         let request: Request = match &follower.fetching {
-            Some(fetching) if fetching.is_complete => return Monotonic::NEVER,
-            Some(fetching) => self.fetch_snapshot_request(fetching).into(),
+            Some(fetching) if fetching.is_complete() => return Monotonic::NEVER,
+            Some(fetching) => fetching.next_request(&self.config, self.election.epoch).into(),
             None if self.must_sync_first() => return Monotonic::NEVER,
             None => self.fetch_request().into(),
         };

@@ -23,11 +23,11 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
 use super::config::QuorumLimits;
 use super::control::ControlRecord;
-use super::fetch::DelayedFetch;
+use super::fetch::DelayedFetches;
 use super::liveness::{Confirmation, token_of};
 use super::role::State;
 use super::rpc::{METADATA_PARTITION, METADATA_TOPIC};
-use super::voter_change::VoterChange;
+use super::voter_change::VoterChanges;
 use super::voters::{ReplicaKey, VoterEndpoint, VoterSet};
 use super::{Effect, Fault, Quorum};
 
@@ -107,11 +107,8 @@ pub(super) struct Leader {
     check_quorum_deadline: Monotonic,
     /// The time of the next check for voters that need BeginQuorumEpoch.
     begin_quorum_epoch_at: Monotonic,
-    pub(super) delayed_fetches: Vec<DelayedFetch>,
-    /// The voter change in progress, if any.
-    pub(super) voter_change: Option<VoterChange>,
-    /// Whether a Voters record has been handed to the host but is not in the log yet.
-    pub(super) is_voters_record_pending: bool,
+    pub(super) delayed_fetches: DelayedFetches,
+    pub(super) voter_changes: VoterChanges,
     /// Under `kraft.version` 0: the voters, with the directories, endpoints and versions that they have
     /// reported. An upgrade to version 1 writes this set to the log.
     pub(super) in_memory_voters: Option<VoterSet>,
@@ -139,9 +136,8 @@ impl Leader {
             fetched: BTreeSet::new(),
             check_quorum_deadline: now.mono + limits.check_quorum_timeout(),
             begin_quorum_epoch_at: now.mono,
-            delayed_fetches: Vec::new(),
-            voter_change: None,
-            is_voters_record_pending: false,
+            delayed_fetches: DelayedFetches::default(),
+            voter_changes: VoterChanges::default(),
             in_memory_voters,
         }
     }
@@ -301,10 +297,9 @@ impl Quorum {
         // voters.
         if let State::Leader(leader) = &mut self.state {
             if control.iter().any(|record| matches!(record, ControlRecord::Voters(_))) {
-                leader.is_voters_record_pending = false;
+                leader.voter_changes.on_record_appended(last_offset);
                 leader.in_memory_voters = None;
                 leader.set_voters(self.membership.voters());
-                self.on_voters_appended(last_offset);
             }
             self.maybe_advance_high_watermark(now);
         }

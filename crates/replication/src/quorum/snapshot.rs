@@ -14,6 +14,7 @@ use ottla_protocol::messages::fetch_snapshot_response::{
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
+use super::config::QuorumReplicaConfig;
 use super::control::ControlRecord;
 use super::log_state::OffsetAndEpoch;
 use super::role::State;
@@ -24,13 +25,69 @@ use super::voters::ReplicaKey;
 use super::{Effect, Quorum};
 
 /// The progress of a snapshot that this follower is fetching.
+///
+/// Invariant: the chunks handed to the host are contiguous from byte 0, and none follows the last one.
 #[derive(Debug)]
 pub(super) struct FetchingSnapshot {
     name: OffsetAndEpoch,
     /// Number of bytes handed to the host so far.
     position: u64,
     /// Whether all chunks have been received, and the host is syncing the file.
-    pub(super) is_complete: bool,
+    is_complete: bool,
+}
+
+impl FetchingSnapshot {
+    pub(super) fn is_complete(&self) -> bool {
+        self.is_complete
+    }
+
+    /// Builds the request for the next chunk, to the leader of `epoch`.
+    pub(super) fn next_request(
+        &self,
+        config: &QuorumReplicaConfig,
+        epoch: LeaderEpoch,
+    ) -> FetchSnapshotRequest {
+        assert!(!self.is_complete, "a complete snapshot has no next chunk");
+
+        let local = config.local.key;
+        let partition = request::PartitionSnapshot {
+            partition: METADATA_PARTITION,
+            current_leader_epoch: epoch.0,
+            snapshot_id: request::SnapshotId { end_offset: self.name.offset.0, epoch: self.name.epoch.0 },
+            position: i64::try_from(self.position).unwrap_or(i64::MAX),
+            replica_directory_id: local.directory_to_wire(),
+        };
+
+        FetchSnapshotRequest {
+            cluster_id: Some(config.cluster_id.clone()),
+            replica_id: local.id.0,
+            max_bytes: config.limits.fetch_snapshot_bytes_max,
+            topics: vec![request::TopicSnapshot { name: METADATA_TOPIC.into(), partitions: vec![partition] }],
+        }
+    }
+
+    /// Returns the effect that writes the chunk in `partition`, or `None` if that is not the next one.
+    fn on_chunk(&mut self, partition: &PartitionSnapshot) -> Option<Effect> {
+        let name = OffsetAndEpoch {
+            epoch: LeaderEpoch(partition.snapshot_id.epoch),
+            offset: Offset(partition.snapshot_id.end_offset),
+        };
+        let bytes: Bytes = partition.unaligned_records.clone();
+        let position = self.position;
+        let end = position.saturating_add(bytes.len() as u64);
+
+        let is_next = name == self.name
+            && i64::try_from(position) == Ok(partition.position)
+            && !bytes.is_empty()
+            && i64::try_from(end).is_ok_and(|end| end <= partition.size);
+        if !is_next || self.is_complete {
+            return None;
+        }
+
+        self.position = end;
+        self.is_complete = i64::try_from(end) == Ok(partition.size);
+        Some(Effect::WriteSnapshot { name, position, bytes, is_last: self.is_complete })
+    }
 }
 
 /// A valid position in one of the leader's snapshots.
@@ -156,27 +213,6 @@ impl Quorum {
         }
     }
 
-    pub(super) fn fetch_snapshot_request(&self, fetching: &FetchingSnapshot) -> FetchSnapshotRequest {
-        let local = self.config.local.key;
-        let partition = request::PartitionSnapshot {
-            partition: METADATA_PARTITION,
-            current_leader_epoch: self.election.epoch.0,
-            snapshot_id: request::SnapshotId {
-                end_offset: fetching.name.offset.0,
-                epoch: fetching.name.epoch.0,
-            },
-            position: i64::try_from(fetching.position).unwrap_or(i64::MAX),
-            replica_directory_id: local.directory_to_wire(),
-        };
-
-        FetchSnapshotRequest {
-            cluster_id: Some(self.config.cluster_id.clone()),
-            replica_id: local.id.0,
-            max_bytes: self.config.limits.fetch_snapshot_bytes_max,
-            topics: vec![request::TopicSnapshot { name: METADATA_TOPIC.into(), partitions: vec![partition] }],
-        }
-    }
-
     /// Handles a chunk of the snapshot. Returns `true` if the next request to the peer needs no backoff.
     pub(super) fn on_fetch_snapshot_response(&mut self, response: FetchSnapshotResponse, now: Now) -> bool {
         if response.error_code != 0 {
@@ -217,35 +253,15 @@ impl Quorum {
             follower.fetching = None;
             return true;
         }
-        self.on_snapshot_chunk(&partition)
-    }
 
-    /// Hands a chunk to the host if it is the expected one. Otherwise abandons the transfer, which restarts
-    /// with the next fetch.
-    fn on_snapshot_chunk(&mut self, partition: &PartitionSnapshot) -> bool {
-        let name = OffsetAndEpoch {
-            epoch: LeaderEpoch(partition.snapshot_id.epoch),
-            offset: Offset(partition.snapshot_id.end_offset),
-        };
-        let State::Follower(follower) = &mut self.state else { return false };
+        // An unexpected chunk abandons the transfer, which restarts with the next fetch.
         let Some(fetching) = &mut follower.fetching else { return true };
-
-        let bytes: Bytes = partition.unaligned_records.clone();
-        let position = fetching.position;
-        let end = position.saturating_add(bytes.len() as u64);
-        let is_next = name == fetching.name
-            && i64::try_from(position) == Ok(partition.position)
-            && !bytes.is_empty()
-            && i64::try_from(end).is_ok_and(|end| end <= partition.size);
-        if !is_next || fetching.is_complete {
+        let Some(write) = fetching.on_chunk(&partition) else {
             follower.fetching = None;
             return false;
-        }
+        };
 
-        fetching.position = end;
-        fetching.is_complete = i64::try_from(end) == Ok(partition.size);
-        let is_last = fetching.is_complete;
-        self.outbox.push(Effect::WriteSnapshot { name, position, bytes, is_last });
+        self.outbox.push(write);
         true
     }
 

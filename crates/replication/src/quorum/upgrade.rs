@@ -59,7 +59,7 @@ impl Quorum {
         if version < current {
             return Err(UpgradeError::Downgrade { from: current.level(), to: version.level() });
         }
-        if version == current || leader.is_voters_record_pending {
+        if version == current || leader.voter_changes.is_record_pending() {
             return Ok(false);
         }
 

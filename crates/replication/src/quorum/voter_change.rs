@@ -23,6 +23,8 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, Offset};
 
 use super::control::ControlRecord;
+use super::leader::Leader;
+use super::membership::Membership;
 use super::role::State;
 use super::rpc::{RequestContext, RequestId};
 use super::voters::{KRaftVersion, ReplicaKey, Voter, VoterEndpoint, VoterSet};
@@ -32,6 +34,80 @@ use super::{Effect, Quorum};
 const KRAFT_VERSION_FEATURE: &str = "kraft.version";
 /// A replica can become a voter if it has caught up at least once, and has fetched within this time.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(3600);
+
+/// A leader's unfinished changes of the voter set.
+///
+/// Invariant: at most one change is in progress, and it has an offset only once its own record is in the log.
+#[derive(Debug, Default)]
+pub(super) struct VoterChanges {
+    /// The AddRaftVoter or RemoveRaftVoter request in progress, until it is committed, fails or times out.
+    current: Option<VoterChange>,
+    /// Whether a Voters record has been handed to the host but is not in the log yet. An update of a voter
+    /// and an upgrade also write one, without a `current` change.
+    is_record_pending: bool,
+}
+
+impl VoterChanges {
+    pub(super) fn is_record_pending(&self) -> bool {
+        self.is_record_pending
+    }
+
+    /// Returns `true` if a new change must wait.
+    fn is_in_progress(&self) -> bool {
+        self.current.is_some() || self.is_record_pending
+    }
+
+    /// Returns the time at which the current change times out.
+    fn deadline(&self) -> Monotonic {
+        self.current.as_ref().map_or(Monotonic::NEVER, |change| change.deadline)
+    }
+
+    /// Makes `change` the current one. The caller has checked that no other is in progress.
+    fn begin(&mut self, change: VoterChange) {
+        assert!(change.offset.is_none(), "a change begins before its record is appended");
+        self.current = Some(change);
+    }
+
+    /// Records that the host is about to append a Voters record.
+    fn on_record_requested(&mut self) {
+        self.is_record_pending = true;
+    }
+
+    /// Records that a Voters record is in the log, in a batch whose last record is at `offset`.
+    pub(super) fn on_record_appended(&mut self, offset: Offset) {
+        self.is_record_pending = false;
+
+        if let Some(change) = &mut self.current
+            && !change.is_checking_versions()
+        {
+            change.offset.get_or_insert(offset);
+        }
+    }
+
+    /// Removes the current change if it waits for the ApiVersions response of node `id`.
+    fn take_checking(&mut self, id: BrokerId) -> Option<VoterChange> {
+        self.current
+            .take_if(|change| matches!(&change.kind, Kind::CheckingVersions(voter) if voter.key.id == id))
+    }
+
+    /// Removes the current change if its record is committed.
+    fn take_committed(&mut self, high_watermark: Offset) -> Option<VoterChange> {
+        let change =
+            self.current.take_if(|change| change.offset.is_some_and(|offset| offset < high_watermark))?;
+        assert!(!change.is_checking_versions(), "a voter is added only after its versions were checked");
+        Some(change)
+    }
+
+    /// Removes the current change if it has timed out.
+    fn take_expired(&mut self, now: Monotonic) -> Option<VoterChange> {
+        self.current.take_if(|change| change.deadline <= now)
+    }
+
+    /// Returns the change that a former leader has left unfinished.
+    pub(super) fn into_current(self) -> Option<VoterChange> {
+        self.current
+    }
+}
 
 /// A voter change that is not committed yet.
 #[derive(Debug)]
@@ -46,9 +122,8 @@ pub(super) struct VoterChange {
 }
 
 impl VoterChange {
-    /// Returns `true` if the change waits for the ApiVersions response of node `id`.
-    fn is_checking(&self, id: BrokerId) -> bool {
-        matches!(&self.kind, Kind::CheckingVersions(new_voter) if new_voter.key.id == id)
+    fn is_checking_versions(&self) -> bool {
+        matches!(self.kind, Kind::CheckingVersions(_))
     }
 }
 
@@ -67,6 +142,57 @@ struct NewVoter {
     endpoints: Vec<VoterEndpoint>,
     /// Whether the response waits for the commit, or is sent as soon as the voter qualifies (KIP-1186).
     ack_when_committed: bool,
+}
+
+impl NewVoter {
+    /// Checks that the new voter supports the `kraft.version` and has caught up. Returns the extended voter
+    /// set.
+    fn validate(
+        self,
+        leader: &Leader,
+        membership: &Membership,
+        response: &ApiVersionsResponse,
+        now: Now,
+    ) -> Result<VoterSet, Rejection> {
+        let NewVoter { key, endpoints, .. } = self;
+        if response.error_code != 0 {
+            let message =
+                format!("ApiVersions request to node {} failed with error {}", key.id, response.error_code);
+            return Err((ErrorCode::REQUEST_TIMED_OUT, message));
+        }
+
+        // A node that does not list the feature supports only level 0.
+        let range = response.supported_features.iter().find(|feature| feature.name == KRAFT_VERSION_FEATURE);
+        let kraft_versions = range.map_or((0, 0), |range| (range.min_version, range.max_version));
+        let voter = Voter { key, endpoints, kraft_versions };
+        let version = membership.kraft_version();
+        if !voter.supports(version) {
+            let message = format!(
+                "node {} supports kraft.version {} to {}, not {}",
+                key.id,
+                kraft_versions.0,
+                kraft_versions.1,
+                version.level()
+            );
+            return Err((ErrorCode::INVALID_REQUEST, message));
+        }
+
+        // The new voter counts toward the majority at once, so one that is far behind could stall all
+        // commits.
+        let progress = leader.observer(key);
+        let has_caught_up = progress.is_some_and(|progress| {
+            progress.last_caught_up.is_some()
+                && progress.last_fetch.is_some_and(|at| now.mono.since(at.mono) < CAUGHT_UP_WITHIN)
+        });
+        if !has_caught_up {
+            return Err((ErrorCode::REQUEST_TIMED_OUT, format!("node {} has not caught up yet", key.id)));
+        }
+
+        match membership.voters().with_added(voter) {
+            Some(voters) => Ok(voters),
+            None => Err((ErrorCode::DUPLICATE_VOTER, format!("node {} is already a voter", key.id))),
+        }
+    }
 }
 
 /// The error code and message with which a voter change is rejected.
@@ -129,7 +255,7 @@ impl Quorum {
         };
 
         let new_voter = NewVoter { key, endpoints, ack_when_committed: request.ack_when_committed };
-        self.set_voter_change(VoterChange {
+        self.begin_voter_change(VoterChange {
             request: Some(context.id),
             deadline: now.mono + self.config.limits.request_timeout,
             kind: Kind::CheckingVersions(Box::new(new_voter)),
@@ -153,14 +279,14 @@ impl Quorum {
         now: Now,
     ) -> bool {
         let State::Leader(leader) = &mut self.state else { return true };
-        let is_checking = |change: &mut VoterChange| change.is_checking(source);
-        let Some(mut change) = leader.voter_change.take_if(is_checking) else { return true };
+
+        let Some(mut change) = leader.voter_changes.take_checking(source) else { return true };
         let Kind::CheckingVersions(new_voter) = std::mem::replace(&mut change.kind, Kind::Adding) else {
             return true;
         };
 
         let ack_when_committed = new_voter.ack_when_committed;
-        match self.validate_new_voter(*new_voter, response, now) {
+        match new_voter.validate(leader, &self.membership, response, now) {
             Err((error, message)) => {
                 self.finish_voter_change(&change, error, Some(message));
                 response.error_code == 0
@@ -169,61 +295,10 @@ impl Quorum {
                 if !ack_when_committed && let Some(id) = change.request.take() {
                     self.respond(id, AddRaftVoterResponse::default().into(), None);
                 }
-                self.set_voter_change(change);
+                self.begin_voter_change(change);
                 self.append_voters(&voters);
                 true
             }
-        }
-    }
-
-    /// Checks that the new voter supports the `kraft.version` and has caught up. Returns the extended voter
-    /// set.
-    fn validate_new_voter(
-        &self,
-        new_voter: NewVoter,
-        response: &ApiVersionsResponse,
-        now: Now,
-    ) -> Result<VoterSet, Rejection> {
-        let NewVoter { key, endpoints, .. } = new_voter;
-        if response.error_code != 0 {
-            let message =
-                format!("ApiVersions request to node {} failed with error {}", key.id, response.error_code);
-            return Err((ErrorCode::REQUEST_TIMED_OUT, message));
-        }
-
-        // A node that does not list the feature supports only level 0.
-        let range = response.supported_features.iter().find(|feature| feature.name == KRAFT_VERSION_FEATURE);
-        let kraft_versions = range.map_or((0, 0), |range| (range.min_version, range.max_version));
-        let voter = Voter { key, endpoints, kraft_versions };
-        let version = self.membership.kraft_version();
-        if !voter.supports(version) {
-            let message = format!(
-                "node {} supports kraft.version {} to {}, not {}",
-                key.id,
-                kraft_versions.0,
-                kraft_versions.1,
-                version.level()
-            );
-            return Err((ErrorCode::INVALID_REQUEST, message));
-        }
-
-        // The new voter counts toward the majority at once, so one that is far behind could stall all
-        // commits.
-        let State::Leader(leader) = &self.state else {
-            return Err((ErrorCode::NOT_LEADER_OR_FOLLOWER, "this node is no longer the leader".into()));
-        };
-        let progress = leader.observer(key);
-        let has_caught_up = progress.is_some_and(|progress| {
-            progress.last_caught_up.is_some()
-                && progress.last_fetch.is_some_and(|at| now.mono.since(at.mono) < CAUGHT_UP_WITHIN)
-        });
-        if !has_caught_up {
-            return Err((ErrorCode::REQUEST_TIMED_OUT, format!("node {} has not caught up yet", key.id)));
-        }
-
-        match self.membership.voters().with_added(voter) {
-            Some(voters) => Ok(voters),
-            None => Err((ErrorCode::DUPLICATE_VOTER, format!("node {} is already a voter", key.id))),
         }
     }
 
@@ -264,7 +339,7 @@ impl Quorum {
             return Err((ErrorCode::VOTER_NOT_FOUND, message));
         };
 
-        self.set_voter_change(VoterChange {
+        self.begin_voter_change(VoterChange {
             request: Some(context.id),
             deadline: now.mono + self.config.limits.request_timeout,
             kind: Kind::Removing,
@@ -297,7 +372,7 @@ impl Quorum {
 
         let wait = |message: &str| Err((ErrorCode::REQUEST_TIMED_OUT, message.to_string()));
         planted_bug_hook!(self.faulty_check_no_pending_change());
-        if leader.voter_change.is_some() || leader.is_voters_record_pending {
+        if leader.voter_changes.is_in_progress() {
             return wait("an earlier voter change is in progress");
         }
         match leader.high_watermark() {
@@ -323,9 +398,9 @@ impl Quorum {
         Ok(self.membership.voters())
     }
 
-    fn set_voter_change(&mut self, change: VoterChange) {
+    fn begin_voter_change(&mut self, change: VoterChange) {
         if let State::Leader(leader) = &mut self.state {
-            leader.voter_change = Some(change);
+            leader.voter_changes.begin(change);
         }
     }
 
@@ -336,26 +411,16 @@ impl Quorum {
 
     pub(super) fn append_membership(&mut self, records: Vec<ControlRecord>) {
         let State::Leader(leader) = &mut self.state else { return };
-        leader.is_voters_record_pending = true;
+        leader.voter_changes.on_record_requested();
         self.outbox.push(Effect::AppendControl { epoch: self.election.epoch, records });
-    }
-
-    /// Records the offset at which the pending change was appended.
-    pub(super) fn on_voters_appended(&mut self, offset: Offset) {
-        let State::Leader(leader) = &mut self.state else { return };
-        if let Some(change) = &mut leader.voter_change
-            && !matches!(change.kind, Kind::CheckingVersions(_))
-        {
-            change.offset.get_or_insert(offset);
-        }
     }
 
     /// Handles a new high watermark: completes a committed voter change, and resigns if this leader's removal
     /// is committed.
     pub(super) fn on_committed(&mut self, high_watermark: Offset, now: Now) {
         let State::Leader(leader) = &mut self.state else { return };
-        let is_done = |change: &mut VoterChange| change.offset.is_some_and(|offset| offset < high_watermark);
-        if let Some(change) = leader.voter_change.take_if(is_done) {
+
+        if let Some(change) = leader.voter_changes.take_committed(high_watermark) {
             self.finish_voter_change(&change, ErrorCode::NONE, None);
         }
 
@@ -369,8 +434,8 @@ impl Quorum {
     /// Fails the pending change if `source` is the voter that is being added.
     pub(super) fn on_voter_unreachable(&mut self, source: BrokerId) {
         let State::Leader(leader) = &mut self.state else { return };
-        let is_checking = |change: &mut VoterChange| change.is_checking(source);
-        if let Some(change) = leader.voter_change.take_if(is_checking) {
+
+        if let Some(change) = leader.voter_changes.take_checking(source) {
             let message = format!("node {source} cannot be reached");
             self.finish_voter_change(&change, ErrorCode::REQUEST_TIMED_OUT, Some(message));
         }
@@ -379,11 +444,11 @@ impl Quorum {
     /// Times out the pending change. Its record, if it was appended, may still be committed later.
     pub(super) fn poll_voter_change(&mut self, now: Now) -> Monotonic {
         let State::Leader(leader) = &mut self.state else { return Monotonic::NEVER };
-        if let Some(change) = leader.voter_change.take_if(|change| change.deadline <= now.mono) {
+        if let Some(change) = leader.voter_changes.take_expired(now.mono) {
             self.finish_voter_change(&change, ErrorCode::REQUEST_TIMED_OUT, None);
             return Monotonic::NEVER;
         }
-        leader.voter_change.as_ref().map_or(Monotonic::NEVER, |change| change.deadline)
+        leader.voter_changes.deadline()
     }
 
     /// Sends the response to the request of `change`, unless it has been sent. Without a `message`, an error
