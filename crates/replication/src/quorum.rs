@@ -269,7 +269,7 @@ impl Quorum {
     /// Returns `true` if this replica is a voter according to the latest voter set in its log.
     #[must_use]
     pub fn is_voter(&self) -> bool {
-        self.is_voter_key(self.config.local.key)
+        self.membership.voters().is_voter(self.config.local.key)
     }
 
     /// Returns the highest epoch seen.
@@ -531,10 +531,6 @@ impl Quorum {
         }
     }
 
-    fn is_voter_key(&self, replica: ReplicaKey) -> bool {
-        self.membership.voters().is_voter(replica)
-    }
-
     /// Returns `true` if this replica may start an election: it is a voter, or its removal may not be
     /// committed yet.
     fn may_start_election(&self) -> bool {
@@ -553,21 +549,7 @@ impl Quorum {
     /// Returns the address of the voter on node `id`.
     fn voter_destination(&self, id: BrokerId) -> Option<Destination> {
         let voter = self.membership.voters().voter(id)?;
-        self.destination(id, &voter.endpoints)
-    }
-
-    fn destination(&self, id: BrokerId, endpoints: &[VoterEndpoint]) -> Option<Destination> {
-        let VoterEndpoint { host, port, .. } = endpoint(endpoints, &self.config.listener)?;
-        Some(Destination { id, host: host.clone(), port: *port })
-    }
-
-    /// Returns the endpoints of voter `id` according to the current voter set.
-    fn known_endpoints(&self, id: BrokerId) -> Vec<VoterEndpoint> {
-        self.membership.voters().voter(id).map(|voter| voter.endpoints.clone()).unwrap_or_default()
-    }
-
-    fn has_valid_cluster_id(&self, cluster_id: Option<&str>) -> bool {
-        cluster_id.is_none_or(|id| id == self.config.cluster_id)
+        self.config.destination(id, &voter.endpoints)
     }
 
     /// Validates the sender and epoch of a Vote, BeginQuorumEpoch or EndQuorumEpoch request. Rejects a stale
@@ -588,7 +570,7 @@ impl Quorum {
 
         let sender = rpc::node(sender).ok_or(ErrorCode::INVALID_REQUEST)?;
         let is_known = self.membership.voters().voter(sender).is_some() || self.controllers.contains(&sender);
-        if epoch > self.election.epoch && !is_known && self.has_live_leader() {
+        if epoch > self.election.epoch && !is_known && self.state.has_live_leader() {
             return Err(ErrorCode::INCONSISTENT_VOTER_SET);
         }
 
@@ -648,7 +630,7 @@ impl Quorum {
         if let Some(leader) = leader
             && endpoints.is_empty()
         {
-            endpoints = self.known_endpoints(leader);
+            endpoints = self.membership.voters().endpoints_of(leader);
         }
 
         // The peer is in an earlier epoch than this replica.
@@ -753,10 +735,7 @@ fn bootstrap_servers(config: &QuorumReplicaConfig, static_voters: &VoterSet) -> 
     };
 
     if config.bootstrap_servers.is_empty() {
-        let of_voter = |voter: &Voter| {
-            let VoterEndpoint { host, port, .. } = endpoint(&voter.endpoints, &config.listener)?;
-            Some(Destination { id: voter.key.id, host: host.clone(), port: *port })
-        };
+        let of_voter = |voter: &Voter| config.destination(voter.key.id, &voter.endpoints);
         return static_voters.voters().filter_map(of_voter).filter(is_other).collect();
     }
 

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use super::voters::Voter;
+use ottla_protocol::types::BrokerId;
+
+use super::connections::Destination;
+use super::voters::{Voter, VoterEndpoint, endpoint};
 
 /// The config of one replica of the metadata log. Source: Kafka `QuorumConfig`, KIP-595, KIP-853.
 #[derive(Clone, Debug)]
@@ -24,6 +27,19 @@ pub struct QuorumReplicaConfig {
     pub auto_join: bool,
     /// Timeouts and size limits.
     pub limits: QuorumLimits,
+}
+
+impl QuorumReplicaConfig {
+    /// Returns the address of node `id` on the quorum's listener, if `endpoints` has one.
+    pub(super) fn destination(&self, id: BrokerId, endpoints: &[VoterEndpoint]) -> Option<Destination> {
+        let VoterEndpoint { host, port, .. } = endpoint(endpoints, &self.listener)?;
+        Some(Destination { id, host: host.clone(), port: *port })
+    }
+
+    /// Returns `true` if the cluster id of a request is absent, or is that of this cluster.
+    pub(super) fn has_valid_cluster_id(&self, cluster_id: Option<&str>) -> bool {
+        cluster_id.is_none_or(|id| id == self.cluster_id)
+    }
 }
 
 /// Timeouts and size limits of the quorum. The defaults are Kafka's.

@@ -31,6 +31,11 @@ impl ElectionState {
     /// The state before the first election.
     pub const FIRST: Self = Self { epoch: LeaderEpoch(0), leader: None, voted: None };
 
+    /// Returns the leader's id for a response, in which -1 means unknown.
+    pub(super) fn leader_id_on_wire(&self) -> i32 {
+        self.leader.map_or(-1, |leader| leader.0)
+    }
+
     /// Encodes the file's content. Depending on `version`, this is `data_version` 0 with the voter ids, or 1
     /// with the voted directory id. Source: Kafka `FileQuorumStateStore`, `QuorumStateDataJsonConverter`.
     #[must_use]

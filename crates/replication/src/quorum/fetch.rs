@@ -111,7 +111,7 @@ impl DelayedFetches {
 impl Quorum {
     /// Validates a Fetch request, and responds to it now or later.
     pub(super) fn on_fetch(&mut self, request: &FetchRequest, context: RequestContext, now: Now) {
-        if !self.has_valid_cluster_id(request.cluster_id.as_deref()) {
+        if !self.config.has_valid_cluster_id(request.cluster_id.as_deref()) {
             return self.reject_fetch(&context, ErrorCode::INCONSISTENT_CLUSTER_ID);
         }
         let Some(partition) = metadata_partition(request) else {
@@ -302,7 +302,7 @@ impl Quorum {
             high_watermark: -1,
             log_start_offset: self.log.start_offset().0,
             current_leader: LeaderIdAndEpoch {
-                leader_id: self.leader_id_on_wire(),
+                leader_id: self.election.leader_id_on_wire(),
                 leader_epoch: self.election.epoch.0,
             },
             records: Some(bytes::Bytes::new()),

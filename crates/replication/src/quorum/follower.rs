@@ -115,7 +115,7 @@ impl Quorum {
     }
 
     pub(super) fn leader_destination(&self) -> Option<Destination> {
-        self.destination(self.election.leader?, self.leader_endpoints())
+        self.config.destination(self.election.leader?, self.leader_endpoints())
     }
 
     /// Sends the request with which this replica updates, adds or removes its own voter entry, if one is due

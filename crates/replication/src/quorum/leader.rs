@@ -21,7 +21,7 @@ use ottla_protocol::messages::begin_quorum_epoch_request::{
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
-use super::config::QuorumLimits;
+use super::config::{QuorumLimits, QuorumReplicaConfig};
 use super::control::ControlRecord;
 use super::fetch::DelayedFetches;
 use super::liveness::{Confirmation, token_of};
@@ -240,6 +240,10 @@ impl Leader {
         self.voters.get(&self.local.id).is_some_and(|voter| voter.key.matches(self.local))
     }
 
+    fn is_sole_voter(&self) -> bool {
+        self.voters.len() == 1 && self.leads_as_voter()
+    }
+
     /// Records that a voter follows this leader, and resets the check-quorum timer once a majority does.
     /// Source: Kafka `updateCheckQuorumForFollowingVoter`.
     pub(super) fn update_check_quorum(&mut self, key: ReplicaKey, limits: &QuorumLimits, now: Now) {
@@ -367,8 +371,7 @@ impl Quorum {
     /// exempt.
     fn check_quorum_deadline(&self, leader: &Leader) -> Monotonic {
         planted_bug_hook!(self.faulty_check_quorum_deadline());
-        let is_sole_voter = leader.voters.len() == 1 && leader.leads_as_voter();
-        if is_sole_voter { Monotonic::NEVER } else { leader.check_quorum_deadline }
+        if leader.is_sole_voter() { Monotonic::NEVER } else { leader.check_quorum_deadline }
     }
 
     /// Resigns if the node stops or has lost its majority, and otherwise runs the leader's timers. Returns
@@ -392,7 +395,7 @@ impl Quorum {
     fn poll_begin_quorum_epoch(&mut self, now: Now) -> Monotonic {
         let period = self.config.limits.begin_quorum_epoch_period();
         let State::Leader(leader) = &self.state else { return Monotonic::NEVER };
-        if leader.voters.len() == 1 && leader.leads_as_voter() {
+        if leader.is_sole_voter() {
             return Monotonic::NEVER;
         }
         if now.mono < leader.begin_quorum_epoch_at {
@@ -409,7 +412,7 @@ impl Quorum {
         for voter in silent {
             let Some(to) = self.voter_destination(voter.id) else { continue };
             if let Ok(correlation_id) = self.connections.begin(voter.id, now.mono) {
-                let request = self.begin_quorum_epoch_request(voter);
+                let request = begin_quorum_epoch_request(&self.config, self.election.epoch, voter);
                 self.send(to, correlation_id, request.into());
             }
         }
@@ -418,25 +421,29 @@ impl Quorum {
         leader.begin_quorum_epoch_at = now.mono + period;
         leader.begin_quorum_epoch_at
     }
+}
 
-    fn begin_quorum_epoch_request(&self, voter: ReplicaKey) -> BeginQuorumEpochRequest {
-        let partition = PartitionData {
-            partition_index: METADATA_PARTITION,
-            voter_directory_id: voter.directory_to_wire(),
-            leader_id: self.config.local.key.id.0,
-            leader_epoch: self.election.epoch.0,
-        };
-        let endpoint = |at: &VoterEndpoint| LeaderEndpoint {
-            name: at.listener.clone(),
-            host: at.host.clone(),
-            port: at.port,
-        };
+fn begin_quorum_epoch_request(
+    config: &QuorumReplicaConfig,
+    epoch: LeaderEpoch,
+    voter: ReplicaKey,
+) -> BeginQuorumEpochRequest {
+    let partition = PartitionData {
+        partition_index: METADATA_PARTITION,
+        voter_directory_id: voter.directory_to_wire(),
+        leader_id: config.local.key.id.0,
+        leader_epoch: epoch.0,
+    };
+    let endpoint = |at: &VoterEndpoint| LeaderEndpoint {
+        name: at.listener.clone(),
+        host: at.host.clone(),
+        port: at.port,
+    };
 
-        BeginQuorumEpochRequest {
-            cluster_id: Some(self.config.cluster_id.clone()),
-            voter_id: voter.id.0,
-            topics: vec![TopicData { topic_name: METADATA_TOPIC.into(), partitions: vec![partition] }],
-            leader_endpoints: self.config.local.endpoints.iter().map(endpoint).collect(),
-        }
+    BeginQuorumEpochRequest {
+        cluster_id: Some(config.cluster_id.clone()),
+        voter_id: voter.id.0,
+        topics: vec![TopicData { topic_name: METADATA_TOPIC.into(), partitions: vec![partition] }],
+        leader_endpoints: config.local.endpoints.iter().map(endpoint).collect(),
     }
 }

@@ -16,8 +16,10 @@ use ottla_protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
 use ottla_protocol::messages::update_raft_voter_request::{self as update, UpdateRaftVoterRequest};
 use ottla_protocol::messages::update_raft_voter_response::UpdateRaftVoterResponse;
 use ottla_protocol::time::Now;
+use ottla_protocol::types::LeaderEpoch;
 
 use super::Quorum;
+use super::config::QuorumReplicaConfig;
 use super::role::State;
 use super::rpc::{LeaderHint, Request};
 use super::voters::{KRaftVersion, Voter, VoterEndpoint};
@@ -50,7 +52,10 @@ impl Quorum {
                 KRaftVersion::Reconfigurable => voters.updated_with(local).is_some(),
                 KRaftVersion::Static => !follower.has_updated_leader,
             };
-            return if is_outdated { Some(self.update_voter_request().into()) } else { None };
+            if !is_outdated {
+                return None;
+            }
+            return Some(update_voter_request(&self.config, self.election.epoch).into());
         }
 
         if !self.is_joining() {
@@ -59,56 +64,8 @@ impl Quorum {
 
         // A node has only one entry, so that of its previous directory must be removed first.
         match voters.voter(local.key.id) {
-            Some(former) => Some(self.remove_voter_request(former).into()),
-            None => Some(self.add_voter_request().into()),
-        }
-    }
-
-    fn update_voter_request(&self) -> UpdateRaftVoterRequest {
-        let Voter { key, endpoints, kraft_versions } = &self.config.local;
-        let listener = |at: &VoterEndpoint| update::Listener {
-            name: at.listener.clone(),
-            host: at.host.clone(),
-            port: at.port,
-        };
-
-        UpdateRaftVoterRequest {
-            cluster_id: Some(self.config.cluster_id.clone()),
-            current_leader_epoch: self.election.epoch.0,
-            voter_id: key.id.0,
-            voter_directory_id: key.directory_to_wire(),
-            listeners: endpoints.iter().map(listener).collect(),
-            kraft_version_feature: update::KRaftVersionFeature {
-                min_supported_version: kraft_versions.0,
-                max_supported_version: kraft_versions.1,
-            },
-        }
-    }
-
-    fn add_voter_request(&self) -> AddRaftVoterRequest {
-        let Voter { key, endpoints, .. } = &self.config.local;
-        let listener = |at: &VoterEndpoint| add::Listener {
-            name: at.listener.clone(),
-            host: at.host.clone(),
-            port: at.port,
-        };
-
-        AddRaftVoterRequest {
-            cluster_id: Some(self.config.cluster_id.clone()),
-            timeout_ms: i32::try_from(self.config.limits.request_timeout.as_millis()).unwrap_or(i32::MAX),
-            voter_id: key.id.0,
-            voter_directory_id: key.directory_to_wire(),
-            listeners: endpoints.iter().map(listener).collect(),
-            // The response must not wait for a commit that may depend on this replica's own fetches.
-            ack_when_committed: false,
-        }
-    }
-
-    fn remove_voter_request(&self, former: &Voter) -> RemoveRaftVoterRequest {
-        RemoveRaftVoterRequest {
-            cluster_id: Some(self.config.cluster_id.clone()),
-            voter_id: former.key.id.0,
-            voter_directory_id: former.key.directory_to_wire(),
+            Some(former) => Some(remove_voter_request(&self.config, former).into()),
+            None => Some(add_voter_request(&self.config).into()),
         }
     }
 
@@ -162,5 +119,53 @@ impl Quorum {
             follower.update_voter_at = now.mono + fetch_timeout;
         }
         is_handled
+    }
+}
+
+fn update_voter_request(config: &QuorumReplicaConfig, epoch: LeaderEpoch) -> UpdateRaftVoterRequest {
+    let Voter { key, endpoints, kraft_versions } = &config.local;
+    let listener = |at: &VoterEndpoint| update::Listener {
+        name: at.listener.clone(),
+        host: at.host.clone(),
+        port: at.port,
+    };
+
+    UpdateRaftVoterRequest {
+        cluster_id: Some(config.cluster_id.clone()),
+        current_leader_epoch: epoch.0,
+        voter_id: key.id.0,
+        voter_directory_id: key.directory_to_wire(),
+        listeners: endpoints.iter().map(listener).collect(),
+        kraft_version_feature: update::KRaftVersionFeature {
+            min_supported_version: kraft_versions.0,
+            max_supported_version: kraft_versions.1,
+        },
+    }
+}
+
+fn add_voter_request(config: &QuorumReplicaConfig) -> AddRaftVoterRequest {
+    let Voter { key, endpoints, .. } = &config.local;
+    let listener = |at: &VoterEndpoint| add::Listener {
+        name: at.listener.clone(),
+        host: at.host.clone(),
+        port: at.port,
+    };
+
+    AddRaftVoterRequest {
+        cluster_id: Some(config.cluster_id.clone()),
+        timeout_ms: i32::try_from(config.limits.request_timeout.as_millis()).unwrap_or(i32::MAX),
+        voter_id: key.id.0,
+        voter_directory_id: key.directory_to_wire(),
+        listeners: endpoints.iter().map(listener).collect(),
+        // The response must not wait for a commit that may depend on this replica's own fetches.
+        ack_when_committed: false,
+    }
+}
+
+fn remove_voter_request(config: &QuorumReplicaConfig, former: &Voter) -> RemoveRaftVoterRequest {
+    RemoveRaftVoterRequest {
+        cluster_id: Some(config.cluster_id.clone()),
+        voter_id: former.key.id.0,
+        voter_directory_id: former.key.directory_to_wire(),
     }
 }

@@ -15,15 +15,17 @@ use ottla_protocol::messages::end_quorum_epoch_request::{
     self as end_request, EndQuorumEpochRequest, LeaderEndpoint, ReplicaInfo,
 };
 use ottla_protocol::messages::end_quorum_epoch_response::{self as end, EndQuorumEpochResponse};
+use ottla_protocol::random::Random;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, LeaderEpoch};
 
-use super::Quorum;
+use super::config::QuorumReplicaConfig;
 use super::role::State;
 use super::rpc::{
     LeaderHint, METADATA_PARTITION, METADATA_TOPIC, RequestContext, leader_endpoint, singleton,
 };
 use super::voters::{ReplicaKey, VoterEndpoint};
+use super::{Quorum, jitter};
 
 /// The state of a leader that has resigned, until its epoch ends.
 #[derive(Debug)]
@@ -44,6 +46,42 @@ impl Resigned {
         Self { unacknowledged, successors, election_deadline }
     }
 
+    /// Builds the request that ends `epoch`, which this replica has led.
+    fn end_quorum_epoch_request(
+        &self,
+        config: &QuorumReplicaConfig,
+        epoch: LeaderEpoch,
+    ) -> EndQuorumEpochRequest {
+        let successors = &self.successors;
+        let partition = end_request::PartitionData {
+            partition_index: METADATA_PARTITION,
+            leader_id: config.local.key.id.0,
+            leader_epoch: epoch.0,
+            preferred_successors: successors.iter().map(|key| key.id.0).collect(),
+            preferred_candidates: successors
+                .iter()
+                .map(|key| ReplicaInfo {
+                    candidate_id: key.id.0,
+                    candidate_directory_id: key.directory_to_wire(),
+                })
+                .collect(),
+        };
+
+        let endpoint = |at: &VoterEndpoint| LeaderEndpoint {
+            name: at.listener.clone(),
+            host: at.host.clone(),
+            port: at.port,
+        };
+        EndQuorumEpochRequest {
+            cluster_id: Some(config.cluster_id.clone()),
+            topics: vec![end_request::TopicData {
+                topic_name: METADATA_TOPIC.into(),
+                partitions: vec![partition],
+            }],
+            leader_endpoints: config.local.endpoints.iter().map(endpoint).collect(),
+        }
+    }
+
     /// Returns `true` if every voter has acknowledged EndQuorumEpoch.
     pub(super) fn is_acknowledged_by_all(&self) -> bool {
         self.unacknowledged.is_empty()
@@ -58,7 +96,7 @@ impl Quorum {
         context: &RequestContext,
         now: Now,
     ) -> BeginQuorumEpochResponse {
-        if !self.has_valid_cluster_id(request.cluster_id.as_deref()) {
+        if !self.config.has_valid_cluster_id(request.cluster_id.as_deref()) {
             let error_code = ErrorCode::INCONSISTENT_CLUSTER_ID.into();
             return BeginQuorumEpochResponse { error_code, ..Default::default() };
         }
@@ -81,7 +119,7 @@ impl Quorum {
         let partition = begin::PartitionData {
             partition_index: METADATA_PARTITION,
             error_code: error.into(),
-            leader_id: self.leader_id_on_wire(),
+            leader_id: self.election.leader_id_on_wire(),
             leader_epoch: self.election.epoch.0,
         };
         let leader = leader_endpoint(self.election.leader, self.leader_endpoints(), &context.listener);
@@ -124,7 +162,7 @@ impl Quorum {
         context: &RequestContext,
         now: Now,
     ) -> EndQuorumEpochResponse {
-        if !self.has_valid_cluster_id(request.cluster_id.as_deref()) {
+        if !self.config.has_valid_cluster_id(request.cluster_id.as_deref()) {
             let error_code = ErrorCode::INCONSISTENT_CLUSTER_ID.into();
             return EndQuorumEpochResponse { error_code, ..Default::default() };
         }
@@ -138,19 +176,18 @@ impl Quorum {
         let endpoints = request.leader_endpoints.iter().map(|at| (&at.name, &at.host, at.port));
         let claim =
             self.on_leader_claim(request_partition.leader_id, request_partition.leader_epoch, endpoints, now);
-        if let (Ok(leader), State::Follower(_)) = (claim, &self.state)
+        if let (Ok(leader), State::Follower(follower)) = (claim, &mut self.state)
             && self.election.leader == Some(leader)
         {
-            let wait = self.succession_backoff(&preferred_candidates(request_partition));
-            if let State::Follower(follower) = &mut self.state {
-                follower.fetch_deadline = now.mono + wait;
-            }
+            let successors = preferred_candidates(request_partition);
+            let wait = succession_backoff(&self.config, &successors, &mut self.random);
+            follower.fetch_deadline = now.mono + wait;
         }
 
         let partition = end::PartitionData {
             partition_index: METADATA_PARTITION,
             error_code: claim.err().unwrap_or(ErrorCode::NONE).into(),
-            leader_id: self.leader_id_on_wire(),
+            leader_id: self.election.leader_id_on_wire(),
             leader_epoch: self.election.epoch.0,
         };
         let leader = leader_endpoint(self.election.leader, self.leader_endpoints(), &context.listener);
@@ -211,35 +248,13 @@ impl Quorum {
             })
             .collect();
         if endpoints.is_empty() {
-            endpoints = self.known_endpoints(leader);
+            endpoints = self.membership.voters().endpoints_of(leader);
         }
 
         if self.maybe_transition(Some(leader), epoch, endpoints, now) {
             Ok(leader)
         } else {
             Err(ErrorCode::INVALID_REQUEST)
-        }
-    }
-
-    /// Returns the delay before this replica starts an election after EndQuorumEpoch. A leader that has just
-    /// restarted lists no successors, and the delay is then random.
-    fn succession_backoff(&mut self, successors: &[ReplicaKey]) -> Duration {
-        let backoff_max = self.config.limits.election_backoff_max;
-        if successors.is_empty() {
-            return self.random_wait(backoff_max / 8);
-        }
-
-        // The wait doubles with each position. For example, with four successors and a maximum of 1 s, they
-        // wait for 0, 125, 250 and 500 ms.
-        let position = successors.iter().position(|successor| successor.matches(self.config.local.key));
-        match position {
-            Some(0) => Duration::ZERO,
-            None => backoff_max,
-            Some(position) => {
-                let halvings = u32::try_from(successors.len() - 1).unwrap_or(u32::MAX).min(31);
-                let doublings = u32::try_from(position - 1).unwrap_or(u32::MAX).min(31);
-                (backoff_max / (1 << halvings)).saturating_mul(1 << doublings).min(backoff_max)
-            }
         }
     }
 
@@ -277,48 +292,41 @@ impl Quorum {
     }
 
     fn send_end_quorum_epoch(&mut self, voter: BrokerId, now: Now) -> Monotonic {
+        let State::Resigned(resigned) = &self.state else { return Monotonic::NEVER };
         let Some(to) = self.voter_destination(voter) else { return Monotonic::NEVER };
         match self.connections.begin(voter, now.mono) {
             Ok(correlation_id) => {
-                let request = self.end_quorum_epoch_request();
+                let request = resigned.end_quorum_epoch_request(&self.config, self.election.epoch);
                 self.send(to, correlation_id, request.into());
                 self.connections.busy_until(voter).unwrap_or(Monotonic::NEVER)
             }
             Err(until) => until,
         }
     }
+}
 
-    fn end_quorum_epoch_request(&self) -> EndQuorumEpochRequest {
-        let State::Resigned(Resigned { successors, .. }) = &self.state else {
-            return EndQuorumEpochRequest::default();
-        };
+/// Returns the delay before this replica starts an election after EndQuorumEpoch. A leader that has just
+/// restarted lists no successors, and the delay is then random.
+fn succession_backoff(
+    config: &QuorumReplicaConfig,
+    successors: &[ReplicaKey],
+    random: &mut Random,
+) -> Duration {
+    let backoff_max = config.limits.election_backoff_max;
+    if successors.is_empty() {
+        return jitter::below(random, backoff_max / 8);
+    }
 
-        let partition = end_request::PartitionData {
-            partition_index: METADATA_PARTITION,
-            leader_id: self.config.local.key.id.0,
-            leader_epoch: self.election.epoch.0,
-            preferred_successors: successors.iter().map(|key| key.id.0).collect(),
-            preferred_candidates: successors
-                .iter()
-                .map(|key| ReplicaInfo {
-                    candidate_id: key.id.0,
-                    candidate_directory_id: key.directory_to_wire(),
-                })
-                .collect(),
-        };
-
-        let endpoint = |at: &VoterEndpoint| LeaderEndpoint {
-            name: at.listener.clone(),
-            host: at.host.clone(),
-            port: at.port,
-        };
-        EndQuorumEpochRequest {
-            cluster_id: Some(self.config.cluster_id.clone()),
-            topics: vec![end_request::TopicData {
-                topic_name: METADATA_TOPIC.into(),
-                partitions: vec![partition],
-            }],
-            leader_endpoints: self.config.local.endpoints.iter().map(endpoint).collect(),
+    // The wait doubles with each position. For example, with four successors and a maximum of 1 s, they
+    // wait for 0, 125, 250 and 500 ms.
+    let position = successors.iter().position(|successor| successor.matches(config.local.key));
+    match position {
+        Some(0) => Duration::ZERO,
+        None => backoff_max,
+        Some(position) => {
+            let halvings = u32::try_from(successors.len() - 1).unwrap_or(u32::MAX).min(31);
+            let doublings = u32::try_from(position - 1).unwrap_or(u32::MAX).min(31);
+            (backoff_max / (1 << halvings)).saturating_mul(1 << doublings).min(backoff_max)
         }
     }
 }

@@ -14,6 +14,7 @@ use super::control::ControlRecord;
 use super::election_state::ElectionState;
 use super::follower::Follower;
 use super::leader::Leader;
+use super::membership::Membership;
 use super::resign::Resigned;
 use super::voters::{KRaftVersion, ReplicaKey, Voter, VoterEndpoint};
 use super::{Effect, Quorum, jitter};
@@ -75,6 +76,16 @@ impl State {
         }
     }
 
+    /// Returns `true` if the leader is known to be alive. A follower knows that only after its first fetch
+    /// response.
+    pub(super) fn has_live_leader(&self) -> bool {
+        match self {
+            Self::Follower(follower) => follower.has_fetched,
+            Self::Leader(_) => true,
+            Self::Unattached(_) | Self::Prospective(_) | Self::Candidate(_) | Self::Resigned(_) => false,
+        }
+    }
+
     pub(super) fn leader_endpoints<'a>(&'a self, local: &'a Voter) -> &'a [VoterEndpoint] {
         match self {
             Self::Follower(follower) => &follower.leader_endpoints,
@@ -106,8 +117,8 @@ impl Quorum {
         match self.election.leader {
             Some(leader) if leader == local.id => self.start_as_former_leader(now),
             Some(leader) => {
-                let endpoints = self.known_endpoints(leader);
-                if self.destination(leader, &endpoints).is_some() {
+                let endpoints = self.membership.voters().endpoints_of(leader);
+                if self.config.destination(leader, &endpoints).is_some() {
                     let deadline = now.mono + self.config.limits.fetch_timeout;
                     self.state = State::Follower(Box::new(Follower::new(endpoints, deadline, deadline)));
                 } else {
@@ -181,7 +192,7 @@ impl Quorum {
     ) {
         assert_ne!(leader, self.config.local.key.id, "a replica cannot follow itself");
 
-        if self.destination(leader, &endpoints).is_none() {
+        if self.config.destination(leader, &endpoints).is_none() {
             return self.become_unattached(epoch, Some(leader), now);
         }
 
@@ -251,7 +262,7 @@ impl Quorum {
     ) {
         let local = self.config.local.clone();
         let voters = self.membership.voters();
-        let records = self.start_of_epoch(&local, granting);
+        let records = start_of_epoch(&self.membership, &local, granting);
 
         // Static voters report their directories to each new leader. This one starts with its own.
         let in_memory = match self.membership.kraft_version() {
@@ -292,29 +303,6 @@ impl Quorum {
         // The Resigned role needs a deadline even if this replica is no longer a voter.
         let deadline = self.random_election_deadline(now);
         self.transition(self.election.clone(), State::Resigned(Resigned::new(others, successors, deadline)));
-    }
-
-    /// Returns the control records that start a leader's epoch. Source: Kafka
-    /// `LeaderState.appendStartOfEpochControlRecords`.
-    fn start_of_epoch(&self, local: &Voter, granting: &[BrokerId]) -> Vec<ControlRecord> {
-        let voters = self.membership.voters();
-        let mut records =
-            vec![ControlRecord::leader_change(local.key.id, voters.ids(), granting.iter().copied())];
-
-        let version = self.membership.kraft_version();
-        if version == KRaftVersion::Static {
-            return records;
-        }
-
-        // The voters are written if this leader's own entry is outdated, or if they are only in the bootstrap
-        // snapshot, which has a negative offset and is never replicated.
-        let updated = voters.updated_with(local);
-        let is_logged = self.membership.voters_offset().is_some_and(|offset| offset >= Offset::ZERO);
-        if updated.is_some() || !is_logged {
-            records.extend(ControlRecord::membership(version, updated.as_ref().unwrap_or(voters)));
-        }
-
-        records
     }
 
     /// Enters a role, and has its election state persisted. Responses to the requests of the former role will
@@ -396,4 +384,27 @@ impl Quorum {
     pub(super) fn random_wait(&mut self, max: Duration) -> Duration {
         jitter::below(&mut self.random, max)
     }
+}
+
+/// Returns the control records that start a leader's epoch. Source: Kafka
+/// `LeaderState.appendStartOfEpochControlRecords`.
+fn start_of_epoch(membership: &Membership, local: &Voter, granting: &[BrokerId]) -> Vec<ControlRecord> {
+    let voters = membership.voters();
+    let mut records =
+        vec![ControlRecord::leader_change(local.key.id, voters.ids(), granting.iter().copied())];
+
+    let version = membership.kraft_version();
+    if version == KRaftVersion::Static {
+        return records;
+    }
+
+    // The voters are written if this leader's own entry is outdated, or if they are only in the bootstrap
+    // snapshot, which has a negative offset and is never replicated.
+    let updated = voters.updated_with(local);
+    let is_logged = membership.voters_offset().is_some_and(|offset| offset >= Offset::ZERO);
+    if updated.is_some() || !is_logged {
+        records.extend(ControlRecord::membership(version, updated.as_ref().unwrap_or(voters)));
+    }
+
+    records
 }

@@ -108,7 +108,7 @@ impl Quorum {
         context: &RequestContext,
         now: Now,
     ) {
-        if !self.has_valid_cluster_id(request.cluster_id.as_deref()) {
+        if !self.config.has_valid_cluster_id(request.cluster_id.as_deref()) {
             return self.reject_fetch_snapshot(context, ErrorCode::INCONSISTENT_CLUSTER_ID);
         }
         let ([topic], Some(requested)) = (request.topics.as_slice(), only_partition(request)) else {
@@ -128,8 +128,10 @@ impl Quorum {
             ..Default::default()
         };
         if is_metadata {
-            partition.current_leader =
-                LeaderIdAndEpoch { leader_id: self.leader_id_on_wire(), leader_epoch: self.election.epoch.0 };
+            partition.current_leader = LeaderIdAndEpoch {
+                leader_id: self.election.leader_id_on_wire(),
+                leader_epoch: self.election.epoch.0,
+            };
         }
 
         let mut attachment = None;

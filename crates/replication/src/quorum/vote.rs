@@ -25,7 +25,7 @@ impl Quorum {
         context: &RequestContext,
         now: Now,
     ) -> VoteResponse {
-        if !self.has_valid_cluster_id(request.cluster_id.as_deref()) {
+        if !self.config.has_valid_cluster_id(request.cluster_id.as_deref()) {
             return error_response(ErrorCode::INCONSISTENT_CLUSTER_ID);
         }
         let Some(partition) = singleton!(request.topics, topic_name, partition_index) else {
@@ -78,7 +78,7 @@ impl Quorum {
                 nominee.tally.forget_rejection(candidate.id);
             }
 
-            return Ok(is_up_to_date && !self.has_live_leader());
+            return Ok(is_up_to_date && !self.state.has_live_leader());
         }
 
         // A repeated request from the same candidate is granted again, and changes nothing.
@@ -116,21 +116,11 @@ impl Quorum {
         }
     }
 
-    /// Returns `true` if the leader is known to be alive. A follower knows that only after its first fetch
-    /// response.
-    pub(super) fn has_live_leader(&self) -> bool {
-        match &self.state {
-            State::Follower(follower) => follower.has_fetched,
-            State::Leader(_) => true,
-            State::Unattached(_) | State::Prospective(_) | State::Candidate(_) | State::Resigned(_) => false,
-        }
-    }
-
     fn vote_response(&self, vote: Result<bool, ErrorCode>, context: &RequestContext) -> VoteResponse {
         let partition = PartitionData {
             partition_index: METADATA_PARTITION,
             error_code: vote.err().unwrap_or(ErrorCode::NONE).into(),
-            leader_id: self.leader_id_on_wire(),
+            leader_id: self.election.leader_id_on_wire(),
             leader_epoch: self.election.epoch.0,
             vote_granted: vote == Ok(true),
         };
@@ -144,10 +134,6 @@ impl Quorum {
                 .collect(),
             ..Default::default()
         }
-    }
-
-    pub(super) fn leader_id_on_wire(&self) -> i32 {
-        self.election.leader.map_or(-1, |leader| leader.0)
     }
 }
 

@@ -237,7 +237,7 @@ impl Quorum {
             port: at.port,
         };
         let endpoints: Vec<_> = request.listeners.iter().map(endpoint).collect();
-        let Some(to) = self.destination(key.id, &endpoints) else {
+        let Some(to) = self.config.destination(key.id, &endpoints) else {
             let message = format!("the request has no endpoint for listener {}", self.config.listener);
             return Err((ErrorCode::INVALID_REQUEST, message));
         };
@@ -350,7 +350,7 @@ impl Quorum {
     }
 
     fn check_change(&self, cluster_id: Option<&str>) -> Result<(), Rejection> {
-        if !self.has_valid_cluster_id(cluster_id) {
+        if !self.config.has_valid_cluster_id(cluster_id) {
             let local_id = &self.config.cluster_id;
             let message = format!("this is the cluster {local_id}, not {}", cluster_id.unwrap_or_default());
             return Err((ErrorCode::INCONSISTENT_CLUSTER_ID, message));

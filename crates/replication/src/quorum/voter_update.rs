@@ -26,7 +26,7 @@ impl Quorum {
 
         let leader = leader_endpoint(self.election.leader, self.leader_endpoints(), &context.listener);
         let (host, port) = leader.map_or((String::new(), 0), |(_, at)| (at.host.clone(), i32::from(at.port)));
-        let leader_id = self.leader_id_on_wire();
+        let leader_id = self.election.leader_id_on_wire();
         UpdateRaftVoterResponse {
             error_code: error.into(),
             current_leader: CurrentLeader { leader_id, leader_epoch: self.election.epoch.0, host, port },
@@ -36,7 +36,7 @@ impl Quorum {
 
     /// Validates a voter's report, and appends it or keeps it in memory, depending on the `kraft.version`.
     fn update_voter(&mut self, request: &UpdateRaftVoterRequest, now: Now) -> Result<(), ErrorCode> {
-        if !self.has_valid_cluster_id(request.cluster_id.as_deref()) {
+        if !self.config.has_valid_cluster_id(request.cluster_id.as_deref()) {
             return Err(ErrorCode::INCONSISTENT_CLUSTER_ID);
         }
         self.check_is_leader(LeaderEpoch(request.current_leader_epoch))?;
@@ -53,7 +53,7 @@ impl Quorum {
 
         let is_valid = request.voter_id >= 0
             && key.directory_id.is_some()
-            && self.destination(key.id, &voter.endpoints).is_some()
+            && self.config.destination(key.id, &voter.endpoints).is_some()
             && voter.kraft_versions.0 >= 0
             && voter.supports(self.membership.kraft_version());
         if !is_valid {

@@ -159,6 +159,11 @@ impl VoterSet {
         self.voters.get(&id)
     }
 
+    /// Returns the endpoints of the voter on node `id`, or none if there is no such voter.
+    pub(super) fn endpoints_of(&self, id: BrokerId) -> Vec<VoterEndpoint> {
+        self.voter(id).map(|voter| voter.endpoints.clone()).unwrap_or_default()
+    }
+
     /// Returns the number of voters.
     #[must_use]
     pub fn count(&self) -> usize {
