@@ -34,6 +34,7 @@
 //! * `membership`, `voter_change`: voters change one at a time, and a change takes effect as soon as it is in
 //!   the log.
 //! * `lost_records`: a replica whose disk has lost records votes as if it had them, and does not lead.
+//! * `other_leaders`: a replica remembers its last leader, and notices a second process with its own id.
 //! * `outbox`: no message is sent before the election state that it depends on is durable.
 //!
 //! Sources: KIP-595 (the protocol), KIP-630 (snapshots), KIP-853 (dynamic voters), KIP-996 (pre-vote);
@@ -167,7 +168,6 @@ impl Quorum {
             high_watermark: None,
             lost_records: LostRecords::new(),
             foreign_epoch: ForeignEpoch::default(),
-
             controllers: BTreeSet::new(),
             leader_contacts: LeaderContacts::default(),
             suspicion: Suspicion::default(),

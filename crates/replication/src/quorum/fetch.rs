@@ -86,7 +86,8 @@ impl DelayedFetches {
         self.fetches.push(DelayedFetch { context, params, deadline, high_watermark });
     }
 
-    /// Removes the fetches that have expired, or for which the leader has new records or a new high watermark.
+    /// Removes the fetches that have expired, or for which the leader has new records or a new high
+    /// watermark.
     fn take_due(&mut self, log_end: Offset, high_watermark: Option<Offset>, now: Now) -> Vec<DelayedFetch> {
         let is_due = |delayed: &mut DelayedFetch| {
             debug_assert!(

@@ -83,7 +83,8 @@ impl PendingFetch {
             return false;
         }
 
-        // If the timer is late, this replica was paused itself, and the response may be waiting in its socket.
+        // If the timer is late, this replica was paused itself, and the response may be waiting in its
+        // socket.
         if now.since(self.suspect_at) > LATENESS_MIN && !self.has_grace_period {
             self.suspect_at = now + GRACE_PERIOD;
             self.has_grace_period = true;
@@ -118,7 +119,8 @@ impl Suspicion {
         self.early_until = fetch_deadline;
     }
 
-    /// Returns the wait for the response to a fetch that is sent `now`. Its timeout is at least `timeout_min`.
+    /// Returns the wait for the response to a fetch that is sent `now`, with a timeout of at least
+    /// `timeout_min`.
     fn start_wait(&self, timeout_min: Duration, jitter: Duration, now: Monotonic) -> PendingFetch {
         let timeout = self.gaps.timeout(timeout_min, now);
         PendingFetch { sent_at: now, timeout, suspect_at: now + timeout + jitter, has_grace_period: false }
@@ -126,7 +128,8 @@ impl Suspicion {
 
     /// Ends a wait whose response has arrived.
     fn on_response(&mut self, pending: PendingFetch, fetch_timeout: Duration, now: Monotonic) {
-        // A wait of a whole fetch timeout was an outage. It says nothing about the delays of a healthy leader.
+        // A wait of a whole fetch timeout was an outage. It says nothing about the delays of a healthy
+        // leader.
         let gap = now.since(pending.sent_at);
         if gap < fetch_timeout {
             self.gaps.record(gap, now);

@@ -36,8 +36,8 @@ pub struct FormerLog {
 /// The evidence from earlier runs of the records that this replica has had. The log has lost records while it
 /// ends before them.
 ///
-/// Invariant: a replica that has caught up with a leader stays caught up. It has no lost records, and keeps no
-/// former log.
+/// Invariant: a replica that has caught up with a leader stays caught up. It has no lost records, and keeps
+/// no former log.
 #[derive(Debug)]
 pub(super) struct LostRecords {
     /// See [`Quorum::load_committed`].
@@ -62,8 +62,8 @@ impl LostRecords {
         self.former_log = Some(former);
     }
 
-    /// Returns the end offset of the records that an earlier run knew to be committed. It may be above the log
-    /// end.
+    /// Returns the end offset of the records that an earlier run knew to be committed. It may be above the
+    /// log end.
     pub(super) fn committed_at_start(&self) -> Offset {
         self.committed_at_start.offset
     }

@@ -9,7 +9,8 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch};
 /// The leader that this replica last fetched from, and the one that it has succeeded. A new controller needs
 /// them to fence the broker on its predecessor's node early (docs/design/membership.md#leases).
 ///
-/// Invariant: the epochs of the contacts never decrease, and no contact outlasts a leadership of this replica.
+/// Invariant: the epochs of the contacts never decrease, and no contact outlasts a leadership of this
+/// replica.
 #[derive(Debug, Default)]
 pub(super) struct LeaderContacts {
     last: Option<Contact>,
@@ -57,8 +58,8 @@ impl LeaderContacts {
     }
 }
 
-/// The last epoch that peers have reported as led by this replica's id, although this replica did not lead it.
-/// Such a report shows that a second process has the same id.
+/// The last epoch that peers have reported as led by this replica's id, although this replica did not lead
+/// it. Such a report shows that a second process has the same id.
 ///
 /// Invariant: `since` is the first of the consecutive reports of that epoch.
 #[derive(Debug, Default)]
