@@ -62,8 +62,8 @@ struct DelayedFetch {
 
 /// The fetches that wait on a leader, in the order of their arrival.
 ///
-/// Invariant: each one has a deadline within [`FETCH_DELAY_MAX`] of its arrival. Whoever removes a fetch must
-/// respond to it.
+/// Invariant: each one has a deadline within [`FETCH_DELAY_MAX`] of its arrival. The caller that removes a
+/// fetch must respond to it.
 #[derive(Debug, Default)]
 pub(super) struct DelayedFetches {
     fetches: Vec<DelayedFetch>,
