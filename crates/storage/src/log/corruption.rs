@@ -246,7 +246,7 @@ impl Log {
         let suspicion = if is_hole { self.seals.suspicion(segment) } else { None };
         let mut lost_size = size;
         if is_hole {
-            lost_size = self.sealed_size_from(segment, bytes.from).unwrap_or(size);
+            lost_size = self.seals.size_from(segment, bytes.from).unwrap_or(size);
             let reason =
                 if suspicion.is_some() { super::suspected_holes::REASON } else { super::holes::REASON };
             reason.clone_into(&mut bytes.reason);

@@ -9,6 +9,7 @@ use ottla_protocol::record::batches;
 use ottla_protocol::types::Offset;
 
 use super::Log;
+use super::seals::replace_marker;
 use crate::error::StorageError;
 use crate::layout::gap_marker_name;
 
@@ -35,7 +36,7 @@ impl Log {
         }
 
         let path = |offset| self.dir.join(gap_marker_name(offset));
-        self.replace_marker(self.fetched_gaps_end.map(path).as_deref(), &path(last_gap_end))?;
+        replace_marker(&*self.disk, self.fetched_gaps_end.map(path).as_deref(), &path(last_gap_end))?;
         self.fetched_gaps_end = Some(last_gap_end);
         self.sync.mark_dir_changed();
         Ok(())

@@ -20,7 +20,7 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 
 use super::nonblocking::DeferredWork;
-use super::seals::Seals;
+use super::seals::{Seals, UNKNOWN_SIZE};
 use super::{KeptRange, Log, OpenContext};
 use crate::error::StorageError;
 use crate::io::{DiskFile, Entry, EntryKind, OpenMode};
@@ -33,8 +33,6 @@ use crate::segment::is_in_range;
 pub(super) const REASON: &str = "the segment file was removed or cut short";
 /// Number of closed segments whose files one periodic check looks for.
 const CHECKED_SEGMENTS_MAX: usize = 8;
-/// The size in a broken seal if the former size is unknown. No segment is that large.
-pub(super) const UNKNOWN_SIZE: u32 = u32::MAX;
 
 impl Log {
     /// Makes the check of a segment the deferred work, if `error` shows that bytes of its file are missing.
@@ -69,16 +67,9 @@ impl Log {
         Ok(())
     }
 
-    /// Returns the number of bytes that the segment with this base offset had from `position` on, or `None`
-    /// unless its seal records its size.
-    pub(super) fn sealed_size_from(&self, segment: Offset, position: u64) -> Option<u64> {
-        let seal = self.seals.of(segment).filter(|seal| seal.size != UNKNOWN_SIZE)?;
-        u64::from(seal.size).checked_sub(position)
-    }
-
     /// Returns `true` if `range` is a hole whose former size is unknown. It may span any number of segments.
     pub(super) fn has_unknown_size(&self, range: &KeptRange) -> bool {
-        range.is_hole && self.sealed_size_from(range.segment, 0).is_none()
+        range.is_hole && self.seals.size_from(range.segment, 0).is_none()
     }
 
     /// Returns the hole at the end of the segment at `index`, if it has one.
@@ -111,13 +102,13 @@ impl Log {
             if context.on_corruption == OnCorruption::KeepAll {
                 removed.push(last_seal.end_offset);
             } else {
-                self.unseal_from(newest)?;
+                self.seals.remove_from(&*self.disk, &self.dir, newest)?;
             }
         }
 
         for seal in self.seals.to_vec() {
             if !existing.contains(&seal.base_offset) {
-                self.break_seal(seal)?;
+                self.seals.store_broken(&*self.disk, &self.dir, seal)?;
                 removed.push(seal.base_offset);
             }
         }
@@ -149,12 +140,16 @@ impl Log {
                 && next > previous.end_offset
             {
                 // The rest of a suspected hole stays suspected, if a crash has interrupted its split.
-                self.break_seal(Seal {
-                    base_offset: previous.end_offset,
-                    end_offset: next,
-                    size: UNKNOWN_SIZE,
-                    state: previous.state,
-                })?;
+                self.seals.store_broken(
+                    &*self.disk,
+                    &self.dir,
+                    Seal {
+                        base_offset: previous.end_offset,
+                        end_offset: next,
+                        size: UNKNOWN_SIZE,
+                        state: previous.state,
+                    },
+                )?;
             }
         }
         Ok(())
@@ -177,7 +172,7 @@ impl Log {
             // compacted. Otherwise a flipped bit has raised its end, and the seals stay.
             if self.disk.exists(&self.dir.join(COMPACTION_MARKER))? || self.config.cleanup_policy.compact {
                 for merged in self.seals.segments_in(base_offset..end) {
-                    self.unseal(merged)?;
+                    self.seals.remove(&*self.disk, &self.dir, merged)?;
                 }
             }
         }
@@ -191,7 +186,7 @@ impl Log {
         for seal in self.seals.to_vec() {
             let index = self.segments.index_of(seal.base_offset);
             let Some(index) = index.filter(|index| index + 1 < self.segments.len()) else {
-                self.unseal(seal.base_offset)?;
+                self.seals.remove(&*self.disk, &self.dir, seal.base_offset)?;
                 continue;
             };
 
@@ -328,7 +323,7 @@ impl Log {
     /// corrupt range. Removes the seal instead if the segment is complete. Blocks on disk I/O.
     fn keep_hole(&mut self, index: usize, seal: Seal) -> Result<(), StorageError> {
         let base_offset = seal.base_offset;
-        self.break_seal(seal)?;
+        self.seals.store_broken(&*self.disk, &self.dir, seal)?;
         self.find_corrupt_ranges(base_offset)?;
         if self.hole_of(index).is_some() {
             return Ok(());
@@ -337,7 +332,7 @@ impl Log {
         // The file ends with a valid batch. If it has its former size, an operator has put it back.
         let size = self.segments[index].size;
         if size == seal.size {
-            return self.unseal(base_offset);
+            return self.seals.remove(&*self.disk, &self.dir, base_offset);
         }
 
         // Extend the file by one byte, which becomes the corrupt range. Unlike a write, an extension needs no
@@ -351,7 +346,7 @@ impl Log {
         // The last batch reaches the next segment, so the file is another replica's, or was repaired.
         self.corrupt.truncate(base_offset, size);
         self.set_file_size(index, size)?;
-        self.unseal(base_offset)
+        self.seals.remove(&*self.disk, &self.dir, base_offset)
     }
 
     /// Durably sets the size in bytes of the closed segment at `index`. Blocks on disk I/O.

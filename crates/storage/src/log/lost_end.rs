@@ -8,8 +8,8 @@
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 
-use super::holes::UNKNOWN_SIZE;
 use super::loss_marker::was_never_written;
+use super::seals::UNKNOWN_SIZE;
 use super::{Log, OpenContext};
 use crate::error::StorageError;
 use crate::layout::{Seal, SealState};
@@ -85,7 +85,11 @@ impl Log {
         // Recovery has rebuilt the segment's indexes only in memory, and may skip a closed segment.
         self.mark_unreplayed(base_offset)?;
 
-        self.store_seal(Seal { base_offset, end_offset, size: UNKNOWN_SIZE, state: SealState::Broken })?;
+        self.seals.store(
+            &*self.disk,
+            &self.dir,
+            Seal { base_offset, end_offset, size: UNKNOWN_SIZE, state: SealState::Broken },
+        )?;
         self.begin_at(end_offset, now)?;
         self.disk.sync_dir(&self.dir)
     }

@@ -313,7 +313,7 @@ impl Log {
             return None;
         }
         if range.is_hole {
-            return self.sealed_size_from(range.segment, range.bytes.from);
+            return self.seals.size_from(range.segment, range.bytes.from);
         }
 
         // A segment that had no seal may have been cut short, within the patch's first batch.

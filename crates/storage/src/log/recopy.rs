@@ -304,7 +304,7 @@ impl Log {
         self.remove_snapshots_below(recopy.end)?;
 
         for index in 0..self.segment_of(recopy.end) {
-            self.unseal(self.segments[index].base_offset)?;
+            self.seals.remove(&*self.disk, &self.dir, self.segments[index].base_offset)?;
         }
         self.close()?.run()?;
 

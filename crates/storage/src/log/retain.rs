@@ -335,7 +335,7 @@ impl Log {
         if index + 1 == self.segments.len() {
             self.unseal_before_truncation(base_offset)?;
         } else {
-            self.unseal(base_offset)?;
+            self.seals.remove(&*self.disk, &self.dir, base_offset)?;
         }
 
         let segment = self.segments.remove(index);

@@ -9,6 +9,7 @@
 use ottla_protocol::types::Offset;
 
 use super::Log;
+use super::seals::replace_marker;
 use crate::error::StorageError;
 use crate::io::OpenMode;
 use crate::layout::roll_marker_name;
@@ -70,7 +71,9 @@ impl Log {
         let path = |offset| self.dir.join(roll_marker_name(offset));
         match (self.gapless_from, from) {
             (None, Some(new)) => _ = self.disk.open(&path(new), OpenMode::Create)?,
-            (Some(old), Some(new)) if old != new => self.replace_marker(Some(&path(old)), &path(new))?,
+            (Some(old), Some(new)) if old != new => {
+                replace_marker(&*self.disk, Some(&path(old)), &path(new))?
+            }
             (Some(old), None) => _ = self.disk.remove_file(&path(old))?,
             _ => {}
         }

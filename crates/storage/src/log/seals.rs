@@ -23,7 +23,15 @@ use crate::error::StorageError;
 use crate::io::{Disk, Entry, OpenMode};
 use crate::layout::{CLUSTER_METADATA_DIR, SEAL_GUARD, Seal, SealState, Suspicion};
 
+/// The size in a broken seal if the former size is unknown. No segment is that large.
+pub(super) const UNKNOWN_SIZE: u32 = u32::MAX;
+
 /// The seals in the directory of one log.
+///
+/// Invariants:
+/// * A segment has at most one seal. Its entry changes only after its file has, so a failed disk operation
+///   can be repeated.
+/// * There is no seal without the guard, because [`Self::load`] would discard it.
 #[derive(Debug, Default)]
 pub(super) struct Seals {
     /// The seals, by the base offset of their segments.
@@ -79,6 +87,13 @@ impl Seals {
         self.by_segment.last_key_value().map(|(_, seal)| *seal)
     }
 
+    /// Returns the number of bytes that the segment with this base offset had from `position` on, or `None`
+    /// unless its seal records its size.
+    pub(super) fn size_from(&self, segment: Offset, position: u64) -> Option<u64> {
+        let seal = self.of(segment).filter(|seal| seal.size != UNKNOWN_SIZE)?;
+        u64::from(seal.size).checked_sub(position)
+    }
+
     /// Returns the base offsets within `offsets` that have a seal, in log order.
     pub(super) fn segments_in(&self, offsets: Range<Offset>) -> Vec<Offset> {
         self.by_segment.range(offsets).map(|(segment, _)| *segment).collect()
@@ -87,6 +102,64 @@ impl Seals {
     /// Returns all seals in log order.
     pub(super) fn to_vec(&self) -> Vec<Seal> {
         self.by_segment.values().copied().collect()
+    }
+
+    /// Creates `seal`, in place of any other seal of its segment.
+    pub(super) fn store(&mut self, disk: &dyn Disk, dir: &Path, seal: Seal) -> Result<(), StorageError> {
+        debug_assert!(self.has_guard || self.by_segment.is_empty(), "a log with seals has the guard");
+
+        let previous = self.of(seal.base_offset);
+        if previous == Some(seal) {
+            return Ok(());
+        }
+
+        if !self.has_guard {
+            disk.open(&dir.join(SEAL_GUARD), OpenMode::Create)?;
+            self.has_guard = true;
+        }
+
+        let previous_path = previous.map(|previous| previous.in_dir(dir));
+        replace_marker(disk, previous_path.as_deref(), &seal.in_dir(dir))?;
+        self.by_segment.insert(seal.base_offset, seal);
+        Ok(())
+    }
+
+    /// Stores `seal` as a broken one. A suspected hole stays suspected.
+    pub(super) fn store_broken(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &Path,
+        seal: Seal,
+    ) -> Result<(), StorageError> {
+        let state = if seal.state.is_broken() { seal.state } else { SealState::Broken };
+        self.store(disk, dir, Seal { state, ..seal })
+    }
+
+    /// Removes the seal of the segment with this base offset, if it has one.
+    pub(super) fn remove(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &Path,
+        segment: Offset,
+    ) -> Result<(), StorageError> {
+        if let Some(seal) = self.of(segment) {
+            disk.remove_file(&seal.in_dir(dir))?;
+            self.by_segment.remove(&segment);
+        }
+        Ok(())
+    }
+
+    /// Removes the seals of the segments from this base offset on, the newest first.
+    pub(super) fn remove_from(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &Path,
+        segment: Offset,
+    ) -> Result<(), StorageError> {
+        while let Some(last) = self.last().filter(|last| last.base_offset >= segment) {
+            self.remove(disk, dir, last.base_offset)?;
+        }
+        Ok(())
     }
 }
 
@@ -101,7 +174,7 @@ impl Log {
 
         let seal = self.seal_of(index);
         if !self.seals.is_broken(seal.base_offset)
-            && let Err(error) = self.store_seal(seal)
+            && let Err(error) = self.seals.store(&*self.disk, &self.dir, seal)
         {
             tracing::warn!(%error, "failed to seal a segment; its removal would not be noticed");
         }
@@ -130,69 +203,16 @@ impl Log {
         }
     }
 
-    /// Creates `seal`, in place of any other seal of its segment.
-    pub(super) fn store_seal(&mut self, seal: Seal) -> Result<(), StorageError> {
-        let previous = self.seals.of(seal.base_offset);
-        if previous == Some(seal) {
-            return Ok(());
-        }
-
-        if !self.seals.has_guard {
-            self.disk.open(&self.dir.join(SEAL_GUARD), OpenMode::Create)?;
-            self.seals.has_guard = true;
-        }
-
-        let previous_path = previous.map(|previous| previous.in_dir(&self.dir));
-        self.replace_marker(previous_path.as_deref(), &seal.in_dir(&self.dir))?;
-        self.seals.by_segment.insert(seal.base_offset, seal);
-        Ok(())
-    }
-
     /// Prepares the replacement of the empty active segment by one at `base_offset`: the last seal is
     /// extended up to that offset. If it still ended at the empty segment, the next open would take the
     /// removal of that segment for a loss.
     pub(super) fn extend_last_seal(&mut self, base_offset: Offset) -> Result<(), StorageError> {
         match self.seals.last() {
             Some(last) if last.end_offset == self.active().base_offset => {
-                self.store_seal(Seal { end_offset: base_offset, ..last })
+                self.seals.store(&*self.disk, &self.dir, Seal { end_offset: base_offset, ..last })
             }
             _ => Ok(()),
         }
-    }
-
-    /// Stores `seal` as a broken one. A suspected hole stays suspected.
-    pub(super) fn break_seal(&mut self, seal: Seal) -> Result<(), StorageError> {
-        let state = if seal.state.is_broken() { seal.state } else { SealState::Broken };
-        self.store_seal(Seal { state, ..seal })
-    }
-
-    /// Renames the empty file at `previous` to `path`, or creates it if there is none.
-    pub(super) fn replace_marker(&self, previous: Option<&Path>, path: &Path) -> Result<(), StorageError> {
-        if let Some(previous) = previous {
-            match self.disk.rename(previous, path) {
-                // The marker may have been removed together with a segment.
-                Err(error) if error.is_not_found() => {}
-                renamed => return renamed,
-            }
-        }
-        self.disk.open(path, OpenMode::Create).map(drop)
-    }
-
-    /// Removes the seal of the segment with this base offset, if it has one.
-    pub(super) fn unseal(&mut self, segment: Offset) -> Result<(), StorageError> {
-        if let Some(seal) = self.seals.of(segment) {
-            self.disk.remove_file(&seal.in_dir(&self.dir))?;
-            self.seals.by_segment.remove(&segment);
-        }
-        Ok(())
-    }
-
-    /// Removes the seals of the segments from this base offset on, the newest first.
-    pub(super) fn unseal_from(&mut self, segment: Offset) -> Result<(), StorageError> {
-        while let Some(last) = self.seals.last().filter(|last| last.base_offset >= segment) {
-            self.unseal(last.base_offset)?;
-        }
-        Ok(())
     }
 
     /// Prepares the deletion of the last segment, which has this base offset. The segment before it loses its
@@ -200,7 +220,7 @@ impl Log {
     pub(super) fn unseal_before_truncation(&mut self, last: Offset) -> Result<(), StorageError> {
         let kept_count = self.segments.partition_point(|segment| segment.base_offset < last);
         let previous = kept_count.checked_sub(1).map(|index| self.segments[index].base_offset);
-        self.unseal_from(previous.unwrap_or(last))
+        self.seals.remove_from(&*self.disk, &self.dir, previous.unwrap_or(last))
     }
 }
 
@@ -213,4 +233,20 @@ pub(crate) fn unseal_closed_log(disk: &dyn Disk, dir: &Path, segment: Offset) ->
         }
     }
     Ok(())
+}
+
+/// Renames the empty file at `previous` to `path`, or creates it if there is none.
+pub(super) fn replace_marker(
+    disk: &dyn Disk,
+    previous: Option<&Path>,
+    path: &Path,
+) -> Result<(), StorageError> {
+    if let Some(previous) = previous {
+        match disk.rename(previous, path) {
+            // The marker may have been removed together with a segment.
+            Err(error) if error.is_not_found() => {}
+            renamed => return renamed,
+        }
+    }
+    disk.open(path, OpenMode::Create).map(drop)
 }

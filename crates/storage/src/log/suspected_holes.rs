@@ -15,7 +15,7 @@ use ottla_protocol::record::BatchHeader;
 use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::types::Offset;
 
-use super::holes::UNKNOWN_SIZE;
+use super::seals::UNKNOWN_SIZE;
 use super::{KeptRange, Log, OpenContext, Unlink, log_start};
 use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault};
 use crate::error::StorageError;
@@ -83,12 +83,16 @@ impl Log {
         }
 
         for (offsets, state) in &holes {
-            self.store_seal(Seal {
-                base_offset: offsets.start,
-                end_offset: offsets.end,
-                size: UNKNOWN_SIZE,
-                state: *state,
-            })?;
+            self.seals.store(
+                &*self.disk,
+                &self.dir,
+                Seal {
+                    base_offset: offsets.start,
+                    end_offset: offsets.end,
+                    size: UNKNOWN_SIZE,
+                    state: *state,
+                },
+            )?;
 
             if self.segments.index_of(offsets.start).is_none() {
                 let segment = Segment::on_disk(offsets.start, 0, true, context.now.wall);
@@ -336,14 +340,18 @@ impl Log {
             let _ =
                 self.disk.set_modified(&self.segments[index].path(&self.dir, FileKind::Log), next.modified);
         }
-        self.unseal(hole.segment)
+        self.seals.remove(&*self.disk, &self.dir, hole.segment)
     }
 
     /// Splits the seal of `hole` at `offset`. The next open creates the second segment.
     pub(super) fn split_hole(&mut self, hole: &KeptRange, offset: Offset) -> Result<(), StorageError> {
         let Some(seal) = self.seals.of(hole.segment) else { return Ok(()) };
-        self.store_seal(Seal { end_offset: offset, ..seal })?;
-        self.store_seal(Seal { base_offset: offset, end_offset: hole.offsets.end, ..seal })
+        self.seals.store(&*self.disk, &self.dir, Seal { end_offset: offset, ..seal })?;
+        self.seals.store(
+            &*self.disk,
+            &self.dir,
+            Seal { base_offset: offset, end_offset: hole.offsets.end, ..seal },
+        )
     }
 }
 

@@ -106,7 +106,7 @@ impl Log {
 
         // From the first rename on, recovery may replace the sources.
         for index in first..first + sources.len() {
-            self.unseal(self.segments[index].base_offset)?;
+            self.seals.remove(&*self.disk, &self.dir, self.segments[index].base_offset)?;
         }
 
         let disk = Arc::clone(&self.disk);
