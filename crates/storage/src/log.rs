@@ -25,6 +25,7 @@ mod deletion;
 mod epoch_check;
 mod fence;
 mod flush;
+mod gap_evidence;
 mod gap_marker;
 mod holes;
 mod inspect;
@@ -87,6 +88,7 @@ use fence::FencedDisk;
 pub use fence::LogFence;
 use flush::SyncState;
 pub use flush::{FlushTicket, Flushed};
+use gap_evidence::GapEvidence;
 pub use inspect::{CorruptRange, LogInspection, ScanDepth, StaleFile};
 pub use journal::JournalTicket;
 use nonblocking::DeferredWork;
@@ -135,12 +137,8 @@ pub struct Log {
     /// End offset of the last batch, if a truncation in the middle of a batch has left a gap between it and
     /// the log end offset.
     hole_from: Option<Offset>,
-    /// Offset of the roll marker in the directory; see [`roll_marker`].
-    gapless_from: Option<Offset>,
-    /// `true` if the directory has the [`COMPACTION_MARKER`](crate::layout::COMPACTION_MARKER).
-    has_compaction_marker: bool,
-    /// The offset of the [gap marker](gap_marker), if there is one.
-    fetched_gaps_end: Option<Offset>,
+    /// The markers that show which gaps in the offsets are no loss.
+    gaps: GapEvidence,
     /// Offsets of the truncations that the recovery point checkpoint may not reflect.
     truncation_markers: TruncationMarkers,
     /// The known corrupt ranges.

@@ -273,7 +273,7 @@ impl Log {
 
             // A gap must be marked, and a roll done, between two writes. So either one ends a group that has
             // batches, and is then handled at the start of the next group.
-            if base_offset > next_offset && !self.may_have_fetched_gap(base_offset) {
+            if base_offset > next_offset && !self.gaps.may_have_fetched(base_offset) {
                 if group.count > 0 {
                     break Stop::Full;
                 }

@@ -9,16 +9,9 @@ use ottla_protocol::record::batches;
 use ottla_protocol::types::Offset;
 
 use super::Log;
-use super::seals::replace_marker;
 use crate::error::StorageError;
-use crate::layout::gap_marker_name;
 
 impl Log {
-    /// Returns `true` if the log may have fetched a gap that ends at `gap_end`.
-    pub(super) fn may_have_fetched_gap(&self, gap_end: Offset) -> bool {
-        self.fetched_gaps_end.is_some_and(|marked| gap_end <= marked)
-    }
-
     /// Updates the marker before `records` are appended, which follow a gap that ends at `gap_end`.
     #[cold]
     pub(super) fn mark_fetched_gaps(&mut self, gap_end: Offset, records: &[u8]) -> Result<(), StorageError> {
@@ -35,9 +28,7 @@ impl Log {
             next_offset = header.next_offset();
         }
 
-        let path = |offset| self.dir.join(gap_marker_name(offset));
-        replace_marker(&*self.disk, self.fetched_gaps_end.map(path).as_deref(), &path(last_gap_end))?;
-        self.fetched_gaps_end = Some(last_gap_end);
+        self.gaps.mark_fetched(&*self.disk, &self.dir, last_gap_end)?;
         self.sync.mark_dir_changed();
         Ok(())
     }

@@ -76,7 +76,7 @@ impl Log {
             return snapshot == end_without_gap || is_one_bit_from(snapshot.plus(-count));
         }
 
-        if self.may_have_fetched_gap(base_offset) {
+        if self.gaps.may_have_fetched(base_offset) {
             return false;
         }
 
@@ -105,7 +105,7 @@ impl Log {
         let is_unsynced = context.may_have_lost_writes
             && !context.had_clean_shutdown
             && self.log_end_offset >= context.recovery_point;
-        let is_explained = self.may_have_fetched_gap(base_offset)
+        let is_explained = self.gaps.may_have_fetched(base_offset)
             || self.corrupt.newest_snapshot.is_some_and(|snapshot| snapshot > base_offset);
 
         index + 1 == self.segments.len() && is_replicated && is_unsynced && !is_explained

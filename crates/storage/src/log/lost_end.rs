@@ -73,7 +73,7 @@ impl Log {
         let end = replayed_from.map_or(former_end, |from| from.min(former_end));
 
         // A former follower may have been truncated to an offset in a gap, which no batch reaches.
-        let may_be_gap = self.may_have_fetched_gap(end);
+        let may_be_gap = self.gaps.may_have_fetched(end);
         let fits_segment = is_in_range(self.active().base_offset, end.plus(-1));
         if fits_segment && !may_be_gap { Some(end) } else { None }
     }

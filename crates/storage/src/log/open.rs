@@ -14,6 +14,7 @@ use super::background_flush::BackgroundFlush;
 use super::corruption::KeptRanges;
 use super::fence::FencedDisk;
 use super::flush::SyncState;
+use super::gap_evidence::GapEvidence;
 use super::loss_marker::NEVER_WRITTEN;
 use super::lost_end::LOST_ENDS_MAX;
 use super::recent_batches::RecentBatches;
@@ -26,10 +27,7 @@ use crate::config::LogConfig;
 use crate::error::{Operation, StorageError};
 use crate::io::{Disk, Entry, OpenMode};
 use crate::journal::JournaledBatches;
-use crate::layout::{
-    COMPACTION_MARKER, FileKind, LEADER_EPOCH_CHECKPOINT, LOSS_MARKER, PARTITION_METADATA, parse_gap_marker,
-    parse_roll_marker,
-};
+use crate::layout::{FileKind, LEADER_EPOCH_CHECKPOINT, LOSS_MARKER, PARTITION_METADATA};
 use crate::leader_epochs::LeaderEpochs;
 use crate::partition_metadata::{self, PartitionMetadata};
 use crate::producer_state::ProducerStates;
@@ -361,10 +359,8 @@ impl Log {
 
     /// Reads the markers that explain gaps and corrupt ranges from the `entries` of the log's directory.
     fn load_markers(&mut self, entries: &[Entry]) {
-        self.gapless_from = entries.iter().find_map(|entry| parse_roll_marker(&entry.name));
-        self.fetched_gaps_end = entries.iter().filter_map(|entry| parse_gap_marker(&entry.name)).max();
+        self.gaps = GapEvidence::load(entries);
         *self.corrupt = KeptRanges::load(entries);
-        self.has_compaction_marker = entries.iter().any(|entry| entry.name == COMPACTION_MARKER);
     }
 
     /// Brings the leader epochs, the producer state and the transaction indexes in line with the recovered
@@ -422,9 +418,7 @@ impl Log {
             log_end_offset: Offset::ZERO,
             absent: Box::default(),
             hole_from: None,
-            gapless_from: None,
-            has_compaction_marker: false,
-            fetched_gaps_end: None,
+            gaps: GapEvidence::default(),
             truncation_markers: TruncationMarkers::default(),
             corrupt: Box::default(),
             seals: Box::default(),

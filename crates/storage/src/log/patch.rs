@@ -168,7 +168,7 @@ impl Log {
             }
 
             let may_follow_gap =
-                !needs_all_records && (may_have_gaps || self.may_have_fetched_gap(header.base_offset));
+                !needs_all_records && (may_have_gaps || self.gaps.may_have_fetched(header.base_offset));
             if header.base_offset > patch.next_offset.max(self.log_start_offset) && !may_follow_gap {
                 patch.rejected_gap = Some(patch.next_offset);
                 return false;
@@ -227,7 +227,7 @@ impl Log {
         }
 
         let end = end.min(patch.range.offsets.end);
-        if self.may_be_compacted() || patch.range.is_hole || self.may_have_fetched_gap(end) {
+        if self.may_be_compacted() || patch.range.is_hole || self.gaps.may_have_fetched(end) {
             patch.next_offset = patch.next_offset.max(end);
         }
     }
@@ -250,7 +250,7 @@ impl Log {
     /// Returns `true` if this log itself shows that a cleaner may have removed records of `range`.
     #[must_use]
     pub fn shows_compaction_of(&self, range: &KeptRange) -> bool {
-        self.may_be_compacted() || self.may_have_fetched_gap(range.offsets.start.next())
+        self.may_be_compacted() || self.gaps.may_have_fetched(range.offsets.start.next())
     }
 
     /// Returns `true` if a [`Recopy`](super::Recopy) may repair the range of `patch`, which no source
@@ -296,10 +296,13 @@ impl Log {
         }
 
         // Otherwise neither replica may have removed a record of the range.
-        let has_fetched_gap = self.may_have_fetched_gap(range.offsets.start.next());
+        let has_fetched_gap = self.gaps.may_have_fetched(range.offsets.start.next());
         let has_former_size = self.former_size(patch).is_none_or(|former| patch.size() == former);
         let log_had_all = if range.is_hole {
-            has_former_size && !self.has_compaction_marker && self.cleaned_up_to.is_none() && !has_fetched_gap
+            has_former_size
+                && !self.gaps.has_compaction_marker()
+                && self.cleaned_up_to.is_none()
+                && !has_fetched_gap
         } else {
             patch.size() == size as u64
         };

@@ -294,7 +294,7 @@ impl Log {
         for entry in recopy.epochs.entries() {
             self.epochs.insert(entry.epoch, entry.start_offset.max(self.log_start_offset));
         }
-        self.mark_compacted()?;
+        self.gaps.mark_compacted(&*self.disk, &self.dir)?;
         self.mark_swap(recopy.end)?;
         self.mark_dirty_until(recopy.end)?;
 

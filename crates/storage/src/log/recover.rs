@@ -426,9 +426,9 @@ impl Log {
     /// marker](super::roll_marker) excludes them.
     fn check_gap(&self, index: usize, first: usize, context: &OpenContext) -> Option<BadBatch> {
         let may_be_intact =
-            self.may_have_gaps(context) || self.may_have_fetched_gap(self.segments[index].base_offset);
+            self.may_have_gaps(context) || self.gaps.may_have_fetched(self.segments[index].base_offset);
         let is_gap = index > first
-            && (!may_be_intact || self.is_marked_gapless(self.segments[index - 1].base_offset))
+            && (!may_be_intact || self.gaps.is_marked_gapless(self.segments[index - 1].base_offset))
             && self.segments[index].base_offset > self.log_end_offset
             && self.log_end_offset >= context.recovery_point;
         if !is_gap {

@@ -9,29 +9,23 @@
 use ottla_protocol::types::Offset;
 
 use super::Log;
-use super::seals::replace_marker;
 use crate::error::StorageError;
-use crate::io::OpenMode;
-use crate::layout::roll_marker_name;
 
 impl Log {
-    /// Returns `true` if the segment at `base_offset` is known to have ended at the next segment's base
-    /// offset.
-    pub(super) fn is_marked_gapless(&self, base_offset: Offset) -> bool {
-        self.gapless_from.is_some_and(|from| from <= base_offset)
-    }
-
     /// Updates the marker before a roll to `next_base`.
     pub(super) fn mark_roll(&mut self, next_base: Offset) -> Result<(), StorageError> {
         // The roll itself leaves a gap, so the log has no gapless part to mark.
         if next_base != self.hole_from.unwrap_or(self.log_end_offset) {
-            return self.set_gapless_from(None);
+            return self.gaps.set_gapless_from(&*self.disk, &self.dir, None);
         }
 
         let closing = self.active().base_offset;
         let may_have_gaps = self.marks_rolls();
-        if may_have_gaps && self.sync.segments_synced_to() < next_base && !self.is_marked_gapless(closing) {
-            self.set_gapless_from(Some(closing))?;
+        if may_have_gaps
+            && self.sync.segments_synced_to() < next_base
+            && !self.gaps.is_marked_gapless(closing)
+        {
+            self.gaps.set_gapless_from(&*self.disk, &self.dir, Some(closing))?;
         }
         Ok(())
     }
@@ -42,43 +36,31 @@ impl Log {
         let synced_to = self.sync.segments_synced_to();
         if !self.marks_rolls() && synced_to < self.active().base_offset {
             let first_unsynced = self.segments[self.segment_of(synced_to)].base_offset;
-            self.set_gapless_from(Some(first_unsynced))?;
+            self.gaps.set_gapless_from(&*self.disk, &self.dir, Some(first_unsynced))?;
         }
         Ok(())
     }
 
     /// Returns `true` if recovery may accept a gap between two segments.
     fn marks_rolls(&self) -> bool {
-        self.may_be_compacted() || self.fetched_gaps_end.is_some()
+        self.may_be_compacted() || self.gaps.has_gap_marker()
     }
 
     /// Updates the marker before compaction replaces the segments below `end`.
     pub(super) fn mark_swap(&mut self, end: Offset) -> Result<(), StorageError> {
-        let from = self.gapless_from.map(|from| from.max(end));
-        self.set_gapless_from(from.filter(|from| *from < self.active().base_offset))
+        let from = self.gaps.gapless_from().map(|from| from.max(end));
+        self.gaps.set_gapless_from(
+            &*self.disk,
+            &self.dir,
+            from.filter(|from| *from < self.active().base_offset),
+        )
     }
 
     /// Removes the marker once all closed segments are synced.
     pub(super) fn maybe_unmark_gapless(&mut self) {
         if self.sync.segments_synced_to() >= self.active().base_offset {
             // If the removal fails, the marker is still correct, and the next flush retries.
-            let _ = self.set_gapless_from(None);
+            let _ = self.gaps.set_gapless_from(&*self.disk, &self.dir, None);
         }
-    }
-
-    /// Creates, renames or removes the marker file, so that it names the offset `from`.
-    fn set_gapless_from(&mut self, from: Option<Offset>) -> Result<(), StorageError> {
-        let path = |offset| self.dir.join(roll_marker_name(offset));
-        match (self.gapless_from, from) {
-            (None, Some(new)) => _ = self.disk.open(&path(new), OpenMode::Create)?,
-            (Some(old), Some(new)) if old != new => {
-                replace_marker(&*self.disk, Some(&path(old)), &path(new))?
-            }
-            (Some(old), None) => _ = self.disk.remove_file(&path(old))?,
-            _ => {}
-        }
-
-        self.gapless_from = from;
-        Ok(())
     }
 }

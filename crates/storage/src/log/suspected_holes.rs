@@ -164,7 +164,7 @@ impl Log {
     /// Returns the gaps after the segments, the newest first, unless the log may have been compacted.
     fn find_unexplained_gaps(&self, context: &OpenContext) -> Result<Vec<Range<Offset>>, StorageError> {
         if self.may_have_gaps(context)
-            || self.fetched_gaps_end.is_some()
+            || self.gaps.has_gap_marker()
             || !self.may_have_unsealed_gap(context)?
         {
             return Ok(Vec::new());
@@ -326,7 +326,7 @@ impl Log {
 
     /// Removes the corrupt range and the seal of `hole`, and marks its offsets as a fetched gap.
     fn turn_into_gap(&mut self, hole: &KeptRange) -> Result<(), StorageError> {
-        if !self.may_have_fetched_gap(hole.offsets.end) {
+        if !self.gaps.may_have_fetched(hole.offsets.end) {
             self.mark_fetched_gaps(hole.offsets.end, &[])?;
         }
 

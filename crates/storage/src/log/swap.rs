@@ -17,8 +17,7 @@ use std::sync::Arc;
 use super::{Log, Unlink};
 use crate::compaction::{Cleaning, ReadyGroup, cleaned};
 use crate::error::StorageError;
-use crate::io::OpenMode;
-use crate::layout::{COMPACTION_MARKER, FileName, FileState};
+use crate::layout::{FileName, FileState};
 
 /// Failure to swap in a cleaned segment.
 #[derive(Debug, thiserror::Error)]
@@ -50,7 +49,7 @@ impl Log {
         }
 
         // Nothing has changed yet, so a lack of space or of descriptors must not fail the log.
-        if let Err(error) = self.mark_compacted() {
+        if let Err(error) = self.gaps.mark_compacted(&*self.disk, &self.dir) {
             tracing::warn!(%error, "failed to mark a log as compacted; its compaction will be repeated");
             return Err(SwapError::Stale);
         }
@@ -64,20 +63,9 @@ impl Log {
 
     /// Returns `true` if compaction may have removed offsets from the log, regardless of its current policy.
     pub(super) fn may_be_compacted(&self) -> bool {
-        self.config.cleanup_policy.compact || self.cleaned_up_to.is_some() || self.has_compaction_marker
-    }
-
-    /// Creates the compaction marker, which must precede the first gap.
-    ///
-    /// Without compaction, a gap between two segments means that a crash has lost the end of the first, so
-    /// recovery deletes the second. No other sign of a compaction is reliable: the policy may change back to
-    /// `delete`, and the cleaner's checkpoint is written only some time after the whole round.
-    pub(super) fn mark_compacted(&mut self) -> Result<(), StorageError> {
-        if !self.has_compaction_marker {
-            self.disk.open(&self.dir.join(COMPACTION_MARKER), OpenMode::Create)?;
-            self.has_compaction_marker = true;
-        }
-        Ok(())
+        self.config.cleanup_policy.compact
+            || self.cleaned_up_to.is_some()
+            || self.gaps.has_compaction_marker()
     }
 
     /// Returns the index of the ready group's first segment, after checking that its sources are unchanged.

@@ -48,7 +48,9 @@ impl Log {
         debug_assert!(offset < self.log_end_offset, "a batch boundary is within the log");
         let epoch_at_start = self.epoch_of_emptied_log(offset)?;
 
-        if offset < self.active().base_offset && self.may_be_compacted() && !self.may_have_fetched_gap(offset)
+        if offset < self.active().base_offset
+            && self.may_be_compacted()
+            && !self.gaps.may_have_fetched(offset)
         {
             // A compacted segment becomes the last one, where recovery expects each gap to have a marker.
             self.mark_fetched_gaps(offset, &[])?;
