@@ -17,6 +17,7 @@ mod absent_prefix;
 mod append;
 mod background_flush;
 mod clean;
+mod cleaner_progress;
 mod close;
 mod copy;
 mod corruption;
@@ -80,6 +81,7 @@ use crate::leader_epochs::{EpochEnd, EpochEntry, LeaderEpochs};
 use crate::producer_state::{ProducerStates, ProducerSummary, TransactionChange};
 use crate::segment::Segment;
 use background_flush::BackgroundFlush;
+use cleaner_progress::CleanerProgress;
 pub(crate) use close::suffixed;
 pub use close::{delete_replica, mark_stray};
 pub use corruption::KeptRange;
@@ -168,8 +170,9 @@ pub struct Log {
     background_flush: BackgroundFlush,
     /// The log end offset at opening, if the log had been closed cleanly.
     opened_clean_at: Option<Offset>,
-    /// First dirty offset, or `None` if the log was never compacted. Truncation lowers it.
-    cleaned_up_to: Option<Offset>,
+    cleaner: CleanerProgress,
+    /// Shared with a [recopy] in progress, during which the log is not compacted.
+    recopy_token: Arc<()>,
     /// Offset at which [`Self::check_transaction_indexes`] continues.
     transaction_check_from: Offset,
     /// Offset at which [`Self::check_segment_files`] continues.

@@ -14,21 +14,19 @@ use crate::compaction::{
     AbortedTransactions, CleanableStats, Cleaned, CleanerOptions, Cleaning, IndexedAborts, Plan, Source,
 };
 use crate::error::StorageError;
-use crate::io::OpenMode;
-use crate::layout::dirty_marker_name;
 
 impl Log {
     /// Returns the first dirty offset, or `None` if the log was never compacted.
     #[must_use]
     pub const fn cleaned_up_to(&self) -> Option<Offset> {
-        self.cleaned_up_to
+        self.cleaner.cleaned_up_to()
     }
 
     /// Returns the offset for the cleaner checkpoint, rounded down to a segment's base offset; see
     /// [`Self::restore_cleaned_up_to`].
     #[must_use]
     pub fn cleaner_checkpoint(&self) -> Option<Offset> {
-        self.cleaned_up_to.map(|offset| self.segments[self.segment_of(offset)].base_offset)
+        self.cleaned_up_to().map(|offset| self.segments[self.segment_of(offset)].base_offset)
     }
 
     /// Restores the first dirty offset from the cleaner checkpoint, after opening the log.
@@ -42,29 +40,15 @@ impl Log {
             tracing::info!(dir = %self.dir.display(), %offset, "cleaner checkpoint is not at a segment base offset; treating the whole log as dirty");
         }
 
-        let is_valid = is_base && self.corrupt.dirty_markers.is_empty();
-        self.cleaned_up_to = Some(if is_valid { offset } else { self.segments[0].base_offset });
-    }
-
-    /// Invalidates the cleaner checkpoint, before a repair adds batches below `end` that may not be
-    /// compacted. Otherwise a tombstone in the clean section would expire without being applied to them.
-    pub(super) fn mark_dirty_until(&mut self, end: Offset) -> Result<(), StorageError> {
-        self.disk.open(&self.dir.join(dirty_marker_name(end)), OpenMode::Create)?;
-        self.corrupt.dirty_markers.insert(end);
-        self.disk.sync_dir(&self.dir)
+        let checkpoint = if is_base { Some(offset) } else { None };
+        self.cleaner.restore(checkpoint, self.segments[0].base_offset);
     }
 
     /// Records the end of a round whose groups have all been swapped in. Does nothing if the log was
     /// truncated meanwhile, because new records may then get offsets below the round's end.
     pub fn mark_cleaned(&mut self, cleaned: &Cleaned) {
         if cleaned.generation == self.generation() {
-            self.cleaned_up_to = Some(cleaned.end_offset);
-
-            // A marker that cannot be removed only makes the next start compact the whole log.
-            self.corrupt.dirty_markers.retain(|end| {
-                *end > cleaned.end_offset
-                    || self.disk.remove_file(&self.dir.join(dirty_marker_name(*end))).is_err()
-            });
+            self.cleaner.on_round_completed(&*self.disk, &self.dir, cleaned.end_offset);
         }
     }
 
@@ -83,7 +67,7 @@ impl Log {
         }
 
         // A recopy of the log is in progress, and holds the other reference.
-        if Arc::strong_count(&self.corrupt.recopy_token) > 1 {
+        if Arc::strong_count(&self.recopy_token) > 1 {
             return Ok(None);
         }
 
@@ -165,7 +149,7 @@ impl Log {
     /// Returns the offset from which the log has not been compacted. It is at least the log start offset.
     fn first_dirty(&self) -> Offset {
         let start = self.log_start_offset;
-        match self.cleaned_up_to {
+        match self.cleaned_up_to() {
             Some(offset) if offset > self.log_end_offset => {
                 tracing::warn!(dir = %self.dir.display(), %offset, end = %self.log_end_offset,
                     "first dirty offset is beyond the log end offset; treating the whole log as dirty");

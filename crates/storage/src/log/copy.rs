@@ -73,7 +73,7 @@ impl Log {
 
         self.producers = original.producers.clone();
         self.epochs = original.epochs.clone();
-        self.cleaned_up_to = original.cleaned_up_to;
+        self.cleaner.inherit_from(&original.cleaner);
         self.delete_records_before(original.log_start_offset);
         if original.deleted_end() < original.log_start_offset {
             self.set_absent_from(original.deleted_end());

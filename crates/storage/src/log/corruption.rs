@@ -28,7 +28,7 @@ use super::nonblocking::DeferredWork;
 use super::patch::CRC;
 use crate::error::StorageError;
 use crate::io::{Entry, OpenMode};
-use crate::layout::{CorruptionMarker, FileKind, FileName, Suspicion, parse_dirty_marker};
+use crate::layout::{CorruptionMarker, FileKind, FileName, Suspicion};
 use crate::leader_epochs::{EpochEntry, LeaderEpochs};
 
 /// Size in bytes of a batch with a transaction marker.
@@ -87,10 +87,6 @@ pub(super) struct KeptRanges {
     markers: BTreeSet<CorruptionMarker>,
     /// Number of consecutive verifications that have found nothing new. See [`FUTILE_CHECKS_MAX`].
     pub(super) futile_checks: u8,
-    /// The offsets of the dirty markers in the directory.
-    pub(super) dirty_markers: BTreeSet<Offset>,
-    /// Shared with a [recopy](super::recopy) in progress.
-    pub(super) recopy_token: Arc<()>,
     /// The checkpointed leader epochs, which a scan of recovery overwrites with those of the batches.
     pub(super) epochs_before_scan: LeaderEpochs,
     /// The offset of the newest producer snapshot before that scan.
@@ -106,8 +102,7 @@ pub(super) struct KeptRanges {
 impl KeptRanges {
     pub(super) fn load(entries: &[Entry]) -> Self {
         let markers = entries.iter().filter_map(|entry| CorruptionMarker::parse(&entry.name)).collect_set();
-        let dirty_markers = entries.iter().filter_map(|entry| parse_dirty_marker(&entry.name)).collect_set();
-        Self { markers, dirty_markers, ..Self::default() }
+        Self { markers, ..Self::default() }
     }
 
     /// Returns the base offset of the first segment that had an unreplayed range.

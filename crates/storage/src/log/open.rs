@@ -11,6 +11,7 @@ use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
 use super::background_flush::BackgroundFlush;
+use super::cleaner_progress::CleanerProgress;
 use super::corruption::KeptRanges;
 use super::fence::FencedDisk;
 use super::flush::SyncState;
@@ -357,10 +358,11 @@ impl Log {
         Ok(())
     }
 
-    /// Reads the markers that explain gaps and corrupt ranges from the `entries` of the log's directory.
+    /// Reads the markers of gaps, corrupt ranges and dirty sections from the `entries` of the directory.
     fn load_markers(&mut self, entries: &[Entry]) {
         self.gaps = GapEvidence::load(entries);
         *self.corrupt = KeptRanges::load(entries);
+        self.cleaner = CleanerProgress::load(entries);
     }
 
     /// Brings the leader epochs, the producer state and the transaction indexes in line with the recovered
@@ -434,7 +436,8 @@ impl Log {
             bound: None,
             sync,
             background_flush: BackgroundFlush::new(seed),
-            cleaned_up_to: None,
+            cleaner: CleanerProgress::default(),
+            recopy_token: Arc::default(),
             opened_clean_at: None,
             transaction_check_from: Offset::ZERO,
             file_check_from: Offset::ZERO,

@@ -301,7 +301,7 @@ impl Log {
         let log_had_all = if range.is_hole {
             has_former_size
                 && !self.gaps.has_compaction_marker()
-                && self.cleaned_up_to.is_none()
+                && self.cleaned_up_to().is_none()
                 && !has_fetched_gap
         } else {
             patch.size() == size as u64
@@ -367,8 +367,8 @@ impl Log {
 
         patches.retain(Patch::replaces_range);
         patches.sort_by_key(|patch| (patch.range.segment, patch.range.start()));
-        if self.cleaned_up_to.is_some() && patches.iter().any(|patch| self.may_undo_deletion(patch)) {
-            self.mark_dirty_until(self.active().base_offset)?;
+        if self.cleaned_up_to().is_some() && patches.iter().any(|patch| self.may_undo_deletion(patch)) {
+            self.cleaner.mark_dirty_until(&*self.disk, &self.dir, self.active().base_offset)?;
         }
 
         self.forget_deleted_markers(&mut patches)?;

@@ -239,7 +239,7 @@ impl Log {
         Ok(Recopy {
             disk: Arc::clone(&self.disk),
             dir: Arc::clone(&self.dir),
-            token: Arc::clone(&self.corrupt.recopy_token),
+            token: Arc::clone(&self.recopy_token),
             generation: self.generation(),
             own_epochs: self.epochs.clone(),
             protected: self.readable_parts(),
@@ -276,7 +276,7 @@ impl Log {
     /// Returns `true` if `recopy` still fits the log, and would replace a corrupt range.
     #[must_use]
     pub fn needs_recopy(&self, recopy: &Recopy) -> bool {
-        Arc::ptr_eq(&recopy.token, &self.corrupt.recopy_token)
+        Arc::ptr_eq(&recopy.token, &self.recopy_token)
             && recopy.generation == self.generation()
             && recopy.dir == self.dir
             && !self.is_tiered()
@@ -296,7 +296,7 @@ impl Log {
         }
         self.gaps.mark_compacted(&*self.disk, &self.dir)?;
         self.mark_swap(recopy.end)?;
-        self.mark_dirty_until(recopy.end)?;
+        self.cleaner.mark_dirty_until(&*self.disk, &self.dir, recopy.end)?;
 
         // The old snapshots may have open transactions whose markers the source has removed. This marker
         // also makes recovery keep the replaced segments.

@@ -64,7 +64,7 @@ impl Log {
     /// Returns `true` if compaction may have removed offsets from the log, regardless of its current policy.
     pub(super) fn may_be_compacted(&self) -> bool {
         self.config.cleanup_policy.compact
-            || self.cleaned_up_to.is_some()
+            || self.cleaned_up_to().is_some()
             || self.gaps.has_compaction_marker()
     }
 

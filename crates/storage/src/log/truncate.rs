@@ -275,7 +275,7 @@ impl Log {
 
         self.sync.on_truncation(offset);
         self.former_first_epoch = None;
-        self.cleaned_up_to = self.cleaned_up_to.map(|cleaned| cleaned.min(offset));
+        self.cleaner.on_truncation(offset);
         self.clear_position_caches();
         Ok(())
     }
