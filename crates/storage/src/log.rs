@@ -16,6 +16,7 @@
 mod absent_prefix;
 mod append;
 mod background_flush;
+mod before_scan;
 mod clean;
 mod cleaner_progress;
 mod close;
@@ -81,6 +82,7 @@ use crate::leader_epochs::{EpochEnd, EpochEntry, LeaderEpochs};
 use crate::producer_state::{ProducerStates, ProducerSummary, TransactionChange};
 use crate::segment::Segment;
 use background_flush::BackgroundFlush;
+use before_scan::BeforeScan;
 use cleaner_progress::CleanerProgress;
 pub(crate) use close::suffixed;
 pub use close::{delete_replica, mark_stray};
@@ -145,6 +147,7 @@ pub struct Log {
     truncation_markers: TruncationMarkers,
     /// The known corrupt ranges.
     corrupt: Box<KeptRanges>,
+    before_scan: BeforeScan,
     /// The evidence of the closed segments.
     seals: Box<Seals>,
     epochs: LeaderEpochs,

@@ -29,7 +29,7 @@ use super::patch::CRC;
 use crate::error::StorageError;
 use crate::io::{Entry, OpenMode};
 use crate::layout::{CorruptionMarker, FileKind, FileName, Suspicion};
-use crate::leader_epochs::{EpochEntry, LeaderEpochs};
+use crate::leader_epochs::EpochEntry;
 
 /// Size in bytes of a batch with a transaction marker.
 const MARKER_SIZE: u64 = 78;
@@ -87,16 +87,9 @@ pub(super) struct KeptRanges {
     markers: BTreeSet<CorruptionMarker>,
     /// Number of consecutive verifications that have found nothing new. See [`FUTILE_CHECKS_MAX`].
     pub(super) futile_checks: u8,
-    /// The checkpointed leader epochs, which a scan of recovery overwrites with those of the batches.
-    pub(super) epochs_before_scan: LeaderEpochs,
-    /// The offset of the newest producer snapshot before that scan.
-    pub(super) newest_snapshot: Option<Offset>,
     /// The leader epoch and the first offset of each range that the scan of recovery has found, if its epoch
     /// is still evident.
     pub(super) range_epochs: Vec<EpochEntry>,
-    /// The offset from which the scan of recovery reads from the disk instead of the page cache. `None` if
-    /// other replicas can repair the log.
-    pub(super) unsynced_from: Option<Offset>,
 }
 
 impl KeptRanges {

@@ -87,7 +87,7 @@ impl Log {
         let is_previous_scanned = index > 0 && !self.segments[index - 1].is_synced;
         let previous_offset = self.segments[index].base_offset.plus(-1);
 
-        let checkpoint = &self.corrupt.epochs_before_scan;
+        let checkpoint = self.before_scan.epochs();
         EpochCheck {
             epoch_before: if is_previous_scanned { self.epochs.epoch_at(previous_offset) } else { None },
             epochs: checkpoint.clone(),

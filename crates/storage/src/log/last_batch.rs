@@ -15,7 +15,7 @@ use crate::segment::is_in_range;
 impl Log {
     /// Returns the offset up to which the log that is being scanned is known to have been synced.
     pub(super) fn synced_end(&self, context: &OpenContext) -> Offset {
-        match self.corrupt.newest_snapshot {
+        match self.before_scan.newest_snapshot() {
             Some(closed_at) if context.had_clean_shutdown => closed_at.max(context.recovery_point),
             _ => context.recovery_point,
         }
@@ -64,7 +64,7 @@ impl Log {
         }
 
         // The log is known to have reached the batch's end, which confirms its offsets.
-        let snapshot = self.corrupt.newest_snapshot.unwrap_or(Offset::ZERO);
+        let snapshot = self.before_scan.newest_snapshot().unwrap_or(Offset::ZERO);
         if end <= snapshot.max(context.recovery_point) {
             return false;
         }
@@ -106,7 +106,7 @@ impl Log {
             && !context.had_clean_shutdown
             && self.log_end_offset >= context.recovery_point;
         let is_explained = self.gaps.may_have_fetched(base_offset)
-            || self.corrupt.newest_snapshot.is_some_and(|snapshot| snapshot > base_offset);
+            || self.before_scan.newest_snapshot().is_some_and(|snapshot| snapshot > base_offset);
 
         index + 1 == self.segments.len() && is_replicated && is_unsynced && !is_explained
     }

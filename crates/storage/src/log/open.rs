@@ -11,6 +11,7 @@ use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
 use super::background_flush::BackgroundFlush;
+use super::before_scan::BeforeScan;
 use super::cleaner_progress::CleanerProgress;
 use super::corruption::KeptRanges;
 use super::fence::FencedDisk;
@@ -423,6 +424,7 @@ impl Log {
             gaps: GapEvidence::default(),
             truncation_markers: TruncationMarkers::default(),
             corrupt: Box::default(),
+            before_scan: BeforeScan::default(),
             seals: Box::default(),
             epochs: LeaderEpochs::default(),
             producers: ProducerStates::default(),

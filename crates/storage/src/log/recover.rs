@@ -8,6 +8,7 @@ use ottla_protocol::record::{BatchError, BatchHeader};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
+use super::before_scan::BeforeScan;
 use super::lost_end::would_lose_end;
 use super::open::{Extent, OpenContext};
 use super::{CorruptRange, Log};
@@ -346,7 +347,7 @@ impl Log {
         report: &mut RecoveryReport,
     ) -> Result<(), OpenError> {
         let start = self.segments[first].base_offset;
-        self.corrupt.newest_snapshot = self.snapshots.last().copied();
+        self.before_scan = BeforeScan::new(self.epochs.clone(), self.snapshots.last().copied());
         let fallback = self.read_fallback_snapshot(first)?;
 
         // Later snapshots may be torn, or describe records that were truncated.
@@ -360,9 +361,6 @@ impl Log {
 
         self.load_producers(start)?;
         self.log_end_offset = start;
-        self.corrupt.epochs_before_scan = self.epochs.clone();
-        self.corrupt.unsynced_from =
-            if context.on_corruption.is_redundant() { None } else { Some(context.recovery_point) };
 
         for index in first..self.segments.len() {
             if self.segments[index].size > 0 {
@@ -481,8 +479,12 @@ impl Log {
         let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut headers);
         let end = self.segments.get(index + 1).map_or(Offset(i64::MAX), |next| next.base_offset);
         let mut previous = None::<Previous>;
-        let mut unsynced_from = self.corrupt.unsynced_from;
         let check = self.epoch_check_of_scan(index, &file, context);
+
+        // The offset from which the scan reads from the disk instead of the page cache. There is none if
+        // other replicas can repair the log.
+        let mut unsynced_from =
+            if context.on_corruption.is_redundant() { None } else { Some(context.recovery_point) };
 
         while position < size {
             // If a sync of the previous process has failed, the page cache may hold bytes that the disk
