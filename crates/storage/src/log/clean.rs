@@ -62,7 +62,7 @@ impl Log {
         now: impl Into<CheckedTime>,
     ) -> Result<Option<CleanableStats>, StorageError> {
         // A corrupt range may hide the marker that aborts a record, or the latest value of a key.
-        if !self.config.cleanup_policy.compact || !self.corrupt.ranges.is_empty() {
+        if !self.config.cleanup_policy.compact || !self.corrupt.ranges().is_empty() {
             return Ok(None);
         }
 

@@ -7,124 +7,34 @@
 //! ```
 //!
 //! Recovery finds a range in the segments that it scans. Otherwise a failed read makes a nonblocking log
-//! verify the segment as deferred work. A [`CorruptionMarker`] makes the next open verify that segment again.
+//! verify the segment as deferred work. A [marker](crate::layout::CorruptionMarker) makes the next open
+//! verify that segment again.
 //!
 //! A range is *unreplayed* if state was derived from the log without its batches. Every open then derives
 //! that state again, until the range has been [patched](super::patch).
 
-use std::collections::BTreeSet;
-use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use ottla_protocol::collect::CollectTree;
 use ottla_protocol::record::BatchHeader;
 use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
 use ottla_protocol::types::Offset;
 
-use super::Log;
 use super::inspect::{CorruptRange, find_corrupt_ranges_in_segment};
 use super::nonblocking::DeferredWork;
 use super::patch::CRC;
+use super::{KeptRange, Log};
 use crate::error::StorageError;
-use crate::io::{Entry, OpenMode};
-use crate::layout::{CorruptionMarker, FileKind, FileName, Suspicion};
-use crate::leader_epochs::EpochEntry;
+use crate::layout::{FileKind, FileName};
 
 /// Size in bytes of a batch with a transaction marker.
 const MARKER_SIZE: u64 = 78;
-/// Number of verifications without a result after which a log starts no more.
-const FUTILE_CHECKS_MAX: u8 = 3;
-
-/// A corrupt range of an open log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeptRange {
-    /// The offsets that cannot be read.
-    pub offsets: Range<Offset>,
-    /// The position and the cause.
-    pub bytes: CorruptRange,
-    /// `true` unless the range is known to hold no transaction marker.
-    pub may_hold_marker: bool,
-    /// `true` if the batches are missing, because the segment file was removed or cut short. They may be much
-    /// larger than `bytes`.
-    pub is_hole: bool,
-    /// Set for a hole that is only a gap unless another copy has its records.
-    pub suspicion: Option<Suspicion>,
-    /// Size in bytes of the batches that cannot be read, as far as it is known.
-    pub lost_size: u64,
-    /// Base offset of the segment.
-    pub(super) segment: Offset,
-    /// Set if the range is unreplayed: the first offset whose transaction may have ended in the range.
-    pub(super) undecided_from: Option<Offset>,
-    /// The bytes in the place of the first batch's CRC, which may be corrupt themselves.
-    pub(super) stored_crc: Vec<u8>,
-}
-
-impl KeptRange {
-    /// Returns the byte position in the segment at which the range starts.
-    pub(super) const fn start(&self) -> u32 {
-        self.bytes.from as u32
-    }
-
-    /// Returns the byte position in the segment at which the range ends (exclusive).
-    pub(super) const fn end(&self) -> u32 {
-        self.bytes.to as u32
-    }
-
-    const fn marker(&self) -> CorruptionMarker {
-        CorruptionMarker { segment: self.segment, is_unreplayed: self.undecided_from.is_some() }
-    }
-}
-
-/// The corrupt ranges of one log.
-#[derive(Debug, Default)]
-pub(super) struct KeptRanges {
-    /// Base offset of the last segment that may be compacted and that follows a hole of unknown size.
-    pub(super) last_sparse_segment: Option<Offset>,
-    /// The ranges, in log order.
-    pub(super) ranges: Vec<KeptRange>,
-    /// The markers in the directory.
-    markers: BTreeSet<CorruptionMarker>,
-    /// Number of consecutive verifications that have found nothing new. See [`FUTILE_CHECKS_MAX`].
-    pub(super) futile_checks: u8,
-    /// The leader epoch and the first offset of each range that the scan of recovery has found, if its epoch
-    /// is still evident.
-    pub(super) range_epochs: Vec<EpochEntry>,
-}
-
-impl KeptRanges {
-    pub(super) fn load(entries: &[Entry]) -> Self {
-        let markers = entries.iter().filter_map(|entry| CorruptionMarker::parse(&entry.name)).collect_set();
-        Self { markers, ..Self::default() }
-    }
-
-    /// Returns the base offset of the first segment that had an unreplayed range.
-    pub(super) fn first_unreplayed(&self) -> Option<Offset> {
-        self.markers.iter().find(|marker| marker.is_unreplayed).map(|marker| marker.segment)
-    }
-
-    /// Returns the ranges of the segment with this base offset.
-    #[inline]
-    pub(super) fn of(&self, segment: Offset) -> impl DoubleEndedIterator<Item = &KeptRange> {
-        self.ranges.iter().filter(move |range| range.segment == segment)
-    }
-
-    /// Returns the end position and the end offset of the range that starts at `position` of a segment.
-    pub(super) fn end_of(&self, segment: Offset, position: u32) -> Option<(u32, Offset)> {
-        self.of(segment).find(|range| range.start() == position).map(|range| (range.end(), range.offsets.end))
-    }
-
-    /// Forgets the ranges of a segment from `position` on.
-    pub(super) fn truncate(&mut self, segment: Offset, position: u32) {
-        self.ranges.retain(|range| range.segment != segment || range.start() < position);
-    }
-}
 
 impl Log {
     /// Returns the known corrupt ranges, in log order.
     #[must_use]
     pub fn corrupt_ranges(&self) -> &[KeptRange] {
-        &self.corrupt.ranges
+        self.corrupt.ranges()
     }
 
     /// Returns `true` if a follower whose log ends at `offset` cannot be compared with this log. That is so
@@ -132,9 +42,9 @@ impl Log {
     /// and the follower's log reaches into or past that range: the epoch may really begin in the range.
     #[must_use]
     pub fn may_hide_divergence(&self, end: Offset, offset: Offset) -> bool {
-        let mut unreplayed = self.corrupt.ranges.iter().filter(|range| range.undecided_from.is_some());
+        let mut unreplayed = self.corrupt.unreplayed();
         let has_epoch = |range: &KeptRange| {
-            self.corrupt.range_epochs.iter().any(|entry| entry.start_offset == range.offsets.start)
+            self.corrupt.range_epochs().iter().any(|entry| entry.start_offset == range.offsets.start)
         };
         unreplayed.any(|range| range.offsets.end == end && offset > range.offsets.start && !has_epoch(range))
             && self.epoch_at(end) != self.epoch_at(end.plus(-1))
@@ -142,7 +52,7 @@ impl Log {
 
     /// Returns `true` if the producer state at `offset` was derived without a range that still matters.
     pub(super) fn has_unreplayed_range_before(&self, offset: Offset) -> bool {
-        let mut unreplayed = self.corrupt.ranges.iter().filter(|range| range.undecided_from.is_some());
+        let mut unreplayed = self.corrupt.unreplayed();
         unreplayed.any(|range| {
             range.offsets.start < offset
                 && (range.offsets.end > self.log_start_offset || range.may_hide_outcome())
@@ -160,7 +70,7 @@ impl Log {
     /// is ignored.
     pub fn suspect_segment(&mut self, path: &Path) {
         let name = path.file_name().and_then(|name| FileName::parse(name.to_str()?));
-        let may_check = self.is_nonblocking && self.corrupt.futile_checks < FUTILE_CHECKS_MAX;
+        let may_check = self.is_nonblocking && self.corrupt.may_check();
         if may_check
             && let Some(name) = name
             && name.kind == FileKind::Log
@@ -180,22 +90,12 @@ impl Log {
         // This also forgets that a verification has failed.
         self.segments[index].verified = None;
 
-        // Replace the segment's known ranges with those that the verification finds.
-        let before = self.corrupt.ranges.clone();
-        self.corrupt.truncate(base_offset, 0);
-        let found = match find_corrupt_ranges_in_segment(
-            &file,
-            (base_offset, size),
-            Some(end),
-            (&mut None, &check),
-        ) {
-            Ok(found) => found,
-            Err(error) => {
-                self.corrupt.ranges = before;
-                return Err(error);
-            }
-        };
+        let found =
+            find_corrupt_ranges_in_segment(&file, (base_offset, size), Some(end), (&mut None, &check))?;
 
+        // Replace the segment's known ranges with those that the verification has found.
+        let before = self.corrupt.ranges().to_vec();
+        self.corrupt.truncate(base_offset, 0);
         for range in found {
             // A range that overlaps an unreplayed one is unreplayed too.
             let overlaps = |known: &&KeptRange| {
@@ -206,9 +106,12 @@ impl Log {
             self.keep_range(index, range, undecided_from)?;
         }
 
-        let is_futile = self.corrupt.ranges == before;
-        self.corrupt.futile_checks = if is_futile { self.corrupt.futile_checks.saturating_add(1) } else { 0 };
-        self.write_corruption_markers()
+        if self.corrupt.ranges() == before {
+            self.corrupt.count_futile_check();
+        } else {
+            self.corrupt.lower_futile_checks(0);
+        }
+        self.corrupt.write_markers(&*self.disk, &self.dir)
     }
 
     /// Adds a range of the segment at `index`. The caller must write its marker.
@@ -245,22 +148,17 @@ impl Log {
         let may_hold_marker = is_hole || size == MARKER_SIZE || (size > MARKER_SIZE && !is_one_batch);
         let stored_crc = header[CRC].to_vec();
 
-        let ranges = &mut self.corrupt.ranges;
-        let at = ranges.partition_point(|other| (other.segment, other.bytes.from) < (segment, bytes.from));
-        ranges.insert(
-            at,
-            KeptRange {
-                offsets,
-                bytes,
-                may_hold_marker,
-                is_hole,
-                suspicion,
-                lost_size,
-                segment,
-                undecided_from,
-                stored_crc,
-            },
-        );
+        self.corrupt.insert(KeptRange {
+            offsets,
+            bytes,
+            may_hold_marker,
+            is_hole,
+            suspicion,
+            lost_size,
+            segment,
+            undecided_from,
+            stored_crc,
+        });
         self.bound = None;
         Ok(())
     }
@@ -273,76 +171,30 @@ impl Log {
         segment: Offset,
         position: u32,
     ) -> Result<Option<(u32, Offset)>, StorageError> {
-        let mut ranges = self.corrupt.ranges.iter_mut();
-        let Some(range) = ranges.find(|range| range.segment == segment && range.start() == position) else {
+        let oldest_open = || self.producers.oldest_open_transaction()?.transaction_first_offset;
+        let Some(range) = self.corrupt.set_unreplayed(segment, position, oldest_open) else {
             return Ok(None);
         };
 
-        // If the range may hold a marker, the outcome of every transaction that is open here is unknown.
-        let mut undecided_from = range.offsets.start;
-        let oldest_open =
-            self.producers.oldest_open_transaction().and_then(|producer| producer.transaction_first_offset);
-        if range.may_hold_marker
-            && let Some(first_offset) = oldest_open
-        {
-            undecided_from = undecided_from.min(first_offset);
-        }
-        if let Some(earlier) = range.undecided_from {
-            undecided_from = undecided_from.min(earlier);
-        }
-        range.undecided_from = Some(undecided_from);
-
         let end = (range.end(), range.offsets.end);
-        self.write_corruption_markers()?;
+        self.corrupt.write_markers(&*self.disk, &self.dir)?;
         Ok(Some(end))
-    }
-
-    /// Fails if `offset` is in a corrupt range.
-    #[inline]
-    pub(super) fn check_readable(&self, offset: Offset) -> Result<(), StorageError> {
-        match self.corrupt.ranges.iter().find(|range| range.offsets.contains(&offset)) {
-            Some(range) => Err(self.error_of(range)),
-            None => Ok(()),
-        }
-    }
-
-    /// Fails if a transaction of one of `offsets` may have been aborted by a marker that was not replayed.
-    pub(super) fn check_decided(&self, offsets: Range<Offset>) -> Result<(), StorageError> {
-        let overlaps = |range: &&KeptRange| {
-            range
-                .undecided_from
-                .is_some_and(|from| from.max(offsets.start) < range.offsets.start.min(offsets.end))
-        };
-
-        match self.corrupt.ranges.iter().find(overlaps) {
-            Some(range) => Err(self.error_of(range)),
-            None => Ok(()),
-        }
-    }
-
-    fn error_of(&self, range: &KeptRange) -> StorageError {
-        let Range { start, end } = range.offsets;
-        StorageError::invalid_data(
-            &self.dir,
-            format!("offsets {start}..{end} are corrupt: {}", range.bytes.reason),
-        )
     }
 
     /// Finds the ranges of the marked segments that recovery has not scanned.
     pub(super) fn load_corrupt_ranges(&mut self) -> Result<(), StorageError> {
-        for marker in self.corrupt.markers.clone() {
+        for marker in self.corrupt.markers() {
             if self.segments.index_of(marker.segment).is_some_and(|index| self.segments[index].is_synced) {
                 self.find_corrupt_ranges(marker.segment)?;
             }
         }
-        self.corrupt.futile_checks = 0;
+        self.corrupt.lower_futile_checks(0);
         Ok(())
     }
 
     /// Removes the markers that no range needs, at the end of an open.
     pub(super) fn remove_obsolete_markers(&mut self) -> Result<(), StorageError> {
-        let needed = self.corrupt.ranges.iter().map(KeptRange::marker).collect_set();
-        let obsolete: Vec<_> = self.corrupt.markers.difference(&needed).copied().collect();
+        let obsolete = self.corrupt.obsolete_markers();
 
         if obsolete.iter().any(|marker| marker.is_unreplayed) {
             // Without the marker, no later recovery would derive the state again. So the state that this one
@@ -352,43 +204,7 @@ impl Log {
         }
 
         for marker in obsolete {
-            self.remove_corruption_marker(marker)?;
-        }
-        Ok(())
-    }
-
-    /// Forgets the ranges of a segment that is deleted.
-    pub(super) fn drop_corrupt_ranges(&mut self, segment: Offset) -> Result<(), StorageError> {
-        self.corrupt.truncate(segment, 0);
-        for is_unreplayed in [false, true] {
-            self.remove_corruption_marker(CorruptionMarker { segment, is_unreplayed })?;
-        }
-        Ok(())
-    }
-
-    /// Makes the next open derive all state from this segment on again. Blocks on disk I/O.
-    pub(super) fn mark_unreplayed(&mut self, segment: Offset) -> Result<(), StorageError> {
-        let marker = CorruptionMarker { segment, is_unreplayed: true };
-        self.disk.open(&marker.in_dir(&self.dir), OpenMode::Create)?;
-        self.corrupt.markers.insert(marker);
-        self.disk.sync_dir(&self.dir)
-    }
-
-    fn remove_corruption_marker(&mut self, marker: CorruptionMarker) -> Result<(), StorageError> {
-        if self.corrupt.markers.remove(&marker) {
-            self.disk.remove_file(&marker.in_dir(&self.dir))?;
-        }
-        Ok(())
-    }
-
-    /// Durably creates the marker of each range that has none yet. Blocks on disk I/O.
-    fn write_corruption_markers(&mut self) -> Result<(), StorageError> {
-        for marker in self.corrupt.ranges.iter().map(KeptRange::marker) {
-            if !self.corrupt.markers.contains(&marker) {
-                self.disk.open(&marker.in_dir(&self.dir), OpenMode::Create)?;
-                self.disk.sync_dir(&self.dir)?;
-                self.corrupt.markers.insert(marker);
-            }
+            self.corrupt.remove_marker(&*self.disk, &self.dir, marker)?;
         }
         Ok(())
     }

@@ -11,13 +11,6 @@ use super::{KeptRange, Log, Unlink};
 use crate::error::StorageError;
 use crate::layout::{FileKind, FileName};
 
-impl KeptRange {
-    /// Returns `true` if the producer state lacks the range, and had an open transaction before it.
-    pub(super) fn may_hide_outcome(&self) -> bool {
-        self.undecided_from.is_some_and(|from| from < self.offsets.start)
-    }
-}
-
 impl Log {
     /// Returns `true` if `range` may have a marker that cannot be fetched, because it is deleted.
     pub(super) fn may_have_deleted_marker(&self, range: &KeptRange) -> bool {
@@ -36,7 +29,7 @@ impl Log {
         let count = self.segment_of(self.log_start_offset);
         let first_kept = self.segments[count].base_offset;
         if self.corrupt.first_unreplayed().is_some_and(|segment| segment <= first_kept) {
-            self.mark_unreplayed(first_kept)?;
+            self.corrupt.mark_unreplayed(&*self.disk, &self.dir, first_kept)?;
         }
         self.remove_snapshots_below(first_kept.next())?;
         if first_kept == self.log_end_offset {

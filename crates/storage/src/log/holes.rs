@@ -201,9 +201,10 @@ impl Log {
             }
         }
 
-        self.corrupt.last_sparse_segment = self.find_sparse_segment_after_hole()?;
+        let last_sparse_segment = self.find_sparse_segment_after_hole()?;
+        self.corrupt.set_last_sparse_segment(last_sparse_segment);
 
-        match self.corrupt.ranges.first() {
+        match self.corrupt.ranges().first() {
             Some(range) if context.on_corruption == OnCorruption::Fail => {
                 Err(OpenError::Corrupt(Box::new(Corruption {
                     path: range.bytes.path.clone(),

@@ -83,7 +83,7 @@ impl Log {
         let base_offset = self.active().base_offset;
 
         // Recovery has rebuilt the segment's indexes only in memory, and may skip a closed segment.
-        self.mark_unreplayed(base_offset)?;
+        self.corrupt.mark_unreplayed(&*self.disk, &self.dir, base_offset)?;
 
         self.seals.store(
             &*self.disk,

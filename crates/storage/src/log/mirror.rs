@@ -32,7 +32,7 @@ impl Log {
         let Some(location) = found else { return Ok(None) };
 
         // A flipped bit in the header would look like a difference between the copy and its source.
-        if self.check_readable(offset).is_err() {
+        if self.corrupt.check_readable(&self.dir, offset).is_err() {
             return Ok(None);
         }
 

@@ -13,10 +13,10 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use super::background_flush::BackgroundFlush;
 use super::before_scan::BeforeScan;
 use super::cleaner_progress::CleanerProgress;
-use super::corruption::KeptRanges;
 use super::fence::FencedDisk;
 use super::flush::SyncState;
 use super::gap_evidence::GapEvidence;
+use super::kept_ranges::KeptRanges;
 use super::loss_marker::NEVER_WRITTEN;
 use super::lost_end::LOST_ENDS_MAX;
 use super::recent_batches::RecentBatches;
@@ -373,7 +373,7 @@ impl Log {
         report: &RecoveryReport,
         has_lost_indexes: bool,
     ) -> Result<(), StorageError> {
-        for entry in &self.corrupt.range_epochs {
+        for entry in self.corrupt.range_epochs() {
             self.epochs.reconcile(entry.epoch, entry.start_offset);
             self.epochs.insert(entry.epoch, entry.start_offset);
         }

@@ -243,7 +243,7 @@ impl Log {
         // Recovery has seen only the neighbors of an unreplayed range. Epochs never decrease, so the range's
         // epoch is certain if both neighbors have the same.
         let Range { start, end } = range.offsets;
-        let has_successor = end < self.log_end_offset && self.check_readable(end).is_ok();
+        let has_successor = end < self.log_end_offset && self.corrupt.check_readable(&self.dir, end).is_ok();
         has_successor && self.epoch_at(start.plus(-1)) == self.epoch_at(end)
     }
 
@@ -275,7 +275,7 @@ impl Log {
 
         // The size of the hole is unknown, so nothing shows whether the patch adds a value that this log had
         // compacted away. A later segment is compacted, and may no longer have that value's tombstone.
-        if patch.may_span_segments && self.corrupt.last_sparse_segment > Some(range.segment) {
+        if patch.may_span_segments && self.corrupt.has_sparse_segment_after(range.segment) {
             return true;
         }
 
@@ -356,7 +356,7 @@ impl Log {
     ///
     /// Errors: the disk fails. Each range is then either patched or still corrupt.
     pub(crate) fn close_and_patch(mut self, mut patches: Vec<Patch>) -> Result<(), StorageError> {
-        patches.retain(|patch| self.corrupt.ranges.iter().any(|range| range.bytes == patch.range.bytes));
+        patches.retain(|patch| self.corrupt.ranges().iter().any(|range| range.bytes == patch.range.bytes));
         for patch in &patches {
             match patch.action {
                 Action::Replace => {}
@@ -387,7 +387,7 @@ impl Log {
 
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
-        let ranges = self.corrupt.ranges.clone();
+        let ranges = self.corrupt.ranges().to_vec();
         self.close()?.run()?;
 
         for of_segment in patches.chunk_by(|one, other| one.range.segment == other.range.segment) {

@@ -266,7 +266,7 @@ impl Log {
         from: Offset,
         to: Offset,
     ) -> Result<Vec<AbortedTransaction>, StorageError> {
-        self.check_decided(from..to)?;
+        self.corrupt.check_decided(&self.dir, from..to)?;
 
         let mut found = Vec::new();
         let mut next = self.segment_of(from);
@@ -344,7 +344,7 @@ impl Log {
             return Ok(None);
         }
 
-        self.check_readable(request.offset)?;
+        self.corrupt.check_readable(&self.dir, request.offset)?;
         let mut index = self.segment_of(request.offset);
         let first = loop {
             if let Some(first) = self.find_batch(index, request.offset, access)? {
@@ -365,7 +365,10 @@ impl Log {
             Some((offset, position)) if offset < upper_bound => {
                 // If the offset lies in a gap that the corrupt range directly follows, the read reaches the
                 // range although the requested offset is readable.
-                self.check_readable(if position == first.position { offset } else { request.offset })?;
+                self.corrupt.check_readable(
+                    &self.dir,
+                    if position == first.position { offset } else { request.offset },
+                )?;
                 (offset, position)
             }
             _ => (upper_bound, self.bound_position(index, upper_bound, first, access)?),

@@ -280,7 +280,7 @@ impl Log {
             && recopy.generation == self.generation()
             && recopy.dir == self.dir
             && !self.is_tiered()
-            && self.corrupt.ranges.iter().any(|range| range.segment < recopy.end)
+            && self.corrupt.ranges().iter().any(|range| range.segment < recopy.end)
     }
 
     /// Closes the log durably, and commits a complete `recopy` that it [needs](Self::needs_recopy). The next
@@ -300,7 +300,7 @@ impl Log {
 
         // The old snapshots may have open transactions whose markers the source has removed. This marker
         // also makes recovery keep the replaced segments.
-        self.mark_unreplayed(recopy.segments[0])?;
+        self.corrupt.mark_unreplayed(&*self.disk, &self.dir, recopy.segments[0])?;
         self.remove_snapshots_below(recopy.end)?;
 
         for index in 0..self.segment_of(recopy.end) {

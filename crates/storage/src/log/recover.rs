@@ -700,7 +700,7 @@ impl Log {
         }
 
         if let Some(epoch) = epoch {
-            self.corrupt.range_epochs.push(EpochEntry { epoch, start_offset: bad.expected });
+            self.corrupt.add_range_epoch(EpochEntry { epoch, start_offset: bad.expected });
         }
         let range = bad.range_to(&*file, to, Some(end));
         self.keep_range(index, range, None)?;
@@ -789,7 +789,7 @@ impl Log {
     /// Removes the files of a segment and the producer snapshot at its base offset. Returns their number.
     pub(super) fn remove_segment_files(&mut self, base_offset: Offset) -> Result<usize, StorageError> {
         self.unseal_before_truncation(base_offset)?;
-        self.drop_corrupt_ranges(base_offset)?;
+        self.corrupt.remove_segment(&*self.disk, &self.dir, base_offset)?;
 
         let mut removed = 0;
         for kind in FileKind::OF_SEGMENT {

@@ -345,7 +345,7 @@ impl Log {
         for kind in FileKind::OF_SEGMENT {
             self.mark_deleted(segment.base_offset, kind, unlink)?;
         }
-        self.drop_corrupt_ranges(segment.base_offset)?;
+        self.corrupt.remove_segment(&*self.disk, &self.dir, segment.base_offset)?;
         self.drop_snapshot(segment.base_offset, unlink)
     }
 

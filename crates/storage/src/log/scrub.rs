@@ -301,9 +301,9 @@ impl Log {
     ) -> Result<(), StorageError> {
         // The check finds nothing if the page cache is intact. That must not count as a futile check, because
         // after a few of those, failed reads no longer start one.
-        let futile_checks = self.corrupt.futile_checks;
+        let futile_checks = self.corrupt.futile_checks();
         self.check_segment(base_offset, now)?;
-        self.corrupt.futile_checks = self.corrupt.futile_checks.min(futile_checks);
+        self.corrupt.lower_futile_checks(futile_checks);
 
         let Some(index) = self.segments.index_of(base_offset) else { return Ok(()) };
         self.restore_from_cache(index)

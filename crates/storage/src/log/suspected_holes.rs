@@ -50,7 +50,7 @@ impl Log {
     #[must_use]
     pub fn awaits_later_gap(&self, range: &KeptRange) -> bool {
         is_gap(range)
-            && self.corrupt.ranges.iter().any(|later| is_gap(later) && later.segment > range.segment)
+            && self.corrupt.ranges().iter().any(|later| is_gap(later) && later.segment > range.segment)
     }
 
     /// Seals the suspected holes of a log that is being opened. `entries` are those that its directory had
@@ -234,7 +234,7 @@ impl Log {
 
         let hole = self
             .corrupt
-            .ranges
+            .ranges()
             .iter()
             .find(|range| range.suspicion.is_none() && self.has_unknown_size(range));
         let Some(hole) = hole else { return Ok(None) };
@@ -303,7 +303,7 @@ impl Log {
     pub(super) fn dismiss_hole(&mut self, hole: &KeptRange) -> Result<(), StorageError> {
         if is_gap(hole) {
             // The log may have been compacted after all, so no other gap may be filled either.
-            let gaps: Vec<_> = self.corrupt.ranges.iter().filter(|range| is_gap(range)).cloned().collect();
+            let gaps: Vec<_> = self.corrupt.ranges().iter().filter(|range| is_gap(range)).cloned().collect();
             for gap in &gaps {
                 self.turn_into_gap(gap)?;
             }

@@ -142,7 +142,7 @@ impl Log {
             }
         }
 
-        let holes = self.corrupt.ranges.iter().filter(|range| range.is_hole);
+        let holes = self.corrupt.ranges().iter().filter(|range| range.is_hole);
         TimestampLookup {
             disk: Arc::clone(&self.disk),
             dir: Arc::clone(&self.dir),
