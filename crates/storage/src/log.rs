@@ -54,6 +54,7 @@ mod roll_marker;
 mod scrub;
 mod seals;
 mod segments;
+mod snapshots;
 mod staging;
 mod stray;
 mod suspected_holes;
@@ -67,7 +68,6 @@ mod truncation_marker;
 mod untrusted_snapshots;
 pub(crate) mod verify_on_read;
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -108,6 +108,7 @@ pub use scrub::{ScrubCursor, ScrubOutcome, ScrubRead, ScrubStep};
 use seals::Seals;
 pub(crate) use seals::unseal_closed_log;
 use segments::Segments;
+use snapshots::Snapshots;
 pub(crate) use staging::Staged;
 pub use stray::StrayCopy;
 pub use swap::SwapError;
@@ -116,7 +117,6 @@ use timestamps::MaxTimestampCache;
 pub(crate) use timestamps::first_record;
 pub use timestamps::{NextRecord, NextRecordLookup, TimestampLookup, TimestampedOffset};
 use truncation_marker::TruncationMarkers;
-use untrusted_snapshots::UntrustedSnapshots;
 
 /// The log of one partition.
 ///
@@ -160,10 +160,8 @@ pub struct Log {
     /// The first leader epoch before the last truncation to the log end offset. If all records are deleted,
     /// it stays in the epoch checkpoint, where it confirms the log start offset.
     former_first_epoch: Option<EpochEntry>,
-    /// End offsets of the producer snapshots on disk.
-    snapshots: BTreeSet<Offset>,
-    /// Snapshots left by a crash that must not be loaded.
-    untrusted_snapshots: UntrustedSnapshots,
+    /// The producer snapshots on disk.
+    snapshots: Snapshots,
     /// Positions of the last batches of the active segment.
     recent: RecentBatches,
     index_block: Option<IndexBlock>,

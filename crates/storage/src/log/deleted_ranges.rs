@@ -5,11 +5,8 @@
 //! records before the marker are deleted too, so its outcome does not matter. The log therefore forgets all
 //! that precedes the range, and has the same producer state as a new replica.
 
-use ottla_protocol::types::Offset;
-
 use super::{KeptRange, Log, Unlink};
 use crate::error::StorageError;
-use crate::layout::{FileKind, FileName};
 
 impl Log {
     /// Returns `true` if `range` may have a marker that cannot be fetched, because it is deleted.
@@ -31,7 +28,7 @@ impl Log {
         if self.corrupt.first_unreplayed().is_some_and(|segment| segment <= first_kept) {
             self.corrupt.mark_unreplayed(&*self.disk, &self.dir, first_kept)?;
         }
-        self.remove_snapshots_below(first_kept.next())?;
+        self.snapshots.remove_below(&*self.disk, &self.dir, first_kept.next())?;
         if first_kept == self.log_end_offset {
             // Closing the log writes a snapshot at this offset again, which must not have the old state.
             self.producers.clear();
@@ -42,14 +39,5 @@ impl Log {
             self.drop_segment(0, &mut unlink)?;
         }
         unlink.run(&*self.disk)
-    }
-
-    /// Removes the producer snapshots below `end`. Blocks on disk I/O.
-    pub(super) fn remove_snapshots_below(&mut self, end: Offset) -> Result<(), StorageError> {
-        while let Some(offset) = self.snapshots.first().copied().filter(|first| *first < end) {
-            self.disk.remove_file(&FileName::live(offset, FileKind::ProducerSnapshot).in_dir(&self.dir))?;
-            self.snapshots.remove(&offset);
-        }
-        self.disk.sync_dir(&self.dir)
     }
 }

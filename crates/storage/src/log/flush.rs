@@ -11,13 +11,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::types::Offset;
 
+use super::snapshots::Snapshots;
 use super::truncation_marker::{MarkerRemoval, TruncationMarkers};
 use super::untrusted_snapshots::UntrustedSnapshots;
 use super::{Log, log_start};
 use crate::checkpoint::format_epochs;
 use crate::error::StorageError;
 use crate::io::{Disk, DiskFile, OpenMode, replace_file};
-use crate::layout::{FileKind, FileName, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, TEMPORARY_SUFFIX};
+use crate::layout::{FileKind, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, TEMPORARY_SUFFIX};
 use crate::leader_epochs::EpochEntry;
 
 /// Number of syncs from which one sync of the whole file system is cheaper than individual ones.
@@ -524,8 +525,7 @@ impl Log {
     /// Returns `true` if closing the log would change nothing on disk: it was opened after a clean close and
     /// has not been written since.
     pub(super) fn is_untouched(&mut self) -> bool {
-        let has_final_snapshot =
-            self.snapshots.last().copied().unwrap_or(Offset::ZERO) >= self.log_end_offset;
+        let has_final_snapshot = self.snapshots.newest().unwrap_or(Offset::ZERO) >= self.log_end_offset;
         let epochs = self.epochs_with_records();
         let has_new_epochs = self.sync.epochs.as_deref().is_none_or(|known| known != epochs);
 
@@ -588,8 +588,8 @@ impl Log {
             }
 
             let next = if is_active { self.log_end_offset } else { self.segments[index + 1].base_offset };
-            if self.snapshots.contains(&next) {
-                paths.push(FileName::live(next, FileKind::ProducerSnapshot).in_dir(&dir));
+            if self.snapshots.contains(next) {
+                paths.push(Snapshots::path(&dir, next));
             }
         }
 
@@ -599,7 +599,7 @@ impl Log {
 
         // No marker is needed at a segment's base offset, because the segment's name records it.
         let needs_marker = self.has_unsynced_deletion() && self.log_start_offset > self.implied_log_start();
-        if !self.untrusted_snapshots.is_empty() || self.has_unsynced_deletion() {
+        if !self.snapshots.untrusted().is_empty() || self.has_unsynced_deletion() {
             self.sync.mark_dir_changed();
         }
 
@@ -621,7 +621,7 @@ impl Log {
             dir,
             files,
             paths,
-            untrusted_snapshots: self.untrusted_snapshots.clone(),
+            untrusted_snapshots: self.snapshots.untrusted().clone(),
             truncation_markers: self.truncation_markers.removal(),
             epochs,
             log_start_marker: needs_marker.then_some(self.log_start_offset),

@@ -36,7 +36,7 @@ impl Log {
         }
 
         // A close leaves a producer snapshot at the log end offset.
-        if self.snapshots.last() == Some(&header.next_offset()) {
+        if self.snapshots.newest() == Some(header.next_offset()) {
             return Ok(true);
         }
 

@@ -1,6 +1,5 @@
 //! Creating and opening a log.
 
-use std::collections::BTreeSet;
 use std::io::IoSlice;
 use std::path::Path;
 use std::sync::Arc;
@@ -21,8 +20,8 @@ use super::loss_marker::NEVER_WRITTEN;
 use super::lost_end::LOST_ENDS_MAX;
 use super::recent_batches::RecentBatches;
 use super::segments::Segments;
+use super::snapshots::Snapshots;
 use super::truncation_marker::TruncationMarkers;
-use super::untrusted_snapshots::UntrustedSnapshots;
 use super::{Log, log_start};
 use crate::checkpoint::{CheckpointError, read_epochs};
 use crate::config::LogConfig;
@@ -431,8 +430,7 @@ impl Log {
             lacks_producers: false,
             is_start_lowered: false,
             former_first_epoch: None,
-            snapshots: BTreeSet::new(),
-            untrusted_snapshots: UntrustedSnapshots::default(),
+            snapshots: Snapshots::default(),
             recent: RecentBatches::default(),
             index_block: None,
             bound: None,
@@ -481,7 +479,7 @@ impl Log {
     /// Adds the segments of `files` to the log, without reading them. Returns `true` if a segment that has or
     /// had batches lacks an index.
     fn load_segments(&mut self, files: SegmentFiles, now: Timestamp) -> Result<bool, StorageError> {
-        self.snapshots = files.snapshots;
+        self.snapshots = Snapshots::new(files.snapshots);
         let mut has_lost_indexes = false;
         for (base_offset, kinds) in files.segments {
             // Every closed segment has an offset index and a time index. If one is missing, index files were

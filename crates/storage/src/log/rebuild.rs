@@ -11,11 +11,12 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 use super::Log;
 use super::nonblocking::DeferredWork;
 use super::recover::epoch_of;
+use super::snapshots::Snapshots;
 use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault, read_batch, read_marker};
 use crate::error::StorageError;
 use crate::index::transaction::AbortedTransactionEntry;
 use crate::io::{DiskFile, OpenMode, read_file};
-use crate::layout::{FileKind, FileName};
+use crate::layout::FileKind;
 use crate::leader_epochs::EpochEntry;
 use crate::producer_state::{SequenceValidation, snapshot};
 
@@ -115,8 +116,8 @@ impl Log {
         let mut from = self.segments[0].base_offset;
 
         // Begin with the newest valid snapshot at or below `end`, and replay the batches after it.
-        while let Some(offset) = self.snapshots.range(..=end).next_back().copied() {
-            let path = FileName::live(offset, FileKind::ProducerSnapshot).in_dir(&self.dir);
+        while let Some(offset) = self.snapshots.floor(end) {
+            let path = Snapshots::path(&self.dir, offset);
             let bytes = read_file(&*self.disk, &path, snapshot::SNAPSHOT_SIZE_MAX)?.unwrap_or_default();
             match snapshot::decode(&bytes) {
                 Ok(entries) => {
@@ -127,7 +128,7 @@ impl Log {
                 Err(error) => {
                     tracing::warn!(path = %path.display(), %error, "invalid producer snapshot; falling back to an older one");
                     self.disk.remove_file(&path)?;
-                    self.snapshots.remove(&offset);
+                    self.snapshots.forget(offset);
                 }
             }
         }
@@ -160,11 +161,11 @@ impl Log {
         if !was_lost || !self.is_tiered() || start == Offset::ZERO {
             return Ok(None);
         }
-        let Some(oldest) = self.snapshots.first().copied().filter(|oldest| *oldest > start) else {
+        let Some(oldest) = self.snapshots.oldest().filter(|oldest| *oldest > start) else {
             return Ok(None);
         };
 
-        let path = FileName::live(oldest, FileKind::ProducerSnapshot).in_dir(&self.dir);
+        let path = Snapshots::path(&self.dir, oldest);
         let bytes = read_file(&*self.disk, &path, snapshot::SNAPSHOT_SIZE_MAX)?.unwrap_or_default();
         Ok(snapshot::decode(&bytes).ok().map(|entries| (oldest, entries)))
     }

@@ -301,7 +301,7 @@ impl Log {
         // The old snapshots may have open transactions whose markers the source has removed. This marker
         // also makes recovery keep the replaced segments.
         self.corrupt.mark_unreplayed(&*self.disk, &self.dir, recopy.segments[0])?;
-        self.remove_snapshots_below(recopy.end)?;
+        self.snapshots.remove_below(&*self.disk, &self.dir, recopy.end)?;
 
         for index in 0..self.segment_of(recopy.end) {
             self.seals.remove(&*self.disk, &self.dir, self.segments[index].base_offset)?;

@@ -11,6 +11,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 use super::before_scan::BeforeScan;
 use super::lost_end::would_lose_end;
 use super::open::{Extent, OpenContext};
+use super::snapshots::Snapshots;
 use super::{CorruptRange, Log};
 use crate::batch_scanner::{
     Access, BatchFault, CHUNK_SIZE, HeaderReader, ReadFault, SCAN_SIZE, check_crc, read_batch,
@@ -169,7 +170,7 @@ impl Log {
 
     /// Returns `true` if the last batch ends above the offset at which the log was closed.
     fn ends_after_close(&self, context: &OpenContext) -> bool {
-        let snapshot = self.snapshots.last().copied().filter(|offset| *offset > self.active().base_offset);
+        let snapshot = self.snapshots.newest().filter(|offset| *offset > self.active().base_offset);
 
         // The recovery point of a replicated log is capped at its high watermark, which may lag.
         let is_known =
@@ -198,7 +199,7 @@ impl Log {
     fn is_as_closed_at(&mut self, recovery_point: Offset) -> Result<bool, StorageError> {
         let last = self.segments.len() - 1;
         let base_offset = self.segments[last].base_offset;
-        if self.snapshots.last().copied().unwrap_or(Offset::ZERO) != recovery_point {
+        if self.snapshots.newest().unwrap_or(Offset::ZERO) != recovery_point {
             return Ok(false);
         }
 
@@ -347,15 +348,15 @@ impl Log {
         report: &mut RecoveryReport,
     ) -> Result<(), OpenError> {
         let start = self.segments[first].base_offset;
-        self.before_scan = BeforeScan::new(self.epochs.clone(), self.snapshots.last().copied());
+        self.before_scan = BeforeScan::new(self.epochs.clone(), self.snapshots.newest());
         let fallback = self.read_fallback_snapshot(first)?;
 
         // Later snapshots may be torn, or describe records that were truncated.
-        self.untrusted_snapshots.add(self.snapshots.split_off(&start.next()));
+        self.snapshots.distrust_above(start);
         if self.segments.range(first..).any(|segment| segment.transactions.has_file()) {
             // The scan deletes the transaction indexes. If a crash occurs before they are rewritten, the log
             // must not appear cleanly closed.
-            self.untrusted_snapshots.remove(&*self.disk, &self.dir)?;
+            self.snapshots.untrusted().remove(&*self.disk, &self.dir)?;
             self.disk.sync_dir(&self.dir)?;
         }
 
@@ -797,8 +798,8 @@ impl Log {
                 usize::from(self.disk.remove_file(&FileName::live(base_offset, kind).in_dir(&self.dir))?);
         }
 
-        if self.snapshots.remove(&base_offset) {
-            let path = FileName::live(base_offset, FileKind::ProducerSnapshot).in_dir(&self.dir);
+        if self.snapshots.forget(base_offset) {
+            let path = Snapshots::path(&self.dir, base_offset);
             removed += usize::from(self.disk.remove_file(&path)?);
         }
         Ok(removed)

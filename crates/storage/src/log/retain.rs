@@ -252,7 +252,7 @@ impl Log {
         }
 
         // Segments are deleted only up to a producer snapshot.
-        Some(self.snapshots.range(end..).next().copied().unwrap_or(end))
+        Some(self.snapshots.ceiling(end).unwrap_or(end))
     }
 
     /// Returns how many of the first `count` segments of a tiered log can be deleted without losing the state
@@ -261,7 +261,7 @@ impl Log {
     fn count_before_snapshot(&mut self, count: usize) -> Result<usize, StorageError> {
         let is_covered = |count: &usize| {
             let start = self.segments[*count].base_offset;
-            start <= self.log_start_offset || self.snapshots.contains(&start)
+            start <= self.log_start_offset || self.snapshots.contains(start)
         };
 
         match (1..=count).rfind(is_covered) {
@@ -351,7 +351,7 @@ impl Log {
 
     /// Removes the producer snapshot at `offset` from the log, if there is one, and renames its file.
     pub(super) fn drop_snapshot(&mut self, offset: Offset, unlink: &mut Unlink) -> Result<(), StorageError> {
-        if self.snapshots.remove(&offset) {
+        if self.snapshots.forget(offset) {
             self.mark_deleted(offset, FileKind::ProducerSnapshot, unlink)?;
         }
         Ok(())

@@ -1,15 +1,15 @@
 //! Rolling: closing the active segment and starting a new one.
 
-use std::io::IoSlice;
 use std::sync::Arc;
 
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 
 use super::Log;
+use super::snapshots::Snapshots;
 use crate::error::StorageError;
 use crate::io::OpenMode;
-use crate::layout::{FileKind, FileName};
+use crate::layout::FileKind;
 use crate::segment::{Segment, is_in_range};
 
 impl Log {
@@ -93,27 +93,17 @@ impl Log {
     ///
     /// A failure is harmless, because recovery then scans more of the log.
     pub(super) fn write_snapshot(&mut self, offset: Offset) {
-        let newest = self.snapshots.last().copied().unwrap_or(Offset::ZERO);
+        let newest = self.snapshots.newest().unwrap_or(Offset::ZERO);
         if offset <= newest {
             return;
         }
 
-        let path = FileName::live(offset, FileKind::ProducerSnapshot).in_dir(&self.dir);
         let bytes = self.encode_snapshot(&self.producers);
-        self.untrusted_snapshots.forget(offset);
-        let written = self
-            .disk
-            .open(&path, OpenMode::Truncate)
-            .and_then(|file| file.write_at(&[IoSlice::new(&bytes)], 0));
-
-        match written {
-            Ok(()) => {
-                self.snapshots.insert(offset);
-                self.remove_stray_snapshots(offset);
-            }
+        match self.snapshots.write(&*self.disk, &self.dir, offset, &bytes) {
+            Ok(()) => self.remove_stray_snapshots(offset),
             Err(error) => {
                 tracing::warn!(%error, "failed to write producer snapshot");
-                let _ = self.disk.remove_file(&path);
+                let _ = self.disk.remove_file(&Snapshots::path(&self.dir, offset));
             }
         }
     }
@@ -124,14 +114,12 @@ impl Log {
         // Stray snapshots in older segments were removed when those were rolled, or when the log was opened.
         let from = self.segments[self.segments.len().saturating_sub(2)].base_offset.min(newest);
         let is_base = |offset: &Offset| self.segments.index_of(*offset).is_some();
-        let strays: Vec<_> =
-            self.snapshots.range(from..newest).copied().filter(|offset| !is_base(offset)).collect();
+        let strays: Vec<_> = self.snapshots.within(from..newest).filter(|offset| !is_base(offset)).collect();
 
         for offset in strays {
             // On failure, the next open removes the file.
-            let _ =
-                self.disk.remove_file(&FileName::live(offset, FileKind::ProducerSnapshot).in_dir(&self.dir));
-            self.snapshots.remove(&offset);
+            let _ = self.disk.remove_file(&Snapshots::path(&self.dir, offset));
+            self.snapshots.forget(offset);
         }
     }
 

@@ -106,12 +106,12 @@ impl Log {
 
         let mut unlink = Unlink::default();
         // Keep the producer snapshot at the group's base offset, which now belongs to the new segment.
-        let snapshot = self.snapshots.take(&segment.base_offset);
+        let has_snapshot = self.snapshots.forget(segment.base_offset);
         for _ in sources {
             self.drop_segment(first, &mut unlink)?;
         }
-        if let Some(offset) = snapshot {
-            self.snapshots.insert(offset);
+        if has_snapshot {
+            self.snapshots.remember(segment.base_offset);
         }
 
         for kind in segment.file_kinds() {

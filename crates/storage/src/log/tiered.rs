@@ -13,11 +13,12 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{Offset, Uuid};
 
 use super::nonblocking::DeferredWork;
+use super::snapshots::Snapshots;
 use super::{Log, Unlink, log_start};
 use crate::checkpoint::format_epochs;
 use crate::error::StorageError;
-use crate::io::{OpenMode, read_file, replace_file};
-use crate::layout::{FileKind, FileName};
+use crate::io::{OpenMode, read_file};
+use crate::layout::FileKind;
 use crate::leader_epochs::{EpochEntry, LeaderEpochs};
 use crate::producer_state::{BATCHES_MAX, ProducerStates, snapshot};
 use crate::remote::{RemotePartition, RemoteSegment, SegmentUpload, UploadAttempts};
@@ -171,8 +172,8 @@ impl Log {
 
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
-        let path = FileName::live(end, FileKind::ProducerSnapshot).in_dir(&dir);
-        if !self.snapshots.contains(&end) || !disk.exists(&path)? {
+        let path = Snapshots::path(&dir, end);
+        if !self.snapshots.contains(end) || !disk.exists(&path)? {
             self.rebuild_snapshot(end)?;
         }
 
@@ -191,7 +192,7 @@ impl Log {
 
     /// Discards the corrupt producer snapshot at `offset`, so that the next [`Self::upload`] rebuilds it.
     pub fn discard_snapshot(&mut self, offset: Offset) {
-        self.snapshots.remove(&offset);
+        self.snapshots.forget(offset);
     }
 
     /// Writes the producer snapshot at the base offset of a segment. Blocks on disk I/O.
@@ -202,29 +203,21 @@ impl Log {
 
         self.defer_if_nonblocking(DeferredWork::RebuildSnapshot(offset))?;
         tracing::info!(dir = %self.dir.display(), %offset, "rebuilding producer snapshot");
-        self.snapshots.remove(&offset);
+        self.snapshots.forget(offset);
 
         let current = std::mem::take(&mut self.producers);
         let loaded = self.load_producers(offset);
         let producers = std::mem::replace(&mut self.producers, current);
-        loaded.and_then(|()| self.replace_snapshot(offset, &self.encode_snapshot(&producers)))
+        loaded?;
+
+        let bytes = self.encode_snapshot(&producers);
+        self.snapshots.replace(&*self.disk, &self.dir, offset, &bytes)
     }
 
     /// Encodes a producer snapshot. That of a tiered log has all batches that a producer may still retry,
     /// because the segments before it may be only in remote storage when it is loaded.
     pub(super) fn encode_snapshot(&self, producers: &ProducerStates) -> Vec<u8> {
         snapshot::encode_batches(producers, if self.is_tiered() { BATCHES_MAX } else { 1 })
-    }
-
-    fn replace_snapshot(&mut self, offset: Offset, bytes: &[u8]) -> Result<(), StorageError> {
-        self.untrusted_snapshots.forget(offset);
-        replace_file(
-            &*self.disk,
-            &FileName::live(offset, FileKind::ProducerSnapshot).in_dir(&self.dir),
-            bytes,
-        )?;
-        self.snapshots.insert(offset);
-        Ok(())
     }
 
     /// Adds the leader epochs of a remote segment that precede the first known epoch. Such epochs are missing
@@ -259,7 +252,7 @@ impl Log {
             return Ok(None);
         }
 
-        let path = FileName::live(offset, FileKind::ProducerSnapshot).in_dir(&self.dir);
+        let path = Snapshots::path(&self.dir, offset);
         let producer_snapshot = read_file(&*self.disk, &path, snapshot::SNAPSHOT_SIZE_MAX)?;
         Ok(Some(LocalStart {
             offset,
@@ -287,15 +280,15 @@ impl Log {
 
         let segment = Segment::new(offset, now, self.draw_jitter_ms());
         // The epochs, the marker and the snapshot take effect together, when the empty segment is renamed.
-        let renamed = self.replace_snapshot(offset, &start.producer_snapshot).and_then(|()| {
-            self.disk.rename(
-                &self.active().path(&self.dir, FileKind::Log),
-                &segment.path(&self.dir, FileKind::Log),
-            )
-        });
+        let renamed =
+            self.snapshots.replace(&*self.disk, &self.dir, offset, &start.producer_snapshot).and_then(|()| {
+                self.disk.rename(
+                    &self.active().path(&self.dir, FileKind::Log),
+                    &segment.path(&self.dir, FileKind::Log),
+                )
+            });
         if let Err(error) = renamed {
-            self.snapshots.clear();
-            self.untrusted_snapshots.add([offset].into());
+            self.snapshots.distrust(offset);
             return Err(error);
         }
 

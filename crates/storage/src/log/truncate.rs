@@ -71,8 +71,8 @@ impl Log {
         self.hole_from = if end < offset { Some(end) } else { None };
 
         // `drop_snapshot` removes each offset from the set, so it is put back first.
-        for snapshot in self.snapshots.split_off(&offset.next()) {
-            self.snapshots.insert(snapshot);
+        for snapshot in self.snapshots.forget_above(offset) {
+            self.snapshots.remember(snapshot);
             self.drop_snapshot(snapshot, &mut unlink)?;
         }
 
@@ -231,7 +231,7 @@ impl Log {
             self.drop_segment(last, unlink)?;
         }
 
-        while let Some(&snapshot) = self.snapshots.first() {
+        while let Some(snapshot) = self.snapshots.oldest() {
             self.drop_snapshot(snapshot, unlink)?;
         }
         Ok(())

@@ -33,6 +33,10 @@ impl UntrustedSnapshots {
         }
     }
 
+    pub(super) fn contains(&self, offset: Offset) -> bool {
+        self.0.as_ref().is_some_and(|offsets| lock(offsets).contains(&offset))
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.0.as_ref().is_none_or(|offsets| lock(offsets).is_empty())
     }

@@ -285,7 +285,7 @@ fn log_has_a_segment_after_any_failure_of_a_full_truncation() {
 
         // A clean stop leaves a snapshot at the end of the log, which belongs to no segment.
         log.restart_cleanly();
-        assert!(log.log().snapshots.contains(&Offset(3)));
+        assert!(log.log().snapshots.contains(Offset(3)));
 
         log.disk.inject(Fault { operation: None, after, count: 1, kind: FaultKind::Io { torn: 0 } });
         let result = log.log().truncate_fully_and_start_at(Offset(10), None, at(0).wall);
