@@ -96,7 +96,7 @@ pub use inspect::{CorruptRange, LogInspection, ScanDepth, StaleFile};
 pub use journal::JournalTicket;
 pub use kept_ranges::KeptRange;
 use kept_ranges::KeptRanges;
-use nonblocking::DeferredWork;
+use nonblocking::Deferral;
 pub use open::OpenContext;
 pub use patch::Patch;
 pub use read::{AbortedTransaction, CachedRead, ColdRead, ReadError, ReadRequest, Region};
@@ -185,10 +185,8 @@ pub struct Log {
     /// A failed append could not be rolled back, or a truncation could not be synced. All further writes
     /// fail.
     has_failed: bool,
-    /// Operations fail instead of syncing or scanning a segment; see [`nonblocking`].
-    is_nonblocking: bool,
-    /// The work that the last such operation needed.
-    deferred: Option<DeferredWork>,
+    /// The [nonblocking] mode, and the work that it has deferred.
+    deferral: Deferral,
     /// Generator of roll jitter.
     random: Random,
     /// Buffer for the transaction changes of one append, reused to avoid allocation.

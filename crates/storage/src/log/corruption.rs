@@ -63,19 +63,18 @@ impl Log {
     /// the deferred work will find.
     #[must_use]
     pub fn tracks_corruption(&self, error: &StorageError) -> bool {
-        *error.path == *self.dir || matches!(self.deferred, Some(DeferredWork::FindCorruptRanges(_)))
+        *error.path == *self.dir || matches!(self.deferral.work(), Some(DeferredWork::FindCorruptRanges(_)))
     }
 
     /// Makes the verification of the segment at `path` the deferred work of a nonblocking log. Any other path
     /// is ignored.
     pub fn suspect_segment(&mut self, path: &Path) {
         let name = path.file_name().and_then(|name| FileName::parse(name.to_str()?));
-        let may_check = self.is_nonblocking && self.corrupt.may_check();
-        if may_check
+        if self.corrupt.may_check()
             && let Some(name) = name
             && name.kind == FileKind::Log
         {
-            self.deferred = Some(DeferredWork::FindCorruptRanges(name.offset));
+            self.deferral.request_if_nonblocking(DeferredWork::FindCorruptRanges(name.offset));
         }
     }
 

@@ -39,9 +39,7 @@ impl Log {
     /// Returns `false` for any other error.
     pub fn suspect_hole(&mut self, error: &StorageError) -> bool {
         let Some(segment) = shortened_segment(error) else { return false };
-        if self.is_nonblocking {
-            self.deferred = Some(DeferredWork::FindCorruptRanges(segment));
-        }
+        self.deferral.request_if_nonblocking(DeferredWork::FindCorruptRanges(segment));
         true
     }
 

@@ -294,7 +294,10 @@ impl Log {
     /// last batch. Blocks on disk I/O.
     pub(super) fn rebuild_indexes(&mut self, index: usize) -> Result<Offset, StorageError> {
         if self.segments[index].size > 0 {
-            self.defer_if_nonblocking(DeferredWork::RebuildIndexes(self.segments[index].base_offset))?;
+            self.deferral.defer_if_nonblocking(
+                &self.dir,
+                DeferredWork::RebuildIndexes(self.segments[index].base_offset),
+            )?;
         }
 
         let disk = Arc::clone(&self.disk);

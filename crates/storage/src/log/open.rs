@@ -18,6 +18,7 @@ use super::gap_evidence::GapEvidence;
 use super::kept_ranges::KeptRanges;
 use super::loss_marker::NEVER_WRITTEN;
 use super::lost_end::LOST_ENDS_MAX;
+use super::nonblocking::Deferral;
 use super::recent_batches::RecentBatches;
 use super::segments::Segments;
 use super::snapshots::Snapshots;
@@ -443,8 +444,7 @@ impl Log {
             file_check_from: Offset::ZERO,
             lookups: Arc::default(),
             has_failed: false,
-            is_nonblocking: false,
-            deferred: None,
+            deferral: Deferral::default(),
             random: Random::new(seed),
             changes: Vec::new(),
         }

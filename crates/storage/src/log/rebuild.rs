@@ -49,7 +49,7 @@ impl Log {
     fn scan_aborts(&mut self, index: usize) -> Result<Vec<AbortedTransactionEntry>, StorageError> {
         let base_offset = self.segments[index].base_offset;
         let end = self.segment_end(index);
-        self.defer_if_nonblocking(DeferredWork::RebuildTransactions(base_offset))?;
+        self.deferral.defer_if_nonblocking(&self.dir, DeferredWork::RebuildTransactions(base_offset))?;
         tracing::info!(dir = %self.dir.display(), %base_offset, "rebuilding transaction index");
 
         // Set the current producer state aside, and load the state as of the segment's base offset.
@@ -76,7 +76,7 @@ impl Log {
         for _ in 0..CHECKED_INDEXES_MAX {
             let Some(index) = next else { break };
             if self.has_lost_transaction_index(index)? {
-                self.defer_if_nonblocking(DeferredWork::RestoreTransactionIndexes)?;
+                self.deferral.defer_if_nonblocking(&self.dir, DeferredWork::RestoreTransactionIndexes)?;
                 return self.restore_transaction_indexes();
             }
             next = self.segments.next_with_aborts(index + 1);

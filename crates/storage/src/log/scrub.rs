@@ -278,7 +278,7 @@ impl Log {
             Err(error) if error.is_transient() || self.has_deferred_work() => ScrubOutcome::Inconclusive,
             Err(error) if error.is_corruption() => {
                 let base_offset = self.segments[self.segment_of(cursor.offset)].base_offset;
-                self.deferred = Some(DeferredWork::CheckScrubbedSegment(base_offset));
+                self.deferral.request(DeferredWork::CheckScrubbedSegment(base_offset));
                 cursor.leave_segment(end);
                 ScrubOutcome::Corrupt(error)
             }

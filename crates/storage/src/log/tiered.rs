@@ -201,7 +201,7 @@ impl Log {
             return Ok(());
         }
 
-        self.defer_if_nonblocking(DeferredWork::RebuildSnapshot(offset))?;
+        self.deferral.defer_if_nonblocking(&self.dir, DeferredWork::RebuildSnapshot(offset))?;
         tracing::info!(dir = %self.dir.display(), %offset, "rebuilding producer snapshot");
         self.snapshots.forget(offset);
 

@@ -33,7 +33,7 @@ impl Log {
             return Ok(Unlink::default());
         }
 
-        self.check_blocking()?;
+        self.deferral.check_blocking(&self.dir)?;
         if offset < self.segments[0].base_offset {
             // Restarting a tiered log at `offset` would raise its log start offset, which deletes remote
             // records.
@@ -104,12 +104,12 @@ impl Log {
     /// lack of disk space or file descriptors.
     pub(super) fn complete_truncation(&mut self) -> Result<(), StorageError> {
         if self.is_start_lowered {
-            self.defer_if_nonblocking(DeferredWork::CompleteTruncation)?;
+            self.deferral.defer_if_nonblocking(&self.dir, DeferredWork::CompleteTruncation)?;
             self.store_lowered_start()?;
             self.is_start_lowered = false;
         }
         if self.lacks_producers {
-            self.defer_if_nonblocking(DeferredWork::CompleteTruncation)?;
+            self.deferral.defer_if_nonblocking(&self.dir, DeferredWork::CompleteTruncation)?;
             self.rebuild_producers()?;
             self.lacks_producers = false;
         }
@@ -187,7 +187,7 @@ impl Log {
         now: Timestamp,
     ) -> Result<Unlink, StorageError> {
         self.check_usable()?;
-        self.check_blocking()?;
+        self.deferral.check_blocking(&self.dir)?;
 
         self.begin_truncation(offset)?;
         self.hole_from = None;
@@ -252,7 +252,7 @@ impl Log {
         }
 
         self.check_usable()?;
-        self.defer_if_nonblocking(DeferredWork::SyncTruncation)?;
+        self.deferral.defer_if_nonblocking(&self.dir, DeferredWork::SyncTruncation)?;
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
 
