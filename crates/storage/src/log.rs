@@ -25,6 +25,7 @@ mod corruption;
 mod deleted_ranges;
 mod deletion;
 mod epoch_check;
+mod epoch_checkpoint;
 mod fence;
 mod flush;
 mod gap_evidence;
@@ -87,6 +88,7 @@ use before_scan::BeforeScan;
 use cleaner_progress::CleanerProgress;
 pub(crate) use close::suffixed;
 pub use close::{delete_replica, mark_stray};
+use epoch_checkpoint::EpochCheckpoint;
 use fence::FencedDisk;
 pub use fence::LogFence;
 use flush::SyncState;
@@ -152,6 +154,8 @@ pub struct Log {
     /// The evidence of the closed segments.
     seals: Box<Seals>,
     epochs: LeaderEpochs,
+    /// The state of the file that stores `epochs`.
+    epoch_checkpoint: EpochCheckpoint,
     producers: ProducerStates,
     /// Rebuilding the producer state failed after a truncation. It must be retried before the next write.
     lacks_producers: bool,

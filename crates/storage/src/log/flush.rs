@@ -5,20 +5,20 @@
 //! all if the new batches go to the [journal](super::journal).
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::types::Offset;
 
+use super::epoch_checkpoint::EpochsWrite;
 use super::snapshots::Snapshots;
 use super::truncation_marker::{MarkerRemoval, TruncationMarkers};
 use super::untrusted_snapshots::UntrustedSnapshots;
 use super::{Log, log_start};
-use crate::checkpoint::format_epochs;
 use crate::error::StorageError;
-use crate::io::{Disk, DiskFile, OpenMode, replace_file};
-use crate::layout::{FileKind, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, TEMPORARY_SUFFIX};
+use crate::io::{Disk, DiskFile, OpenMode};
+use crate::layout::{FileKind, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA};
 use crate::leader_epochs::EpochEntry;
 
 /// Number of syncs from which one sync of the whole file system is cheaper than individual ones.
@@ -53,15 +53,6 @@ pub(super) struct SyncState {
     is_new: bool,
     /// The directory's entry in its parent is durable. A commit to the journal ensures this much.
     is_listed: bool,
-    /// Version of the leader epochs in `epochs`. It rises with each change.
-    epochs_version: u64,
-    /// The version that the leader epoch checkpoint is known to have.
-    epochs_written: u64,
-    /// The entries of the current version, or `None` if the checkpoint's content is unknown.
-    epochs: Option<Vec<EpochEntry>>,
-    /// The version that a ticket wrote last. The lock is held during the write, so that there is only one
-    /// writer.
-    epochs_writer: Arc<Mutex<u64>>,
 }
 
 impl SyncState {
@@ -84,10 +75,6 @@ impl SyncState {
             dir_changes_synced: 0,
             is_new,
             is_listed: !is_new,
-            epochs_version: 0,
-            epochs_written: 0,
-            epochs: None,
-            epochs_writer: Arc::default(),
         }
     }
 
@@ -153,27 +140,9 @@ impl SyncState {
         self.durable_position = None;
     }
 
-    /// Records that the checkpoint holds these epochs.
-    pub(super) fn set_epochs(&mut self, entries: &[EpochEntry]) {
-        self.epochs = Some(entries.to_vec());
-    }
-
-    /// Marks the epoch checkpoint as stale, so that it is rewritten.
-    pub(super) fn forget_epochs(&mut self) {
-        self.epochs = None;
-    }
-
-    /// Sets the entries to checkpoint, and bumps the version if they have changed.
-    fn update_epochs(&mut self, entries: &[EpochEntry]) {
-        if self.epochs.as_deref() != Some(entries) {
-            self.epochs_version += 1;
-            self.epochs = Some(entries.to_vec());
-        }
-    }
-
     /// Returns `true` if the directory's entries are unchanged since the log was opened.
     pub(super) fn is_as_opened(&self) -> bool {
-        self.generation() == 0 && self.dir_changes == 0 && self.epochs_version == 0
+        self.generation() == 0 && self.dir_changes == 0
     }
 
     pub(super) const fn mark_dir_changed(&mut self) {
@@ -231,14 +200,6 @@ pub struct FlushTicket {
     syncs_dir: bool,
     syncs_parent: bool,
     flushed: Flushed,
-}
-
-/// A leader epoch checkpoint to write.
-#[derive(Debug)]
-struct EpochsWrite {
-    text: String,
-    version: u64,
-    writer: Arc<Mutex<u64>>,
 }
 
 /// Proof that a ticket has run. Pass it to [`Log::mark_flushed`] of the same log.
@@ -313,13 +274,10 @@ impl FlushTicket {
 
         // Replacing the checkpoint syncs the directory, so no further sync of it is needed then.
         let mut syncs_dir = self.syncs_dir;
-        if let Some(epochs) = &self.epochs {
-            let mut written = epochs.writer.lock().unwrap_or_else(PoisonError::into_inner);
-            if *written < epochs.version {
-                replace_file(&*self.disk, &self.dir.join(LEADER_EPOCH_CHECKPOINT), epochs.text.as_bytes())?;
-                *written = epochs.version;
-                syncs_dir = false;
-            }
+        if let Some(epochs) = &self.epochs
+            && epochs.run(&*self.disk, &self.dir)?
+        {
+            syncs_dir = false;
         }
 
         if syncs_dir && !has_bug(Bug::ForgetDirectorySync) {
@@ -365,15 +323,10 @@ impl FlushTicket {
             if let Some(offset) = ticket.log_start_marker {
                 log_start::create_marker(disk, &ticket.dir, offset)?;
             }
-            let Some(epochs) = &ticket.epochs else { continue };
-            let mut written = epochs.writer.lock().unwrap_or_else(PoisonError::into_inner);
-            if *written < epochs.version {
-                let path = ticket.dir.join(LEADER_EPOCH_CHECKPOINT);
-                let temporary = ticket.dir.join(format!("{LEADER_EPOCH_CHECKPOINT}{TEMPORARY_SUFFIX}"));
-                let file = disk.open(&temporary, OpenMode::Truncate)?;
-                file.write_at(&[std::io::IoSlice::new(epochs.text.as_bytes())], 0)?;
-                *written = epochs.version;
-                renames.push((temporary, path));
+            if let Some(epochs) = &ticket.epochs
+                && let Some(temporary) = epochs.write_temporary(disk, &ticket.dir)?
+            {
+                renames.push((temporary, ticket.dir.join(LEADER_EPOCH_CHECKPOINT)));
             }
         }
 
@@ -459,11 +412,11 @@ impl Log {
         sync.segments_synced_to = sync.segments_synced_to.max(flushed.up_to);
         sync.log_start_offset = sync.log_start_offset.max(files.log_start_offset);
         sync.dir_changes_synced = sync.dir_changes_synced.max(files.dir_changes);
-        sync.epochs_written = sync.epochs_written.max(files.epochs_version);
         if files.includes_new {
             sync.is_new = false;
         }
         sync.has_unsynced_truncation = false;
+        self.epoch_checkpoint.on_flushed(files.epochs_version);
 
         self.maybe_unmark_gapless();
 
@@ -480,23 +433,6 @@ impl Log {
                 self.seal(index);
             }
         }
-    }
-
-    /// Replaces the leader epoch checkpoint, ahead of the entries in memory. Blocks on disk I/O.
-    pub(super) fn write_epochs(&mut self, entries: &[EpochEntry]) -> Result<(), StorageError> {
-        self.sync.forget_epochs();
-        self.sync.update_epochs(entries);
-
-        let mut written = self.sync.epochs_writer.lock().unwrap_or_else(PoisonError::into_inner);
-        replace_file(
-            &*self.disk,
-            &self.dir.join(LEADER_EPOCH_CHECKPOINT),
-            format_epochs(entries).as_bytes(),
-        )?;
-
-        *written = self.sync.epochs_version;
-        self.sync.epochs_written = self.sync.epochs_version;
-        Ok(())
     }
 
     /// Returns the leader epochs that have records. An epoch without records is assigned again by the next
@@ -527,11 +463,12 @@ impl Log {
     pub(super) fn is_untouched(&mut self) -> bool {
         let has_final_snapshot = self.snapshots.newest().unwrap_or(Offset::ZERO) >= self.log_end_offset;
         let epochs = self.epochs_with_records();
-        let has_new_epochs = self.sync.epochs.as_deref().is_none_or(|known| known != epochs);
+        let has_new_epochs = !self.epoch_checkpoint.has_entries(epochs);
 
         self.opened_clean_at == Some(self.log_end_offset)
             && self.sync.recovery_point >= self.log_end_offset
             && self.sync.is_as_opened()
+            && self.epoch_checkpoint.version() == 0
             && has_final_snapshot
             && !has_new_epochs
     }
@@ -604,18 +541,9 @@ impl Log {
         }
 
         let with_records = self.epochs_with_records().to_vec();
-        self.sync.update_epochs(&with_records);
-        let sync = &self.sync;
-        let epochs = if sync.epochs_version > sync.epochs_written {
-            Some(EpochsWrite {
-                text: format_epochs(self.epochs_with_records()),
-                version: sync.epochs_version,
-                writer: Arc::clone(&sync.epochs_writer),
-            })
-        } else {
-            None
-        };
+        let epochs = self.epoch_checkpoint.update(&with_records);
 
+        let sync = &self.sync;
         Ok(FlushTicket {
             disk,
             dir,
@@ -638,7 +566,11 @@ impl Log {
     }
 
     const fn synced_files(&self, includes_new: bool) -> SyncedFiles {
-        let SyncState { dir_changes, epochs_version, .. } = self.sync;
-        SyncedFiles { log_start_offset: self.log_start_offset, dir_changes, epochs_version, includes_new }
+        SyncedFiles {
+            log_start_offset: self.log_start_offset,
+            dir_changes: self.sync.dir_changes,
+            epochs_version: self.epoch_checkpoint.version(),
+            includes_new,
+        }
     }
 }

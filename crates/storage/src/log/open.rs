@@ -12,6 +12,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use super::background_flush::BackgroundFlush;
 use super::before_scan::BeforeScan;
 use super::cleaner_progress::CleanerProgress;
+use super::epoch_checkpoint::EpochCheckpoint;
 use super::fence::FencedDisk;
 use super::flush::SyncState;
 use super::gap_evidence::GapEvidence;
@@ -427,6 +428,7 @@ impl Log {
             before_scan: BeforeScan::default(),
             seals: Box::default(),
             epochs: LeaderEpochs::default(),
+            epoch_checkpoint: EpochCheckpoint::default(),
             producers: ProducerStates::default(),
             lacks_producers: false,
             is_start_lowered: false,
@@ -511,7 +513,7 @@ impl Log {
     fn load_epochs(&mut self) -> Result<bool, StorageError> {
         match read_epochs(&*self.disk, &self.dir.join(LEADER_EPOCH_CHECKPOINT)) {
             Ok(Some(entries)) => {
-                self.sync.set_epochs(&entries);
+                self.epoch_checkpoint.on_loaded(&entries);
                 self.epochs = LeaderEpochs::new(entries);
                 return Ok(true);
             }

@@ -173,7 +173,7 @@ impl Log {
     /// Rebuilds the leader epochs from all batches.
     pub(super) fn rebuild_epochs(&mut self) -> Result<(), StorageError> {
         self.epochs.clear();
-        self.sync.forget_epochs();
+        self.epoch_checkpoint.invalidate();
         let from = self.segments[0].base_offset;
         let end = self.log_end_offset;
         self.scan_headers(from, end, |log, _, header, _| {

@@ -275,7 +275,7 @@ impl Log {
         let log_start_offset = start.log_start_offset.min(start.offset);
         let mut epochs = LeaderEpochs::new(start.epochs.clone());
         epochs.truncate_from_start(log_start_offset);
-        self.write_epochs(epochs.entries())?;
+        self.epoch_checkpoint.write(&*self.disk, &self.dir, epochs.entries())?;
         log_start::create_marker(&*self.disk, &self.dir, log_start_offset)?;
 
         let segment = Segment::new(offset, now, self.draw_jitter_ms());

@@ -125,7 +125,7 @@ impl Log {
             self.disk.sync_dir(&self.dir)?;
         }
         let entries = self.epochs.entries().to_vec();
-        self.write_epochs(&entries)
+        self.epoch_checkpoint.write(&*self.disk, &self.dir, &entries)
     }
 
     /// Returns the base offset of the batch that contains `offset`, or `offset` if there is none. A gap
