@@ -92,20 +92,24 @@ impl Log {
         let found =
             find_corrupt_ranges_in_segment(&file, (base_offset, size), Some(end), (&mut None, &check))?;
 
-        // Replace the segment's known ranges with those that the verification has found.
-        let before = self.corrupt.ranges().to_vec();
-        self.corrupt.truncate(base_offset, 0);
-        for range in found {
+        // The known ranges are replaced only after the last step that can fail. A later verification would
+        // find them again, but not that they are unreplayed.
+        let mut ranges = Vec::new();
+        for bytes in found {
             // A range that overlaps an unreplayed one is unreplayed too.
-            let overlaps = |known: &&KeptRange| {
-                known.segment == base_offset && known.bytes.from < range.to && range.from < known.bytes.to
-            };
+            let overlaps = |known: &&KeptRange| known.bytes.from < bytes.to && bytes.from < known.bytes.to;
             let undecided_from =
-                before.iter().filter(overlaps).filter_map(|known| known.undecided_from).min();
-            self.keep_range(index, range, undecided_from)?;
+                self.corrupt.of(base_offset).filter(overlaps).filter_map(|known| known.undecided_from).min();
+            ranges.push(self.describe_range(index, bytes, undecided_from)?);
         }
 
-        if self.corrupt.ranges() == before {
+        let is_futile = self.corrupt.of(base_offset).eq(&ranges);
+        self.corrupt.truncate(base_offset, 0);
+        for range in ranges {
+            self.keep_range(range);
+        }
+
+        if is_futile {
             self.corrupt.count_futile_check();
         } else {
             self.corrupt.lower_futile_checks(0);
@@ -113,13 +117,19 @@ impl Log {
         self.corrupt.write_markers(&*self.disk, &self.dir)
     }
 
-    /// Adds a range of the segment at `index`. The caller must write its marker.
-    pub(super) fn keep_range(
+    /// Adds a range. The caller must write its marker.
+    pub(super) fn keep_range(&mut self, range: KeptRange) {
+        self.corrupt.insert(range);
+        self.bound = None;
+    }
+
+    /// Returns the range to keep for the corrupt `bytes` of the segment at `index`. Blocks on disk I/O.
+    pub(super) fn describe_range(
         &mut self,
         index: usize,
         mut bytes: CorruptRange,
         undecided_from: Option<Offset>,
-    ) -> Result<(), StorageError> {
+    ) -> Result<KeptRange, StorageError> {
         let offsets = bytes.offset..bytes.resumes_at.unwrap_or(bytes.offset);
         let size = bytes.to - bytes.from;
 
@@ -147,7 +157,7 @@ impl Log {
         let may_hold_marker = is_hole || size == MARKER_SIZE || (size > MARKER_SIZE && !is_one_batch);
         let stored_crc = header[CRC].to_vec();
 
-        self.corrupt.insert(KeptRange {
+        Ok(KeptRange {
             offsets,
             bytes,
             may_hold_marker,
@@ -157,9 +167,7 @@ impl Log {
             segment,
             undecided_from,
             stored_crc,
-        });
-        self.bound = None;
-        Ok(())
+        })
     }
 
     /// Records that a scan derives state without the range that starts at `position` of a segment, which

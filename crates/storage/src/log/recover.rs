@@ -703,8 +703,8 @@ impl Log {
         if let Some(epoch) = epoch {
             self.corrupt.add_range_epoch(EpochEntry { epoch, start_offset: bad.expected });
         }
-        let range = bad.range_to(&*file, to, Some(end));
-        self.keep_range(index, range, None)?;
+        let range = self.describe_range(index, bad.range_to(&*file, to, Some(end)), None)?;
+        self.keep_range(range);
         Ok(true)
     }
 

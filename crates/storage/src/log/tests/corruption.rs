@@ -5,7 +5,7 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId, Uuid};
 
 use crate::config::{LogConfig, TieringConfig};
-use crate::io::simulated::CrashMode;
+use crate::io::simulated::{CrashMode, Fault, FaultKind};
 use crate::layout::CorruptionMarker;
 use crate::log::{Patch, ReadError, ReadRequest};
 use crate::recovery::OnCorruption;
@@ -359,5 +359,28 @@ fn patch_restores_the_leader_epochs_that_begin_in_its_range() {
         assert_eq!([2, 4].map(|end| log.log().may_hide_divergence(Offset(4), Offset(end))), [false, true]);
         patch(&mut log, Some(&mut write()));
         assert_eq!([0, 2, 4].map(|it| log.log().epoch_at(Offset(it)).unwrap().0), epochs);
+    }
+}
+
+/// A forgotten range would be found again by the next failed read, but no longer as an unreplayed one.
+#[test]
+fn known_ranges_are_kept_if_their_verification_fails() {
+    for after in 0.. {
+        let mut log = written();
+        for index in [0, 2] {
+            log.disk.corrupt(&log.path(FIRST), |bytes| bytes[index * batch_size() + 70] ^= 1);
+        }
+        log.reopen().unwrap();
+        let known = log.log().corrupt_ranges().to_vec();
+        assert_eq!(known.len(), 2);
+
+        log.disk.inject(Fault { operation: None, after, count: 1, kind: FaultKind::Io { torn: 0 } });
+        let result = log.log().find_corrupt_ranges(Offset(0));
+
+        assert_eq!(log.log().corrupt_ranges(), known, "operation {after} has failed");
+        if log.disk.clear_faults() > 0 {
+            assert!(result.is_ok());
+            break;
+        }
     }
 }
