@@ -62,6 +62,8 @@ pub struct TimestampLookup {
     segments: Vec<SegmentView>,
     /// The timestamp to find. `None` selects the largest timestamp.
     target: Option<Timestamp>,
+    /// `true` if no client waits for the result, which is then not worth the scan of a segment.
+    is_prefetch: bool,
     /// While this reference exists, compaction swaps no segment.
     lookups: Arc<MaxTimestampCache>,
 }
@@ -109,7 +111,10 @@ impl Log {
     pub fn read_timestamps_ahead(&mut self) -> Option<TimestampLookup> {
         self.apply_cached_timestamps();
         let unread = self.segments.iter().filter(|segment| segment.known_max_timestamp().is_none()).count();
-        if unread >= MANY_UNREAD { Some(self.timestamp_lookup(None)) } else { None }
+        if unread < MANY_UNREAD {
+            return None;
+        }
+        Some(TimestampLookup { is_prefetch: true, ..self.timestamp_lookup(None) })
     }
 
     /// Creates a lookup of `target`, or of the largest timestamp if that is `None`. It gets a view of each
@@ -154,6 +159,7 @@ impl Log {
                 .collect(),
             segments,
             target,
+            is_prefetch: false,
             lookups: Arc::clone(&self.lookups),
         }
     }
@@ -238,7 +244,10 @@ impl TimestampLookup {
             } else if segment.base_offset < self.log_start_offset {
                 self.max_timestamp_after_log_start(segment)?
             } else {
-                self.max_timestamp(segment)?
+                match self.max_timestamp(segment)? {
+                    None if !self.is_prefetch => self.scan_max_timestamp(segment)?,
+                    indexed => indexed,
+                }
             };
             let Some(max) = max else { continue };
             if largest.is_none_or(|(so_far, _)| max.timestamp > so_far.timestamp) {
@@ -377,9 +386,40 @@ impl TimestampLookup {
             return Ok(None);
         }
 
+        self.cache_max_timestamp(segment, max);
+        Ok(Some(max))
+    }
+
+    /// Returns the largest timestamp in the batch headers of a segment, up to the first invalid one.
+    fn scan_max_timestamp(&self, segment: &SegmentView) -> Result<Option<MaxTimestamp>, StorageError> {
+        let Some(file) = self.open(segment, FileKind::Log)? else { return Ok(None) };
+        let mut buffer = vec![0; CHUNK_SIZE];
+        let mut reader = HeaderReader::new(&file, segment.size, Access::Wait, &mut buffer);
+
+        let mut largest: Option<MaxTimestamp> = None;
+        let mut position = 0;
+        while position < segment.size {
+            // A later batch may have a larger timestamp, so this result is not cached.
+            let Ok(header) = reader.at(position).map_err(ReadFault::into_storage)? else {
+                return Ok(largest);
+            };
+            if largest.is_none_or(|largest| header.max_timestamp() > largest.timestamp) {
+                largest =
+                    Some(MaxTimestamp { timestamp: header.max_timestamp(), offset: header.last_offset() });
+            }
+            position += header.size_bytes() as u32;
+        }
+
+        if let Some(max) = largest {
+            self.cache_max_timestamp(segment, max);
+        }
+        Ok(largest)
+    }
+
+    /// Passes the largest timestamp of a segment to the log, for later lookups.
+    fn cache_max_timestamp(&self, segment: &SegmentView, max: MaxTimestamp) {
         let mut cached = self.lookups.0.lock().unwrap_or_else(PoisonError::into_inner);
         cached.push(CachedMaxTimestamp { base_offset: segment.base_offset, size: segment.size, max });
-        Ok(Some(max))
     }
 
     /// Returns `true` if the batch that ends at `max.offset` has `max.timestamp`.

@@ -354,3 +354,27 @@ fn idle_log_keeps_no_file_that_other_logs_need() {
     assert!(log.disk.files().ensure_capacity(), "{} files stay open", log.disk.files().count());
     assert_eq!(base_offsets(&log.read_up_to(6, 60, 1)), [6]);
 }
+
+#[test]
+fn max_timestamp_is_found_in_a_segment_without_a_valid_time_index() {
+    let empty: fn(&mut Vec<u8>) = Vec::clear;
+    let flip_last_timestamp: fn(&mut Vec<u8>) = |bytes| {
+        let lowest_byte = bytes.len() - 5;
+        bytes[lowest_byte] ^= 1;
+    };
+
+    for damage in [empty, flip_last_timestamp] {
+        let mut log = Fixture::new(small_segments(3 * batch(0, &["a"]).len() as u32));
+        for timestamp in [100, 900, 300, 200, 400, 500, 600] {
+            log.append(&batch(timestamp, &["a"]));
+        }
+        log.restart_cleanly();
+        log.disk.corrupt(&log.path("00000000000000000000.timeindex"), damage);
+        log.reopen().unwrap();
+
+        // The second lookup uses the timestamp that the first has cached.
+        for _ in 0..2 {
+            assert_eq!(log.log().offset_of_max_timestamp().unwrap().run().unwrap(), found(900, 1));
+        }
+    }
+}

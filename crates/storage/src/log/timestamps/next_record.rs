@@ -74,6 +74,7 @@ impl Log {
             log_start_offset: offset,
             segments: in_range.by_ref().take(SEGMENTS_MAX).map(view).collect(),
             target: None,
+            is_prefetch: false,
             lookups: Arc::clone(&self.lookups),
         };
         NextRecordLookup { files, end, is_complete: in_range.next().is_none() }
