@@ -266,7 +266,7 @@ impl Cleaning {
         self.plan.generation
     }
 
-    /// The log's directory.
+    /// Returns the directory of the log that is being compacted.
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.plan.dir
@@ -297,14 +297,19 @@ impl Cleaning {
         pass.take_ready()
     }
 
+    /// Returns the bytes that the round has read and written so far, in both passes.
     const fn bytes_done(&self) -> u64 {
         self.stats.bytes_mapped + self.stats.bytes_read + self.stats.bytes_written
     }
 
+    /// Runs the round until [`Self::bytes_done`] reaches `bytes_max`, a group is ready, or the round is done.
+    /// `bytes_max` counts from the start of the round, and not of this slice.
     fn advance(&mut self, bytes_max: u64) -> Result<Progress, CleanError> {
+        // The log's thread has renamed files to swap in the last group, and it never syncs.
         if std::mem::take(&mut self.syncs_dir) {
             self.plan.disk.sync_dir(&self.plan.dir)?;
         }
+
         loop {
             match &mut self.phase {
                 Phase::New => {
@@ -318,6 +323,9 @@ impl Cleaning {
                         }
                         pass.step(&self.plan, &mut self.stats)?;
                     }
+
+                    // If the map has filled up, it ends before the planned end. Only the segments that begin
+                    // within the mapped offsets are rewritten.
                     let map = pass.take_map();
                     self.stats.keys = map.len();
                     let groups = self.group(map.latest().next())?;
@@ -330,6 +338,7 @@ impl Cleaning {
                     if pass.is_done() {
                         return Ok(Progress::Done(pass.end_offset().max(self.plan.first_dirty)));
                     }
+
                     if self.stats.bytes_mapped + self.stats.bytes_read + self.stats.bytes_written >= bytes_max
                     {
                         return Ok(Progress::More);
@@ -348,35 +357,37 @@ impl Cleaning {
         let config = &self.plan.config;
         let index_max = u64::from(config.segment_index_bytes);
         let mut groups: VecDeque<Range<usize>> = VecDeque::new();
-        let mut sizes = [0; 3];
+        let mut group_sizes = FileSizes::default();
+
         let sources = self.plan.sources.iter().take_while(|source| source.base_offset < end_offset);
-        for (at, source) in sources.enumerate() {
-            let own = [
-                u64::from(source.size),
-                self.file_size(source.base_offset, FileKind::OffsetIndex)?,
-                self.file_size(source.base_offset, FileKind::TimeIndex)?,
-            ];
+        for (index, source) in sources.enumerate() {
+            let source_sizes = FileSizes {
+                log: u64::from(source.size),
+                offset_index: self.file_size(source.base_offset, FileKind::OffsetIndex)?,
+                time_index: self.file_size(source.base_offset, FileKind::TimeIndex)?,
+            };
+            let joined_sizes = group_sizes.plus(source_sizes);
+
             let fits = groups.back().is_some_and(|group| {
                 // Kafka measures from the base offset of the previous segment, but index entries are relative
                 // to the group's first segment.
                 let first = self.plan.sources[group.start].base_offset;
                 let last_offset = source.end_offset.0 - 1;
-                sizes[0] + own[0] <= u64::from(config.segment_bytes)
-                    && sizes[1] + own[1] <= index_max
-                    && sizes[2] + own[2] <= index_max
+                joined_sizes.log <= u64::from(config.segment_bytes)
+                    && joined_sizes.offset_index <= index_max
+                    && joined_sizes.time_index <= index_max
                     && (source.size == 0 || crate::segment::is_in_range(first, Offset(last_offset)))
             });
-            match groups.back_mut().filter(|_| fits) {
-                Some(group) => {
-                    group.end = at + 1;
-                    sizes.iter_mut().zip(own).for_each(|(sum, own)| *sum += own);
-                }
-                None => {
-                    groups.push_back(at..at + 1);
-                    sizes = own;
-                }
+
+            if fits && let Some(group) = groups.back_mut() {
+                group.end = index + 1;
+                group_sizes = joined_sizes;
+            } else {
+                groups.push_back(index..index + 1);
+                group_sizes = source_sizes;
             }
         }
+
         Ok(groups)
     }
 
@@ -405,11 +416,32 @@ pub(crate) fn remove_cleaned_files(disk: &dyn Disk, dir: &Path) -> Result<(), St
             removed |= disk.remove_file(&dir.join(&entry.name))?;
         }
     }
+
     if removed { disk.sync_dir(dir) } else { Ok(()) }
 }
 
+/// State of a round at the end of a slice.
 enum Progress {
     More,
     Ready,
+    /// The round is complete, and this is the new first dirty offset.
     Done(Offset),
+}
+
+/// Sizes in bytes of the files of a segment, or their sums for a group of segments.
+#[derive(Clone, Copy, Default)]
+struct FileSizes {
+    log: u64,
+    offset_index: u64,
+    time_index: u64,
+}
+
+impl FileSizes {
+    const fn plus(self, other: Self) -> Self {
+        Self {
+            log: self.log + other.log,
+            offset_index: self.offset_index + other.offset_index,
+            time_index: self.time_index + other.time_index,
+        }
+    }
 }

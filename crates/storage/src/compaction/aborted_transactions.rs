@@ -43,22 +43,28 @@ impl AbortedTransactions {
         to: Offset,
     ) -> Result<Vec<AbortedTransactionEntry>, CleanError> {
         let mut found = Vec::new();
+
+        // A transaction is indexed in the segment of its abort marker. So the search starts at the segment
+        // that contains `from`, and may have to continue beyond the one that contains `to`.
         let first = self.0.range(..=from).next_back().map_or(from, |(base_offset, _)| *base_offset);
         for (base_offset, index) in self.0.range_mut(first..) {
             for entry in entries(disk, dir, *base_offset, index)? {
                 if entry.last_offset >= from && entry.first_offset < to {
                     found.push(*entry);
                 }
+
                 // Later entries are of transactions that start at or after this entry's last stable offset.
                 if entry.last_stable_offset >= to {
                     return Ok(found);
                 }
             }
         }
+
         Ok(found)
     }
 }
 
+/// Returns the entries of one segment's `index`, which is loaded from its file on first use.
 fn entries<'a>(
     disk: &dyn Disk,
     dir: &Path,
@@ -69,10 +75,12 @@ fn entries<'a>(
         let path = FileName::live(base_offset, FileKind::TransactionIndex).in_dir(dir);
         let bytes = read_file(disk, &path, FILE_SIZE_MAX)?.unwrap_or_default();
         let entries = transaction::entries(&bytes, base_offset);
+
         // The file exists only if it had an entry, so an empty one is corrupt.
         let entries = entries.ok().filter(|entries| !entries.is_empty());
         *index = IndexedAborts::Known(entries.ok_or(CleanError::TransactionIndex { base_offset })?);
     }
+
     let IndexedAborts::Known(entries) = index else { unreachable!("loaded above") };
     Ok(entries)
 }

@@ -112,8 +112,10 @@ enum WhenEmpty {
 /// The records of one batch that are retained.
 #[derive(Debug, Default)]
 struct Selection {
+    /// For each record of the batch, in order, whether it is retained.
     kept: Vec<bool>,
     kept_count: u64,
+    /// A retained record has no value.
     has_tombstone: bool,
     without_key: u64,
 }
@@ -145,6 +147,7 @@ impl Filter<'_> {
         }
     }
 
+    /// Filters a batch of magic 2, by the table at the top of this file.
     fn apply_current(
         &self,
         batch: &BatchView<'_>,
@@ -155,6 +158,9 @@ impl Filter<'_> {
             0 => Cow::Borrowed(&[][..]),
             _ => batch.uncompressed_records(DECOMPRESSED_SIZE_MAX)?,
         };
+
+        // A data batch is removable if its transaction was aborted. A marker is removable if no batch of its
+        // transaction is left.
         let (is_removable, aborted) = if header.attributes.is_control() {
             let kind = control_kind(&header, &plain)?;
             let ControlDecision { is_removable, aborted, is_unknown } =
@@ -166,8 +172,12 @@ impl Filter<'_> {
         } else {
             (transactions.on_data(&header), None)
         };
-        let is_emptied_marker = is_removable && header.attributes.is_control();
-        let loses_all = if is_emptied_marker { self.is_past_horizon(&header) } else { is_removable };
+
+        // Aborted records are removed at once. An obsolete marker stays until its delete horizon, so that a
+        // consumer which has read the transaction's batches has time to read the marker too.
+        let is_obsolete_marker = is_removable && header.attributes.is_control();
+        let loses_all = if is_obsolete_marker { self.is_past_horizon(&header) } else { is_removable };
+
         let mut selection = Selection::default();
         for record in records(&plain, header.record_count) {
             let record = record?;
@@ -180,8 +190,11 @@ impl Filter<'_> {
             };
             selection.push(is_retained, record.value.is_some());
         }
+
         let outcome = if selection.kept_count > 0 {
-            let sets_horizon = (selection.has_tombstone || is_emptied_marker)
+            // The first round that retains a tombstone or an obsolete marker writes the delete horizon into
+            // the batch's header. That needs a rewrite, even if every record is retained.
+            let sets_horizon = (selection.has_tombstone || is_obsolete_marker)
                 && header.delete_horizon().is_none()
                 && self.now.is_some();
             if selection.kept_count == selection.kept.len() as u64 && !sets_horizon {
@@ -203,10 +216,12 @@ impl Filter<'_> {
         } else if self.when_empty(&AnyHeader::Current(header)) == WhenEmpty::Drop {
             Outcome::Dropped
         } else if batch.bytes() == header.emptied().to_bytes() {
+            // An earlier round has already reduced the batch to its header.
             Outcome::Kept
         } else {
             Outcome::Rewritten(header.emptied().to_bytes().to_vec())
         };
+
         Ok(filtered(outcome, aborted, &selection))
     }
 
@@ -215,6 +230,7 @@ impl Filter<'_> {
         let set = batch.records(DECOMPRESSED_SIZE_MAX)?;
         let mut selection = Selection::default();
         for record in set.iter() {
+            // The map knows nothing about the records beyond its end, so a later round decides on them.
             let is_retained = if record.offset > self.map.latest() {
                 true
             } else if let Some(key) = record.key {
@@ -226,6 +242,7 @@ impl Filter<'_> {
             };
             selection.push(is_retained, record.value.is_some());
         }
+
         let header = batch.header();
         let kept: Vec<LegacyRecord<'_>> = set
             .iter()
@@ -233,6 +250,7 @@ impl Filter<'_> {
             .filter(|(_, is_retained)| **is_retained)
             .map(|(record, _)| record)
             .collect();
+
         let outcome = if !kept.is_empty() {
             let horizon = if selection.has_tombstone { self.new_horizon() } else { None };
             Outcome::Rewritten(convert(batch, &kept, horizon)?)
@@ -241,22 +259,29 @@ impl Filter<'_> {
         } else {
             Outcome::Rewritten(empty_at(header.last_offset, header.timestamp))
         };
+
         Ok(filtered(outcome, None, &selection))
     }
 
     /// Returns `true` if a data record is retained.
     fn is_retained(&self, header: &BatchHeader, record: &RecordView<'_>, selection: &mut Selection) -> bool {
         let offset = record.offset(header);
+
+        // The map knows nothing about the records beyond its end, so a later round decides on them.
         if offset > self.map.latest() {
             return true;
         }
+
         let Some(key) = record.key else {
             selection.without_key += 1;
             return false;
         };
+
         self.is_last(key, offset) && (record.value.is_some() || !self.is_past_horizon(header))
     }
 
+    /// Returns `true` if the map has no later record with `key`. A key that the map lacks has not been
+    /// written in the mapped offsets.
     fn is_last(&self, key: &[u8], offset: Offset) -> bool {
         self.map.get(key).is_none_or(|last| offset >= last)
     }
@@ -272,16 +297,22 @@ impl Filter<'_> {
         self.now.map(|now| Timestamp(now.0.saturating_add(self.delete_retention_ms)))
     }
 
+    /// Decides whether a batch without retained records keeps its header. The producer state is rebuilt from
+    /// the header of each producer's last batch, and the round's last batch preserves the last offset.
     fn when_empty(&self, header: &AnyHeader) -> WhenEmpty {
         let is_last_of_producer = match header {
             AnyHeader::Current(header) if header.has_producer_id() => {
                 self.last_records.get(&header.producer_id).is_some_and(|last| match last.data_offset {
                     Some(offset) => header.last_offset() == offset,
+
+                    // The producer has no data batch in its current epoch, so only a marker records that
+                    // epoch.
                     None => header.attributes.is_control() && header.producer_epoch == last.epoch,
                 })
             }
             _ => false,
         };
+
         if is_last_of_producer || header.next_offset() == self.first_uncleanable {
             WhenEmpty::KeepHeader
         } else {
@@ -333,9 +364,13 @@ fn rewrite(
         delete_horizon,
     };
     options.check()?;
+
     let mut builder = BatchBuilder::with_capacity(options, plain.len());
-    for (record, _) in records(plain, header.record_count).zip(kept).filter(|(_, is_retained)| **is_retained)
-    {
+    for (record, &is_retained) in records(plain, header.record_count).zip(kept) {
+        if !is_retained {
+            continue;
+        }
+
         let record = record?;
         let offset = record.offset(header);
         let timestamp = record.timestamp(header);
@@ -344,6 +379,9 @@ fn rewrite(
         }
         builder.append_copy(offset, timestamp, &record)?;
     }
+
+    // The batch keeps its last offset even if its last record is gone, because the producer's last sequence
+    // is derived from that offset.
     builder.set_last_offset(header.last_offset());
     Ok(builder.build())
 }
@@ -355,6 +393,7 @@ fn convert(
     delete_horizon: Option<Timestamp>,
 ) -> Result<Vec<u8>, FilterError> {
     let header = batch.header();
+
     let is_append_time = header.timestamp_type() == Some(TimestampType::LogAppendTime);
     let options = BatchOptions {
         base_offset: kept[0].offset,
@@ -364,6 +403,7 @@ fn convert(
         ..BatchOptions::default()
     };
     options.check()?;
+
     let mut builder = BatchBuilder::new(options);
     for record in kept {
         builder.append_at(record.offset, record.timestamp, record.key, record.value, &[])?;

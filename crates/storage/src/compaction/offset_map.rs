@@ -40,6 +40,7 @@ impl OffsetMap {
     pub(crate) fn new(secret: HashSecret, size_max: u64, load_factor: f64, keys: u64) -> Self {
         let slots_max = (size_max / SLOT_SIZE).max(2);
         let keys_max = ((slots_max as f64 * load_factor) as u64).clamp(1, slots_max - 1);
+
         // Two slots per key keep probing fast, and pages that are never written use no memory.
         let slots = keys.saturating_mul(2).clamp(2, slots_max);
         let slots = usize::try_from(slots).unwrap_or(usize::MAX);
@@ -52,14 +53,17 @@ impl OffsetMap {
         if self.keys >= self.keys_max {
             return Err(Full);
         }
+
         let hash = hash(self.secret, key);
         let at = self.find(hash);
         if self.slots[at][2] == 0 {
+            // One slot must stay empty, or `find` would never end for a key that is not in the map.
             if self.keys + 1 == self.slots.len() as u64 {
                 return Err(Full);
             }
             self.keys += 1;
         }
+
         self.slots[at] = [hash[0], hash[1], offset.0 as u64 + 1];
         self.latest = offset;
         Ok(())
@@ -89,6 +93,9 @@ impl OffsetMap {
     /// Returns the slot that holds `hash`, or the empty slot for inserting it.
     fn find(&self, hash: [u64; 2]) -> usize {
         let count = self.slots.len();
+        debug_assert!(self.keys < count as u64, "the map has no empty slot");
+
+        // The multiplication scales the hash to `0..count` without a division.
         let mut at = ((u128::from(hash[0]) * count as u128) >> 64) as usize;
         loop {
             let slot = &self.slots[at];

@@ -35,13 +35,18 @@ impl MapPass {
         let to = plan.first_uncleanable;
         let mut transactions = TransactionTracker::default();
         transactions.add(plan.aborted.between(&*plan.disk, &plan.dir, from, to)?);
-        let first_dirty = plan.sources.partition_point(|source| source.base_offset <= from).saturating_sub(1);
+
+        // The pass starts at the segment that contains the first dirty offset.
+        let at = plan.sources.partition_point(|source| source.base_offset <= from).saturating_sub(1);
+
+        // The dirty section has at most one key for each offset.
         let options = plan.options;
         let keys = u64::try_from(to.0 - from.0).unwrap_or(0);
         let map =
             OffsetMap::new(options.hash_secret, options.dedupe_buffer_size, options.load_factor, keys + 1);
+
         let is_done = from >= to || plan.sources.is_empty();
-        Ok(Self { map: Some(map), transactions, at: first_dirty, reader: None, is_done })
+        Ok(Self { map: Some(map), transactions, at, reader: None, is_done })
     }
 
     pub(super) const fn is_done(&self) -> bool {
@@ -61,6 +66,7 @@ impl MapPass {
             Some(reader) => reader,
             None => self.reader.insert(open(plan, source)?),
         };
+
         let Some(batch) = reader.next()? else {
             // Skip any offset gap that compaction has left before the next segment.
             map.set_latest(Offset(source.end_offset.0 - 1));
@@ -69,12 +75,14 @@ impl MapPass {
             self.is_done = self.at == plan.sources.len();
             return Ok(());
         };
+
         let size = batch.bytes().len();
         stats.bytes_mapped += size as u64;
         let put = map_batch(&batch, plan.first_dirty, map, &mut self.transactions);
         match put.map_err(|error| reader.corruption_before(size, &error))? {
             Ok(()) => Ok(()),
             Err(Full) => {
+                // The round then covers only the offsets that are mapped, and the next one continues there.
                 self.is_done = true;
                 Ok(())
             }
@@ -82,7 +90,10 @@ impl MapPass {
     }
 }
 
-/// Puts the keys of a batch of the dirty section into the map.
+/// Puts the keys of a batch of the dirty section into the map. The first dirty offset may be in the middle of
+/// a segment or of a batch, and the records below it are skipped.
+///
+/// Returns `Ok(Err(Full))` if the map is full. Its latest offset is then that of the last key that it took.
 fn map_batch(
     batch: &Batch<'_>,
     first_dirty: Offset,
@@ -97,6 +108,7 @@ fn map_batch(
             transactions.on_control(header, kind);
         }
         Batch::Current(batch) => {
+            // An aborted record must not replace an earlier, committed record with the same key.
             let is_aborted = transactions.on_data(batch.header());
             if !is_aborted
                 && last_offset >= first_dirty
@@ -107,7 +119,8 @@ fn map_batch(
         }
         Batch::Legacy(batch) if last_offset >= first_dirty => {
             for record in batch.records(DECOMPRESSED_SIZE_MAX)?.iter() {
-                if let Some(key) = record.key.filter(|_| record.offset >= first_dirty)
+                if record.offset >= first_dirty
+                    && let Some(key) = record.key
                     && let Err(full) = map.put(key, record.offset)
                 {
                     return Ok(Err(full));
@@ -116,6 +129,8 @@ fn map_batch(
         }
         Batch::Legacy(_) => {}
     }
+
+    // The whole batch is mapped, including any records that have put no key into the map.
     if last_offset >= first_dirty {
         map.set_latest(last_offset);
     }
@@ -131,11 +146,13 @@ fn map_records(
     if header.record_count == 0 {
         return Ok(Ok(()));
     }
+
     let plain = batch.uncompressed_records(DECOMPRESSED_SIZE_MAX)?;
     for record in records(&plain, header.record_count) {
         let record = record?;
         let offset = record.offset(header);
-        if let Some(key) = record.key.filter(|_| offset >= first_dirty)
+        if offset >= first_dirty
+            && let Some(key) = record.key
             && let Err(full) = map.put(key, offset)
         {
             return Ok(Err(full));
@@ -175,6 +192,9 @@ impl CleanPass {
         map: OffsetMap,
         groups: VecDeque<Range<usize>>,
     ) -> Result<Self, CleanError> {
+        // The legacy formats cannot store a delete horizon. So a tombstone's age is measured by the
+        // modification times of the segments: it may be removed if its segment is at least
+        // `delete.retention.ms` older than the last segment that has been compacted before.
         let clean = plan.sources.partition_point(|source| source.base_offset < plan.first_dirty);
         let legacy_horizon = match clean.checked_sub(1) {
             Some(last) => {
@@ -183,6 +203,7 @@ impl CleanPass {
             }
             None => Timestamp(0),
         };
+
         let transactions = TransactionTracker::default();
         Ok(Self { map, transactions, groups, group: None, ready: None, in_progress: None, legacy_horizon })
     }
@@ -214,10 +235,13 @@ impl CleanPass {
 
     /// Processes the next batch, or advances to the next segment or group.
     pub(super) fn step(&mut self, plan: &mut Plan, stats: &mut CleaningStats) -> Result<(), CleanError> {
+        // Between two groups: start the next one.
         let Some(group) = &mut self.group else {
             let Some(sources) = self.groups.pop_front() else { return Ok(()) };
             let base_offset = plan.sources[sources.start].base_offset;
             let interval = plan.config.index_interval_bytes;
+
+            // This is set before any file is created, so that a failure removes the files again.
             self.in_progress = Some(base_offset);
             let writer = CleanedSegment::create(&*plan.disk, &plan.dir, base_offset, interval)?;
             let at = sources.start;
@@ -225,14 +249,19 @@ impl CleanPass {
                 Some(GroupPass { sources, at, reader: None, drops_legacy_tombstones: false, writer });
             return Ok(());
         };
+
+        // The group's last segment is read: finish the cleaned segment. It takes over that segment's
+        // modification time, so that compaction does not make the records look newer.
         if group.at == group.sources.end {
             let GroupPass { sources, writer, .. } = self.group.take().expect("checked above");
             let last_modified = modified(plan, plan.sources[sources.end - 1])?;
             let segment = writer.finish(&*plan.disk, &plan.dir, last_modified)?;
             stats.segments_written += 1;
+            debug_assert!(self.ready.is_none(), "the previous group was not swapped in");
             self.ready = Some(ReadyGroup { sources, segment });
             return Ok(());
         }
+
         let source = plan.sources[group.at];
         let Some(reader) = &mut group.reader else {
             // Load every aborted transaction that overlaps the segment, because its transaction index is
@@ -244,6 +273,7 @@ impl CleanPass {
             group.reader = Some(open(plan, source)?);
             return Ok(());
         };
+
         let filter = Filter {
             map: &self.map,
             last_records: &plan.last_records,
@@ -255,34 +285,35 @@ impl CleanPass {
                 && plan.now.is_some(),
             keeps_deletions: plan.options.keeps_deletions,
         };
+
         let Some(batch) = reader.next()? else {
             group.reader = None;
             group.at += 1;
             return Ok(());
         };
+
         let size = batch.bytes().len();
-        let result = filter.apply(&batch, &mut self.transactions).map(|filtered| {
-            let bytes = match &filtered.outcome {
-                Outcome::Kept => batch.bytes(),
-                Outcome::Rewritten(bytes) => bytes,
-                Outcome::Dropped => &[],
-            };
-            update_stats(stats, size, bytes.len(), &filtered);
-            let appended = if bytes.is_empty() { Ok(()) } else { group.writer.append(bytes) };
-            appended.map(|()| filtered.aborted)
-        });
-        match result {
-            Ok(appended) => {
-                if let Some(entry) = appended? {
-                    group.writer.push_aborted(entry);
-                }
-                Ok(())
-            }
+        let filtered = match filter.apply(&batch, &mut self.transactions) {
+            Ok(filtered) => filtered,
             Err(FilterError::UnknownTransaction(_)) => {
-                Err(CleanError::TransactionIndex { base_offset: source.base_offset })
+                return Err(CleanError::TransactionIndex { base_offset: source.base_offset });
             }
-            Err(error) => Err(reader.corruption_before(size, &error)),
+            Err(error) => return Err(reader.corruption_before(size, &error)),
+        };
+
+        let bytes = match &filtered.outcome {
+            Outcome::Kept => batch.bytes(),
+            Outcome::Rewritten(bytes) => bytes,
+            Outcome::Dropped => &[],
+        };
+        update_stats(stats, size, bytes.len(), &filtered);
+        if !bytes.is_empty() {
+            group.writer.append(bytes)?;
         }
+        if let Some(entry) = filtered.aborted {
+            group.writer.push_aborted(entry);
+        }
+        Ok(())
     }
 }
 

@@ -52,8 +52,9 @@ pub(super) struct BatchReader {
     source: Source,
     file: Arc<dyn DiskFile>,
     buffer: Vec<u8>,
-    /// File position and number of valid bytes of the buffer.
+    /// File position of the buffer's first byte.
     held_from: u32,
+    /// Number of valid bytes in the buffer.
     held: usize,
     /// File position of the next batch.
     position: u32,
@@ -76,6 +77,8 @@ impl BatchReader {
         if left == 0 {
             return Ok(None);
         }
+
+        // The batch's length is checked against the rest of the segment before it sizes the buffer.
         self.fill_buffer(left.min(HEADER_SIZE_UP_TO_MAGIC))?;
         let size = match self.head_size() {
             Ok(size) if size <= left => size,
@@ -84,16 +87,19 @@ impl BatchReader {
             }
             Err(error) => return Err(self.corruption_error(&error.into())),
         };
+
         self.fill_buffer(size)?;
         if let Err(fault) = self.check(size) {
             return Err(self.corruption_error(&fault));
         }
+
         let at = (self.position - self.held_from) as usize;
         let bytes = &self.buffer[at..at + size];
         let batch = match BatchView::first_of(bytes) {
             Ok(batch) => Batch::Current(batch),
             Err(_) => Batch::Legacy(LegacyView::first_of(bytes).expect("the batch was validated")),
         };
+
         self.position += size as u32;
         self.expected = batch.header().next_offset();
         Ok(Some(batch))
@@ -119,15 +125,19 @@ impl BatchReader {
             .map(|peek| peek.size_bytes)
     }
 
+    /// Verifies the CRC and the offsets of the next batch, whose `size` bytes must be buffered.
     fn check(&self, size: usize) -> Result<(), BatchFault> {
         let at = (self.position - self.held_from) as usize;
         let bytes = &self.buffer[at..at + size];
         let header = AnyHeader::parse(bytes)?;
+
         let crc = match header {
             AnyHeader::Current(_) => BatchView::first_of(bytes)?.verify_crc(),
             AnyHeader::Legacy(_) => LegacyView::first_of(bytes)?.verify_crc(),
         };
         crc.map_err(|crc| BatchFault::Crc { stored: crc.stored, computed: crc.computed })?;
+
+        // The CRC does not cover the base offset. A compressed legacy message records only its last offset.
         let last_offset = header.last_offset();
         let base_offset = header.base_offset().unwrap_or(last_offset);
         if base_offset < self.expected || last_offset < base_offset {
@@ -145,10 +155,12 @@ impl BatchReader {
         if at + size <= self.held {
             return Ok(());
         }
+
         if size > self.buffer.len() {
             // The size is bounded by the file, because a larger batch length was rejected.
             self.buffer.resize(size, 0);
         }
+
         self.held = 0;
         self.held_from = self.position;
         let size = self.buffer.len().min((self.source.size - self.position) as usize);

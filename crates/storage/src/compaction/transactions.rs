@@ -40,7 +40,9 @@ struct Aborted {
 pub(super) struct TransactionTracker {
     /// Aborted transactions that start later, by first offset.
     ahead: BTreeMap<(Offset, ProducerId), AbortedTransactionEntry>,
+    /// The ongoing transaction of each producer, if it will be aborted.
     aborted: BTreeMap<ProducerId, Aborted>,
+    /// The producers with a batch in an ongoing transaction that no index lists as aborted.
     committed: BTreeSet<ProducerId>,
 }
 
@@ -56,6 +58,7 @@ impl TransactionTracker {
         if !header.attributes.is_transactional() {
             return false;
         }
+
         match self.aborted.get_mut(&header.producer_id) {
             Some(aborted) => {
                 aborted.has_batch = true;
@@ -75,6 +78,7 @@ impl TransactionTracker {
         kind: Option<ControlRecordType>,
     ) -> ControlDecision {
         self.reach(header.last_offset());
+
         let producer_id = header.producer_id;
         let mut decision =
             ControlDecision { is_removable: header.record_count == 0, aborted: None, is_unknown: false };

@@ -27,7 +27,9 @@ pub(super) struct CleanedSegment {
     file: Arc<dyn DiskFile>,
     /// Batches that are not written yet.
     buffer: Vec<u8>,
+    /// Number of bytes that have been written to `file`.
     written: u64,
+    /// Number of those bytes that have been synced.
     synced: u64,
     index_interval_bytes: u32,
 }
@@ -43,6 +45,7 @@ impl CleanedSegment {
         for kind in FileKind::OF_SEGMENT {
             disk.remove_file(&cleaned(base_offset, kind).in_dir(dir))?;
         }
+
         Ok(Self {
             segment: Segment::new(base_offset, Timestamp::NONE, 0),
             file: disk.open(&cleaned(base_offset, FileKind::Log).in_dir(dir), OpenMode::Truncate)?,
@@ -60,9 +63,13 @@ impl CleanedSegment {
         if u64::from(self.segment.size) + bytes.len() as u64 > i32::MAX as u64 {
             return Err(CleanError::TooLarge { base_offset: self.segment.base_offset });
         }
+
         self.segment.on_batch_written(&header, self.index_interval_bytes);
         self.buffer.extend_from_slice(bytes);
-        if self.buffer.len() >= BUFFER_SIZE { self.write().map_err(CleanError::Storage) } else { Ok(()) }
+        if self.buffer.len() >= BUFFER_SIZE {
+            self.write()?;
+        }
+        Ok(())
     }
 
     /// Adds an aborted transaction to the index.
@@ -83,11 +90,14 @@ impl CleanedSegment {
         self.segment.index_max_timestamp();
         self.segment.spill_as(disk, |kind| cleaned(base_offset, kind).in_dir(dir))?;
         disk.set_modified(&cleaned(base_offset, FileKind::Log).in_dir(dir), modified)?;
+
+        // Recovery trusts a file with a `.swap` name, so every file must be durable before the first rename.
         self.file.sync_data()?;
         for kind in self.segment.file_kinds().filter(|kind| *kind != FileKind::Log) {
             disk.open(&cleaned(base_offset, kind).in_dir(dir), OpenMode::Existing)?.sync_data()?;
         }
         disk.sync_dir(dir)?;
+
         self.segment.release();
         self.segment.is_synced = true;
         Ok(self.segment)
@@ -99,6 +109,7 @@ impl CleanedSegment {
             self.written += self.buffer.len() as u64;
             self.buffer.clear();
         }
+
         if self.written - self.synced >= SYNC_SIZE {
             self.file.sync_data()?;
             self.synced = self.written;
