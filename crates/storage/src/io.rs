@@ -245,6 +245,7 @@ pub fn read_file(disk: &dyn Disk, path: &Path, size_max: u64) -> Result<Option<V
         Err(error) if error.is_not_found() => return Ok(None),
         Err(error) => return Err(error),
     };
+
     let size = file.len()?;
     if size > size_max {
         return Err(StorageError::invalid_data(
@@ -252,6 +253,7 @@ pub fn read_file(disk: &dyn Disk, path: &Path, size_max: u64) -> Result<Option<V
             format!("file size {size} exceeds the limit of {size_max} bytes"),
         ));
     }
+
     let mut bytes = vec![0; usize::try_from(size).unwrap_or(usize::MAX)];
     let got = file.read_at(&mut bytes, 0)?;
     bytes.truncate(got);
@@ -264,10 +266,12 @@ pub fn replace_file(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<(), St
     let mut temporary = path.as_os_str().to_os_string();
     temporary.push(crate::layout::TEMPORARY_SUFFIX);
     let temporary = Path::new(&temporary);
+
     let file = disk.open(temporary, OpenMode::Truncate)?;
     file.write_at(&[IoSlice::new(bytes)], 0)?;
     file.sync_data()?;
     drop(file);
+
     disk.rename(temporary, path)?;
     disk.sync_dir(path.parent().unwrap_or(Path::new(".")))
 }

@@ -51,6 +51,7 @@ impl Producers {
                 if dice.below(2) == 0 { TransactionResult::Abort } else { TransactionResult::Commit };
             return Step::Mark(epoch, marker(id, 0, result));
         }
+
         let count = 1 + dice.below(3) as usize;
         let sequence = self.sequences[at];
         self.sequences[at] += count as i32;
@@ -62,6 +63,8 @@ impl Producers {
     }
 }
 
+/// Runs the random steps of `seed` on a new log. Returns the run, whose disk has a fork for each of its
+/// operations, and the log's config.
 fn workload(seed: u64) -> (Run, LogConfig) {
     let mut dice = Dice(Random::new(seed));
     let tiering = TieringConfig { local_retention_bytes: Some(1), ..TieringConfig::default() };
@@ -70,6 +73,7 @@ fn workload(seed: u64) -> (Run, LogConfig) {
     let mut run = Run::new(config.clone());
     let mut epoch = 0;
     let mut producers = Producers::next();
+
     for _ in 0..12 + dice.below(20) {
         let start = run.log.log().log_start_offset().0;
         let end = run.log.log().log_end_offset().0;
@@ -93,6 +97,7 @@ fn workload(seed: u64) -> (Run, LogConfig) {
         };
         run.step(&step);
     }
+
     run.begin();
     (run, config)
 }
@@ -104,10 +109,14 @@ fn crash_everywhere(seed: u64) -> u64 {
     let config = Arc::new(config);
     let mut dice = Dice(Random::new(!seed));
     let mut count = 0;
+
     for fork in &forks {
+        // A crash must preserve what the last step that began before this operation has guaranteed.
         let at = run.guarantees.iter().rposition(|guarantee| guarantee.from < fork.operation);
         let guarantee = &run.guarantees[at.unwrap_or(0)];
         let size = fork.write_size().unwrap_or(0);
+
+        // A crash during a write leaves only the first `torn` bytes of that write.
         for way in 0..WAYS {
             let torn = dice.below(size as u64 + 1) as usize;
             let crash_mode = match way {
@@ -132,6 +141,7 @@ fn random_workloads_survive_every_crash() {
     let number = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
     let wanted = number("OTTLA_CRASHES").unwrap_or(COUNT_DEFAULT);
     let first: u64 = number("OTTLA_CRASH_SEED").unwrap_or(0);
+
     let mut count = 0;
     let mut seed = first;
     while count < wanted {

@@ -92,6 +92,7 @@ impl OpenFiles {
     /// Adds a newly opened segment file to the cache, and closes idle files if too many are open.
     pub(crate) fn cache(&self, file: Arc<dyn DiskFile>) -> CachedFile {
         self.evict(self.count().saturating_sub(self.limit() / 2), SCAN_MAX, Candidates::NotRecentlyUsed);
+
         let entry = Arc::new(Mutex::new(Entry { file: Some(file), was_used: false }));
         let mut cache = lock(&self.cache);
         if cache.len() > 2 * self.count() + SCAN_MAX {
@@ -104,6 +105,7 @@ impl OpenFiles {
 
     /// Closes some idle files after the system has run out of descriptors. Returns `true` if there was one.
     pub(super) fn reclaim(&self) -> bool {
+        // The first visit of a recently used entry only clears its flag, so each entry may need two visits.
         let cached = lock(&self.cache).len();
         self.evict(SCAN_MAX, 2 * cached, Candidates::NotRecentlyUsed) > 0
     }
@@ -113,6 +115,7 @@ impl OpenFiles {
         // Declared before the guard, so that the files are closed after the lock is released.
         let mut evicted = Vec::new();
         let mut cache = lock(&self.cache);
+
         let mut scanned = 0;
         while evicted.len() < wanted
             && scanned < scan_max
@@ -120,7 +123,10 @@ impl OpenFiles {
         {
             let Some(entry) = weak.upgrade() else { continue };
             scanned += 1;
+
             let mut entry = lock(&entry);
+
+            // If a reader still holds the file, dropping the cache's reference would not close it.
             let is_in_use = entry.file.as_ref().is_some_and(|file| Arc::strong_count(file) > 1);
             let was_used = std::mem::take(&mut entry.was_used);
             if is_in_use || (was_used && candidates == Candidates::NotRecentlyUsed) {

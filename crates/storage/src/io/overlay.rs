@@ -31,6 +31,7 @@ enum Node {
     File(Arc<Content>),
     /// A directory that was created (`None`), or renamed from this path on the underlying disk.
     Dir(Option<PathBuf>),
+    /// A file or directory that was removed, or renamed to another path.
     Gone,
 }
 
@@ -101,6 +102,8 @@ impl OverlayDisk {
     }
 }
 
+/// Resolves `path` by the difference at the path itself, or else at its nearest ancestor that has one. For
+/// example, after `a` was renamed to `b`, `b/x` resolves to `a/x` on the underlying disk.
 fn find(differences: &Differences, path: &Path) -> Location {
     for ancestor in path.ancestors() {
         let Some(node) = differences.get(ancestor) else { continue };
@@ -126,11 +129,13 @@ impl Disk for OverlayDisk {
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Arc<dyn DiskFile>, StorageError> {
+        // A file without changes is read directly from the underlying disk.
         if mode.is_read_only()
             && let Location::Below(at) = find(&self.differences(), path)
         {
             return self.below.open(&at, mode);
         }
+
         let content = match self.copy_up(path)? {
             Some(content) => content,
             None if !mode.creates() => {
@@ -145,6 +150,7 @@ impl Disk for OverlayDisk {
                 content
             }
         };
+
         if mode == OpenMode::Truncate {
             content.set_len(0);
         }
@@ -164,6 +170,7 @@ impl Disk for OverlayDisk {
         if !to.parent().is_none_or(|parent| self.is_dir(parent)) {
             return Err(failed(Operation::Rename, from, io::ErrorKind::NotFound));
         }
+
         if !self.is_dir(from) {
             let content = self.copy_up(from)?;
             let content = content.ok_or_else(|| failed(Operation::Rename, from, io::ErrorKind::NotFound))?;
@@ -172,6 +179,9 @@ impl Disk for OverlayDisk {
             differences.insert(from.to_path_buf(), Node::Gone);
             return Ok(());
         }
+
+        // A directory shows the same directory of the underlying disk under its new name, and the differences
+        // inside it move along.
         let mut differences = self.differences();
         let shown = match find(&differences, from) {
             Location::Here(Node::Dir(shown)) => shown,
@@ -185,6 +195,7 @@ impl Disk for OverlayDisk {
                 differences.insert(to.join(at.strip_prefix(from).unwrap_or(&at)), node);
             }
         }
+
         differences.insert(to.to_path_buf(), Node::Dir(shown));
         differences.insert(from.to_path_buf(), Node::Gone);
         Ok(())
@@ -205,9 +216,11 @@ impl Disk for OverlayDisk {
             Location::Here(_) => return Err(failed(Operation::List, dir, io::ErrorKind::NotFound)),
             Location::Below(at) => Some(at),
         };
+
         let below = shown.map(|at| self.below.list(&at)).transpose()?.unwrap_or_default();
         let mut entries: BTreeMap<String, EntryKind> =
             below.into_iter().map(|entry| (entry.name, entry.kind)).collect_map();
+
         for (path, node) in differences.iter().filter(|(path, _)| path.parent() == Some(dir)) {
             let Some(name) = path.file_name().and_then(|name| name.to_str()) else { continue };
             match node {
@@ -216,6 +229,7 @@ impl Disk for OverlayDisk {
                 Node::Gone => entries.remove(name),
             };
         }
+
         Ok(entries.into_iter().map(|(name, kind)| Entry { name, kind }).collect())
     }
 

@@ -55,8 +55,10 @@ impl Disk for PosixDisk {
             OpenMode::Create => OFlags::RDWR | OFlags::CREATE,
             OpenMode::Truncate => OFlags::RDWR | OFlags::CREATE | OFlags::TRUNC,
         };
+
         let fd = gradual_removal::open_protected(|| open(path, flags))
             .map_err(|errno| StorageError::new(Operation::Open, path, errno))?;
+
         let path = path.into();
         let _open = OPEN_FILES.register();
         Ok(Arc::new(PosixFile { fd, _open, path, mode, is_readahead_disabled: AtomicBool::new(false) }))
@@ -76,7 +78,9 @@ impl Disk for PosixDisk {
             0 => Ok(()),
             others => fs::chmod(path, Mode::from_raw_mode(stat.st_mode & !others)),
         });
-        if let Err(error) = changed.or_else(|errno| if errno == Errno::NOENT { Ok(()) } else { Err(errno) }) {
+        if let Err(error) = changed
+            && error != Errno::NOENT
+        {
             let path = path.display();
             tracing::warn!(%path, %error, "failed to remove the permissions of other users, who may read credentials");
         }
@@ -109,6 +113,7 @@ impl Disk for PosixDisk {
     fn list(&self, dir: &Path) -> Result<Vec<Entry>, StorageError> {
         let failed = |errno| StorageError::new(Operation::List, dir, errno);
         let fd = open_dir(dir).map_err(failed)?;
+
         let mut entries = Vec::new();
         for entry in Dir::read_from(&fd).map_err(failed)? {
             let entry = entry.map_err(failed)?;
@@ -116,12 +121,14 @@ impl Disk for PosixDisk {
             if name == "." || name == ".." {
                 continue;
             }
+
             let mut file_type = entry.file_type();
             if matches!(file_type, FileType::Unknown | FileType::Symlink) {
                 // Some file systems do not report the type, and a log directory may be a symbolic link.
                 let Ok(stat) = fs::statat(&fd, entry.file_name(), AtFlags::empty()) else { continue };
                 file_type = FileType::from_raw_mode(stat.st_mode);
             }
+
             let kind = match file_type {
                 FileType::RegularFile => EntryKind::File,
                 FileType::Directory => EntryKind::Directory,
@@ -129,6 +136,7 @@ impl Disk for PosixDisk {
             };
             entries.push(Entry { name: name.to_owned(), kind });
         }
+
         entries.sort_unstable();
         Ok(entries)
     }
@@ -168,6 +176,8 @@ impl Disk for PosixDisk {
             let file = fs::open(path, OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?;
             fs::fadvise(file, 0, std::num::NonZero::new(4096), Advice::WillNeed)
         };
+
+        // Each thread takes an equal share of the files. A share below the minimum is not prefetched.
         let count = paths.len().div_ceil(PREFETCH_THREADS_MAX).max(PREFETCH_FILES_MIN);
         std::thread::scope(|scope| {
             for paths in paths.chunks(count).filter(|paths| paths.len() >= PREFETCH_FILES_MIN) {
@@ -190,6 +200,7 @@ impl Disk for PosixDisk {
         let failed = |errno| StorageError::new(Operation::Lock, path, errno);
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC;
         let fd = fs::open(path, flags, Mode::from_raw_mode(0o644)).map_err(failed)?;
+
         // Take two independent locks. `flock` excludes a second holder within this process, and the POSIX
         // lock excludes Java's `FileChannel`.
         match fs::flock(&fd, FlockOperation::NonBlockingLockExclusive) {
@@ -197,6 +208,7 @@ impl Disk for PosixDisk {
             Err(Errno::WOULDBLOCK) => return Ok(None),
             Err(errno) => return Err(failed(errno)),
         }
+
         match fs::fcntl_lock(&fd, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Some(Box::new(PosixLock { _fd: fd }))),
             Err(Errno::AGAIN | Errno::ACCESS) => Ok(None),
@@ -216,6 +228,7 @@ impl Disk for PosixDisk {
     fn lifetime(&self, dir: &Path) -> Option<String> {
         /// `STATX_MNT_ID_UNIQUE`, since Linux 6.8: a mount id that is never reused.
         const MOUNT: StatxFlags = StatxFlags::from_bits_retain(0x4000);
+
         let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
         let stat = fs::statx(fs::CWD, dir, AtFlags::empty(), MOUNT).ok()?;
         let has_mount = stat.stx_mask & MOUNT.bits() != 0;
@@ -225,10 +238,12 @@ impl Disk for PosixDisk {
     fn origin(&self, path: &Path) -> Option<FileOrigin> {
         let wanted = StatxFlags::BASIC_STATS | StatxFlags::BTIME;
         let stat = fs::statx(fs::CWD, path, AtFlags::empty(), wanted).ok()?;
+
         let nanos = |time: fs::StatxTimestamp| {
             time.tv_sec.saturating_mul(1_000_000_000).saturating_add(time.tv_nsec.into())
         };
         let created_ns = (stat.stx_mask & StatxFlags::BTIME.bits() != 0).then(|| nanos(stat.stx_btime));
+
         Some(FileOrigin {
             inode: stat.stx_ino,
             created_ns,
@@ -323,6 +338,8 @@ impl DiskFile for PosixFile {
 
     fn read_cached_at(&self, buffer: &mut [u8], position: u64) -> Result<Option<usize>, StorageError> {
         self.disable_readahead();
+
+        // A read with `NOWAIT` fails with `EAGAIN` if it would have to wait for the disk.
         let mut done = 0;
         while done < buffer.len() {
             let slice = &mut [IoSliceMut::new(&mut buffer[done..])];
@@ -390,6 +407,7 @@ impl PosixFile {
                 skip -= slice.len();
                 continue;
             }
+
             let mut rest = &slice[std::mem::take(&mut skip)..];
             while !rest.is_empty() {
                 let written = retry(|| rustix::io::pwrite(&self.fd, rest, at))

@@ -234,6 +234,8 @@ impl SimulatedDisk {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Performs one numbered operation: calls `call`, unless a fault or a power loss makes the operation
+    /// fail.
     fn run<T>(
         &self,
         operation: Operation,
@@ -342,6 +344,7 @@ pub struct DiskFork {
     /// Number of the operation.
     pub operation: u64,
     state: State,
+    /// The file, the bytes and the position of the operation, if it is a write.
     write: Option<(InodeId, Vec<u8>, u64)>,
 }
 
@@ -437,6 +440,8 @@ impl DiskFile for SimulatedFile {
         let bytes: Vec<u8> = slices.iter().flat_map(|slice| slice.iter().copied()).collect();
         self.disk.state().fork(Operation::Write, Some((self.inode, &bytes, position)));
         let result = self.run(Operation::Write, |state| state.write(self.inode, &bytes, position));
+
+        // A failed write may still have put a prefix of its bytes into the page cache.
         if result.is_err() {
             let mut state = self.disk.state();
             let torn = state.faults.take_torn();
@@ -452,6 +457,7 @@ impl DiskFile for SimulatedFile {
             state.sync_file(self.inode);
             Ok(())
         });
+
         if result.is_err() {
             self.disk.state().forget_file(self.inode);
         }

@@ -86,6 +86,8 @@ pub(super) fn commit_header(salt: u64, previous: Predecessor, parts: &[Vec<u8>])
     header[12..20].copy_from_slice(&previous.salt.to_be_bytes());
     header[20..28].copy_from_slice(&previous.size.to_be_bytes());
     header[28..].copy_from_slice(&size.to_be_bytes());
+
+    // The CRC covers the rest of the header and the entries.
     let crc = parts.iter().fold(crc32c(&header[12..]), |crc, part| crc32c_append(crc, part));
     header[8..12].copy_from_slice(&crc.to_be_bytes());
     header
@@ -97,13 +99,19 @@ pub(super) fn parse_commit(salt: u64, mut bytes: &[u8]) -> Option<(Predecessor, 
     if u64::from_be_bytes(take(&mut bytes)?) != salt {
         return None;
     }
+
     let crc = u32::from_be_bytes(take(&mut bytes)?);
     let covered = bytes;
-    let salt = u64::from_be_bytes(take(&mut bytes)?);
-    let previous = Predecessor { salt, size: u64::from_be_bytes(take(&mut bytes)?) };
+    let previous_salt = u64::from_be_bytes(take(&mut bytes)?);
+    let previous_size = u64::from_be_bytes(take(&mut bytes)?);
     let size = u32::from_be_bytes(take(&mut bytes)?) as usize;
     let entries = bytes.get(..size)?;
-    (crc32c(&covered[..covered.len() - bytes.len() + size]) == crc).then_some((previous, entries))
+
+    let rest_of_header_size = covered.len() - bytes.len();
+    if crc32c(&covered[..rest_of_header_size + size]) != crc {
+        return None;
+    }
+    Some((Predecessor { salt: previous_salt, size: previous_size }, entries))
 }
 
 /// Returns the number of bytes that a commit with `entries_size` bytes of entries takes in the file.

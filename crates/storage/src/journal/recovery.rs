@@ -61,13 +61,18 @@ impl JournalContents {
     /// Errors: the disk fails, or a commit has a valid checksum but an unknown format.
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, StorageError> {
         let mut contents = Self { files: list_files(disk, dir)?, ..Self::default() };
+
         let mut valid_sizes = BTreeMap::new();
         for name in contents.files.clone() {
             let path = name.in_dir(dir);
             let bytes = read_file(disk, &path, u64::MAX)?.unwrap_or_default();
             let (previous, valid_size) = contents.add_file(&path, name.salt, &bytes)?;
-            if let Some((path, from)) =
-                valid_sizes.remove(&previous.salt).filter(|(_, it)| *it < previous.size)
+
+            // An invalid commit at the end of a file looks like a torn write. But the next file records the
+            // size up to which its predecessor was synced, so valid commits that end earlier prove
+            // corruption.
+            if let Some((path, from)) = valid_sizes.remove(&previous.salt)
+                && from < previous.size
             {
                 contents.corruption.push(CorruptCommit {
                     path,
@@ -78,6 +83,7 @@ impl JournalContents {
             }
             valid_sizes.insert(name.salt, (path, valid_size));
         }
+
         for (name, batches) in &contents.logs {
             contents.last_topic_ids.insert(name.clone(), batches.topic_id());
         }
@@ -89,8 +95,11 @@ impl JournalContents {
         let mut position = 0;
         let mut valid_end = 0;
         let mut predecessor = Predecessor::default();
+
         while position < bytes.len() {
             let Some((previous, mut entries)) = parse_commit(salt, &bytes[position..]) else {
+                // Every commit starts at a block. The search goes on, because a later valid commit proves
+                // that this block is corrupt.
                 position += BLOCK_SIZE;
                 continue;
             };
@@ -99,9 +108,12 @@ impl JournalContents {
                 let to = position as u64;
                 self.corruption.push(CorruptCommit { path: path.to_path_buf(), from, to, salt });
             }
+
+            // The empty commits that a repair has written name no predecessor.
             if previous.size > 0 {
                 predecessor = previous;
             }
+
             valid_end = position + commit_size(entries.len());
             while !entries.is_empty() {
                 let (name, entry, batches) = Entry::decode(&mut entries).ok_or_else(|| {
@@ -120,6 +132,7 @@ impl JournalContents {
         if self.logs.get(name).is_some_and(|batches| batches.topic_id() == id) {
             return;
         }
+
         if let Some(other) = self.logs.remove(name) {
             self.of_other_topics.insert((name.to_owned(), other.topic_id()), other);
         }
@@ -137,6 +150,7 @@ impl CorruptCommit {
         if !disk.exists(&backup_path(&self.path))? {
             back_up(disk, &self.path)?;
         }
+
         let file = disk.open(&self.path, OpenMode::Existing)?;
         let empty = commit_header(self.salt, Predecessor::default(), &[]);
         for position in (self.from..self.to).step_by(BLOCK_SIZE) {
@@ -169,8 +183,11 @@ impl JournaledBatches {
     /// the segments up to there. So only the last run of adjacent entries can hold the only copy of a batch.
     #[must_use]
     pub fn segments_synced_to(&self, recovery_point: Offset) -> Offset {
-        let reaches = self.entries.last().is_some_and(|(last, _)| last.end >= recovery_point);
-        self.last_run().filter(|_| reaches).map_or(recovery_point, |(from, _)| from.min(recovery_point))
+        let reaches_recovery_point = self.entries.last().is_some_and(|(last, _)| last.end >= recovery_point);
+        if reaches_recovery_point && let Some((from, _)) = self.last_run() {
+            return from.min(recovery_point);
+        }
+        recovery_point
     }
 
     /// Returns the offset at which the last run of adjacent entries begins, and the size of its batches in
@@ -225,7 +242,7 @@ pub fn remove_files(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
 /// Lists the journal files, oldest first.
 fn list_files(disk: &dyn Disk, dir: &Path) -> Result<Vec<JournalFileName>, StorageError> {
     let mut names: Vec<_> =
-        disk.list(dir)?.iter().filter_map(|it| JournalFileName::parse(&it.name)).collect();
+        disk.list(dir)?.iter().filter_map(|entry| JournalFileName::parse(&entry.name)).collect();
     names.sort_unstable();
     Ok(names)
 }

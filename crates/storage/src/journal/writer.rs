@@ -78,23 +78,35 @@ impl JournalFile {
             Some(file) => file,
             None => self.file.insert(disk.open(&self.name.in_dir(dir), OpenMode::Truncate)?),
         };
+
         if (syncs_dir || !self.is_name_synced) && !has_bug(Bug::ForgetDirectorySync) {
             disk.sync_dir(dir)?;
             self.is_name_synced = true;
         }
+
+        debug_assert!(
+            self.position.is_multiple_of(BLOCK_SIZE as u64),
+            "recovery seeks commits only at blocks"
+        );
         let entries_size: usize = parts.iter().map(Vec::len).sum();
         let size = commit_size(entries_size);
         let end = self.position + size as u64;
+
+        // A sync is slower if the file has grown. So a small commit that extends the file also writes zeros
+        // for the next commits to overwrite, up to the file's capacity.
         let ahead = if end > self.length && size <= SMALL_COMMIT_MAX { ZEROS.len() - BLOCK_SIZE } else { 0 };
         let ahead = self.capacity.saturating_sub(end).min(ahead as u64) as usize;
+
         let header = commit_header(self.name.salt, self.previous, parts);
         let zeros = &ZEROS[..size - COMMIT_HEADER_SIZE - entries_size + ahead];
         let slices = [&header[..]].into_iter().chain(parts.iter().map(Vec::as_slice)).chain([zeros]);
         file.write_at(&slices.map(IoSlice::new).collect::<Vec<_>>(), self.position)?;
+
         match file.sync_data() {
             Err(_) if has_bug(Bug::IgnoreFailedSync) => {}
             synced => synced?,
         }
+
         self.position = end;
         self.length = self.length.max(end + ahead as u64);
         Ok(())
@@ -112,9 +124,14 @@ impl JournalFile {
         self.name = name;
         self.is_name_synced = false;
         self.position = 0;
+
+        // If this sync fails, the flag stays unset, and the next commit syncs the directory first.
         disk.sync_dir(dir)?;
         self.is_name_synced = true;
-        if let Some(file) = self.file.as_ref().filter(|_| self.length / 2 > self.capacity) {
+
+        if self.length / 2 > self.capacity
+            && let Some(file) = &self.file
+        {
             file.set_len(self.capacity)?;
             self.length = self.capacity;
         }

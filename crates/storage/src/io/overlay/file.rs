@@ -56,9 +56,11 @@ impl Content {
 impl Bytes {
     /// Discards the written bytes in `range`, splitting the extents that reach beyond it.
     fn forget(&mut self, range: std::ops::Range<u64>) {
+        // Of the extents that start before the range, only the last one can reach into it.
         let before = self.written.range(..range.start).next_back().map(|(at, _)| *at);
         let inside = self.written.range(range.clone()).map(|(at, _)| *at);
         let touched: Vec<u64> = before.into_iter().chain(inside).collect();
+
         for at in touched {
             let Some(mut piece) = self.written.remove(&at) else { continue };
             let end = at + piece.len() as u64;
@@ -84,10 +86,17 @@ impl Bytes {
         let size = buffer.len().min(usize::try_from(self.len.saturating_sub(position)).unwrap_or(usize::MAX));
         let buffer = &mut buffer[..size];
         buffer.fill(0);
+
+        // Bytes that neither the underlying file nor an extent provides stay zero.
         let shown = self.shown.saturating_sub(position).min(size as u64) as usize;
-        if let Some(below) = self.below.as_ref().filter(|_| shown > 0) {
+        if shown > 0
+            && let Some(below) = &self.below
+        {
             below.read_at(&mut buffer[..shown], position)?;
         }
+
+        // The extents do not overlap. So, going backward, the first one that misses the range ends the
+        // search.
         let end = position + size as u64;
         for (at, piece) in self.written.range(..end).rev() {
             let from = (*at).max(position);

@@ -8,31 +8,41 @@ use super::faults::CrashMode;
 use super::state::{Change, Directory, InodeId, ROOT, State, put};
 
 impl State {
+    /// Restarts the machine, or only the process. `mode` determines which unsynced changes survive.
     pub(super) fn crash(&mut self, mode: CrashMode) {
         self.faults.clear();
         self.faults.set_failed(false);
         self.boot += 1;
         self.locks.clear();
         self.volumes.usable_min = 0;
+
         if mode == CrashMode::ProcessKill {
             // Only the process died, so unsynced data stays in the page cache.
             return;
         }
+
         self.losses += 1;
         self.has_lost_writes = false;
+
+        // The changes of the operations before `cutoff` survive. The draw includes the number after the last
+        // operation, so that all of them may survive.
         let cutoff = match mode {
             CrashMode::ProcessKill | CrashMode::LoseUnsynced => 0,
             CrashMode::KeepPrefix | CrashMode::KeepSectors { .. } => self.draw(self.faults.operations() + 2),
         };
+
         self.survive_entries(mode, cutoff);
         let inodes: Vec<_> = self.files.keys().copied().collect();
         for inode in inodes {
             self.survive_bytes(inode, mode, cutoff);
         }
+
         self.current = self.durable.clone();
         self.collect_garbage();
     }
 
+    /// Applies the unsynced changes of directory entries that survive: those before `cutoff`, or with
+    /// `KeepSectors` those before a separate random cutoff for each directory.
     fn survive_entries(&mut self, mode: CrashMode, cutoff: u64) {
         let changes = std::mem::take(&mut self.entry_changes);
         let mut cutoffs: BTreeMap<InodeId, u64> = BTreeMap::new();
@@ -52,14 +62,18 @@ impl State {
         }
     }
 
+    /// Applies the unsynced changes of one file that survive.
     fn survive_bytes(&mut self, inode: InodeId, mode: CrashMode, cutoff: u64) {
         let mut random = self.random.clone();
         let file = self.file(inode);
         let changes = std::mem::take(&mut file.changes);
         let mut content = std::mem::take(&mut file.durable);
+
         match mode {
             CrashMode::ProcessKill | CrashMode::LoseUnsynced => {}
             CrashMode::KeepPrefix => {
+                // The write at the cutoff keeps a random prefix. A change of the length at the cutoff is
+                // lost.
                 for change in changes.iter().take_while(|change| change.at() <= cutoff) {
                     let size = if let Change::Write { bytes, .. } = change { bytes.len() } else { 0 };
                     let is_torn = change.at() == cutoff;
@@ -73,11 +87,13 @@ impl State {
                 survive_sectors(&mut random, &changes, &mut content, size as usize)
             }
         }
+
         if matches!(mode, CrashMode::KeepSectors { .. }) && draw(&mut random, 4) == 0 {
             // The new length was persisted, but the bytes were not.
             let size = content.len().max(file.current.len());
             content.resize(size, 0);
         }
+
         file.current.clone_from(&content);
         file.durable = content;
         file.evict();
@@ -95,6 +111,7 @@ impl State {
                 }
             }
         }
+
         self.files.retain(|inode, _| reached.contains(inode));
         self.current.retain(|inode, _| reached.contains(inode));
         self.durable.retain(|inode, _| reached.contains(inode));
@@ -109,7 +126,10 @@ impl State {
 /// length change also loses all later changes.
 fn survive_sectors(random: &mut Random, changes: &[Change], content: &mut Vec<u8>, sector: usize) {
     let keeps_everything = draw(random, 4) == 0;
+
+    // These sectors have lost a write, and so lose all later ones too.
     let mut closed = BTreeSet::new();
+
     for change in changes {
         match change {
             Change::SetLen { .. } => {

@@ -57,8 +57,10 @@ pub struct Fault {
 pub(super) struct Faults {
     operations: u64,
     sync_count: u64,
+    /// The number of the first operation that fails, and how many of its bytes reach the page cache.
     power_loss: Option<(u64, usize)>,
     pending: Vec<Fault>,
+    /// Number of bytes of the current operation that reach the page cache, if it is a write that fails.
     torn: usize,
     is_powered_off: bool,
     has_failed: bool,
@@ -115,10 +117,12 @@ impl Faults {
         self.is_powered_off
     }
 
+    /// Counts the next operation. Errors: a power loss or an injected fault makes it fail.
     pub(super) fn begin(&mut self, operation: Operation) -> io::Result<()> {
         self.operations += 1;
         self.sync_count += u64::from(matches!(operation, Operation::Sync | Operation::SyncDir));
         self.torn = 0;
+
         if let Some((at, torn)) = self.power_loss
             && self.operations >= at
         {
@@ -128,6 +132,8 @@ impl Faults {
             self.is_powered_off = true;
             return Err(io::Error::other("simulated power loss"));
         }
+
+        // Every matching fault counts the operation toward its `after`, but only the first due one triggers.
         let matches = |fault: &Fault| fault.operation.is_none_or(|wanted| wanted == operation);
         let mut hit = None;
         for fault in self.pending.iter_mut().filter(|fault| matches(fault)) {
@@ -140,6 +146,7 @@ impl Faults {
         }
         self.pending.retain(|fault| fault.count > 0);
         self.has_failed |= hit.is_some();
+
         match hit {
             None => Ok(()),
             Some(FaultKind::Io { torn }) => {

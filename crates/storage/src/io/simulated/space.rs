@@ -9,7 +9,7 @@ use crate::io::DiskSpace;
 /// The size of the file system that is mounted at a directory, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Volume {
-    /// The size.
+    /// The capacity, including `foreign`.
     pub total: u64,
     /// The space that the files of other programs take.
     pub foreign: u64,
@@ -39,6 +39,8 @@ impl State {
     /// Returns the number of bytes, up to `size`, by which a file can grow on its volume.
     pub(super) fn take_volume_space(&mut self, inode: InodeId, size: u64) -> u64 {
         let mut granted = size;
+
+        // If the file may not fit, measure all volumes, which also renews the lower bound.
         if size > self.volumes.usable_min {
             let mut usable_min = u64::MAX;
             for dir in self.volumes.by_dir.keys() {

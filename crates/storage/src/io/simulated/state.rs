@@ -19,7 +19,7 @@ pub(super) struct InodeId(u64);
 
 pub(super) const ROOT: InodeId = InodeId(0);
 
-/// A change to a file's bytes that has not been synced.
+/// A change to a file's bytes that has not been synced. `at` is the number of its operation.
 #[derive(Clone, Debug)]
 pub(super) enum Change {
     Write { at: u64, position: usize, bytes: Vec<u8> },
@@ -44,8 +44,11 @@ impl Change {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct File {
+    /// The content that survives every crash.
     pub(super) durable: Vec<u8>,
+    /// The content that a reader sees.
     pub(super) current: Vec<u8>,
+    /// The changes since the last sync, in order.
     pub(super) changes: Vec<Change>,
     /// A failed sync has dropped changes, which `current` may still show.
     has_dropped_writes: bool,
@@ -93,6 +96,8 @@ impl File {
         if !self.has_dropped_writes {
             return;
         }
+
+        // Compute what the disk will hold once the pending changes are written, and which pages they touch.
         let mut on_disk = self.durable.clone();
         let mut dirty = BTreeMap::new();
         for change in &self.changes {
@@ -104,6 +109,9 @@ impl File {
             }
         }
         on_disk.resize(self.current.len(), 0);
+
+        // A clean page is read from the disk again, which exposes a dropped write. A dirty page stays in the
+        // cache, and its writeback also saves the dropped bytes in it.
         let pages = self.current.chunks_mut(PAGE).zip(on_disk.chunks(PAGE)).enumerate();
         for (page, (cached, on_disk)) in pages.skip(position as usize / PAGE) {
             match dirty.get(&page) {
@@ -129,7 +137,9 @@ pub(super) type Tree = BTreeMap<InodeId, Directory>;
 #[derive(Clone, Debug)]
 pub(super) struct EntryChange {
     pub(super) at: u64,
+    /// The directory and the name of the entry to remove.
     pub(super) unset: Option<(InodeId, String)>,
+    /// The directory, the name and the inode of the entry to add.
     pub(super) set: Option<(InodeId, String, InodeId)>,
 }
 
@@ -198,10 +208,15 @@ impl State {
 
     /// Records a copy of the disk if recording is on and the upcoming operation mutates it.
     pub(super) fn fork(&mut self, operation: Operation, write: Option<(InodeId, &[u8], u64)>) {
-        let changes = !matches!(operation, Operation::Read | Operation::Stat | Operation::List);
-        if !changes || (operation == Operation::Write) != write.is_some() {
+        if matches!(operation, Operation::Read | Operation::Stat | Operation::List) {
             return;
         }
+
+        // A write calls this twice: first with its bytes, and then without them, as every operation does.
+        if (operation == Operation::Write) != write.is_some() {
+            return;
+        }
+
         let Some(mut forks) = self.forks.take() else { return };
         forks.push(DiskFork {
             operation: self.faults.operations() + 1,
@@ -226,6 +241,7 @@ impl State {
             }
             return Ok(inode);
         }
+
         if !mode.creates() {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -257,6 +273,7 @@ impl State {
         let (from_dir, from_name) = self.parent(from)?;
         let (to_dir, to_name) = self.parent(to)?;
         let inode = *self.current[&from_dir].get(&from_name).ok_or(io::ErrorKind::NotFound)?;
+
         if self.current[&to_dir]
             .get(&to_name)
             .and_then(|there| self.current.get(there))
@@ -264,6 +281,7 @@ impl State {
         {
             return Err(io::ErrorKind::DirectoryNotEmpty.into());
         }
+
         self.change_entries(Some((from_dir, from_name)), Some((to_dir, to_name, inode)));
         Ok(())
     }
@@ -276,6 +294,7 @@ impl State {
                 if is_dir { io::ErrorKind::NotADirectory } else { io::ErrorKind::IsADirectory }.into()
             );
         }
+
         self.change_entries(Some((dir, name)), None);
         Ok(true)
     }
@@ -351,16 +370,20 @@ impl State {
     pub(super) fn write(&mut self, inode: InodeId, bytes: &[u8], position: u64) -> io::Result<()> {
         let position = usize::try_from(position).map_err(|_| io::ErrorKind::InvalidInput)?;
         let end = position.checked_add(bytes.len()).ok_or(io::ErrorKind::InvalidInput)?;
+
         let grows = end.saturating_sub(self.file(inode).current.len());
         let free_space =
             if self.capacity == u64::MAX { u64::MAX } else { self.capacity.saturating_sub(self.used()) };
         let free_space = free_space.min(self.take_volume_space(inode, grows as u64));
+
+        // A full disk takes the prefix that fits.
         if grows as u64 > free_space {
             self.faults.set_failed(true);
             let fits = bytes.len() - (grows - usize::try_from(free_space).unwrap_or(0));
             self.write_torn(inode, &bytes[..fits], position as u64);
             return Err(io::ErrorKind::StorageFull.into());
         }
+
         self.write_torn(inode, bytes, position as u64);
         Ok(())
     }
