@@ -144,6 +144,8 @@ impl RemoteStorage {
         let owner = match self.owner()? {
             Some(owner) => owner,
             None if self.store.create(&key, to_json(cluster))? => return Ok(()),
+
+            // Another broker has created the object in the meantime.
             None => self.get_json(&key)?,
         };
         self.check_same(owner, cluster)
@@ -187,6 +189,7 @@ impl RemoteStorage {
             }
             _ => "an operator has given the prefix to another copy of this cluster".to_owned(),
         };
+
         let reason = format!("{reason}; use another prefix, or take this one with `ottla remote claim`");
         Err(RemoteError::new(RemoteErrorKind::Foreign, &self.owner_key(), reason))
     }
@@ -236,6 +239,7 @@ impl RemoteStorage {
     ) -> Result<(), RemoteError> {
         let dir = self.series_dir(owner, series);
         self.store.put(&format!("{dir}{number:020}.json"), to_json(backup))?;
+
         let mut keys: Vec<_> = self.store.list(&dir)?.into_iter().map(|object| object.key).collect();
         keys.sort_unstable();
         self.store.delete(&keys[..keys.len().saturating_sub(BACKUPS_KEPT)])
@@ -256,6 +260,9 @@ impl RemoteStorage {
             let (id, name) = object.key.strip_prefix(&dir)?.split_once("/cluster/")?;
             (name.strip_suffix(".json")?.parse::<i64>().ok()? > 0).then_some(id)
         });
+
+        // An id may include a claim. It still names the same directory when it is used as
+        // `metadata_topic_id`.
         let mut writers = BTreeMap::new();
         for id in ids.collect_set() {
             let writer = Owner { metadata_topic_id: id.to_owned(), ..Owner::default() };
@@ -269,6 +276,8 @@ impl RemoteStorage {
         let dir = format!("{}offsets/", self.owner_dir(owner));
         let mut objects = self.store.list(&dir)?;
         objects.sort_unstable();
+
+        // The keys ascend by their number, and the map keeps the last one of each partition.
         let partition = |key: &str| key.strip_prefix(&dir)?.split_once('/')?.0.parse().ok();
         let newest = objects.into_iter().filter_map(|object| Some((partition(&object.key)?, object.key)));
         let newest: BTreeMap<i32, String> = newest.collect_map();
@@ -284,6 +293,8 @@ impl RemoteStorage {
         (epoch, end): (LeaderEpoch, Offset),
         now: Timestamp,
     ) -> Result<RemoteSegment, RemoteError> {
+        // The segment has one batch that covers the offset before `end`. It is built with a record, and then
+        // reduced to its header.
         let start_offset = end.plus(-1);
         let options =
             BatchOptions { base_offset: start_offset, leader_epoch: epoch, ..BatchOptions::default() };
@@ -291,6 +302,7 @@ impl RemoteStorage {
         batch.append(now, None, None, &[]).expect("an empty record fits into a batch");
         let batch =
             BatchHeader::parse(&batch.build()).expect("the batch was just built").emptied().to_bytes();
+
         let segment = RemoteSegment {
             partition: partition.clone(),
             id,
@@ -302,12 +314,14 @@ impl RemoteStorage {
             may_have_aborts: false,
             custom_metadata: None,
         };
+
         self.store.put(&segment.key(&self.prefix, LOG), Bytes::copy_from_slice(&batch))?;
         let files = IndexFiles {
             producer_snapshot: snapshot::encode(&ProducerStates::default()),
             leader_epochs: format_epochs(&segment.epochs).into_bytes(),
             ..IndexFiles::default()
         };
+
         self.put_indexes(&segment, &files, BrokerId(-1), now).map(|()| segment)
     }
 

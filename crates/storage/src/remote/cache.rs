@@ -41,6 +41,7 @@ struct State {
     /// `use_count` at the previous eviction of idle entries.
     idle_below: u64,
     size: usize,
+    /// The downloads in progress. All readers of a key wait for the same cell.
     downloads: BTreeMap<Key, Arc<OnceLock<Result<Value, RemoteError>>>>,
     /// The blocks that are being read ahead, or were and have had no reader yet.
     unread: BTreeSet<Key>,
@@ -63,7 +64,7 @@ impl Cache {
     }
 
     /// Returns an entry, and calls `download` unless it is cached or another thread downloads it. Also
-    /// returns `true` if it had been requested before. Errors are not cached.
+    /// returns `true` if the entry was cached, or was reserved for a read-ahead. Errors are not cached.
     pub fn get(
         &self,
         key: Key,
@@ -72,14 +73,19 @@ impl Cache {
     ) -> Result<(Value, bool), RemoteError> {
         let mut state = self.lock();
         let was_read_ahead = !is_read_ahead && state.unread.remove(&key);
+
+        // Inserting the entry again makes it the most recently used one.
         if let Some(entry) = state.remove(key) {
             state.insert(key, entry.value.clone());
             return Ok((entry.value, true));
         }
+
+        // The first thread to reach the cell downloads the value, and the others wait for its result.
         let shared = Arc::clone(state.downloads.entry(key).or_default());
         drop(state);
         let result = shared.get_or_init(|| {
             let result = download();
+
             let mut state = self.lock();
             state.downloads.remove(&key);
             if let Ok(value) = &result {
@@ -88,6 +94,7 @@ impl Cache {
             while state.size > self.capacity && state.evict_oldest(u64::MAX) {}
             result
         });
+
         result.clone().map(|value| (value, was_read_ahead))
     }
 
@@ -132,15 +139,18 @@ impl Cache {
 }
 
 impl State {
+    /// Adds an entry as the most recently used one. `key` must not have an entry.
     fn insert(&mut self, key: Key, value: Value) {
         let size = ENTRY_OVERHEAD
             + match &value {
                 Value::Indexes(indexes) => indexes.memory_size,
                 Value::Block(bytes) => bytes.len(),
             };
+
         self.size += size;
         self.uses.insert(self.use_count, key);
-        self.entries.insert(key, Entry { value, size, used_at: self.use_count });
+        let replaced = self.entries.insert(key, Entry { value, size, used_at: self.use_count });
+        debug_assert!(replaced.is_none(), "the size of {key:?} would be counted twice");
         self.use_count += 1;
     }
 

@@ -59,20 +59,20 @@ impl ListedSegment {
     /// segment.
     #[must_use]
     pub fn is_leftover(&self) -> bool {
-        !self.has_manifest() || !self.suffixes.iter().any(|it| it == LOG || it == INDEXES)
+        !self.has_manifest() || !self.suffixes.iter().any(|suffix| suffix == LOG || suffix == INDEXES)
     }
 
     /// Returns `true` if the segment has all three objects.
     #[must_use]
     pub fn is_complete(&self) -> bool {
-        [LOG, INDEXES, MANIFEST].iter().all(|wanted| self.suffixes.iter().any(|it| it == wanted))
+        [LOG, INDEXES, MANIFEST].iter().all(|wanted| self.suffixes.iter().any(|suffix| suffix == wanted))
     }
 
     /// Returns `true` if the segment has a manifest: its upload was completed, and its deletion has not
     /// begun.
     #[must_use]
     pub fn has_manifest(&self) -> bool {
-        self.suffixes.iter().any(|it| it == MANIFEST)
+        self.suffixes.iter().any(|suffix| suffix == MANIFEST)
     }
 }
 
@@ -81,11 +81,14 @@ impl ListedPartition {
         let mut segments = BTreeMap::<_, Vec<_>>::new();
         let mut log_start_offsets = Vec::new();
         for object in objects {
-            let Some((digits, rest)) = object.key.strip_prefix(dir).and_then(|it| it.split_at_checked(20))
+            // A name is `<20-digit offset>.log-start`, or `<20-digit offset>-<segment id>.<suffix>`.
+            let Some((digits, rest)) =
+                object.key.strip_prefix(dir).and_then(|name| name.split_at_checked(20))
             else {
                 continue;
             };
             let Ok(offset) = digits.parse().map(Offset) else { continue };
+
             let segment = rest.strip_prefix('-').and_then(|rest| rest.split_at_checked(rest.find('.')?));
             if rest == LOG_START {
                 log_start_offsets.push(offset);
@@ -95,6 +98,7 @@ impl ListedPartition {
                 segments.entry((offset, id)).or_default().push(suffix.to_owned());
             }
         }
+
         log_start_offsets.sort_unstable();
         let segment = |((start_offset, id), suffixes): ((Offset, Uuid), _)| ListedSegment {
             start_offset,
@@ -133,6 +137,7 @@ impl RemoteStorage {
                 partitions.entry((topic.into(), id)).or_default().push(object);
             }
         }
+
         let listed = partitions.into_iter().map(|((topic, id), objects)| {
             let partition = RemotePartition { topic, id };
             let listed = ListedPartition::new(&partition.dir(&self.prefix), objects);
@@ -157,7 +162,9 @@ impl RemoteStorage {
         partition: &RemotePartition,
         listed: &ListedPartition,
     ) -> Result<(), RemoteError> {
-        self.delete_stems(&listed.segments.iter().map(|it| it.key_stem.clone()).collect::<Vec<_>>())?;
+        self.delete_stems(
+            &listed.segments.iter().map(|segment| segment.key_stem.clone()).collect::<Vec<_>>(),
+        )?;
         self.delete_log_starts(partition, &listed.log_start_offsets)
     }
 
@@ -180,8 +187,13 @@ impl RemoteStorage {
         previous: Option<Offset>,
     ) -> Result<(), RemoteError> {
         self.store.put(&self.log_start_key(partition, offset), Bytes::from(epoch.0.to_string()))?;
-        let previous = previous.filter(|previous| *previous < offset);
-        previous.map_or(Ok(()), |previous| self.store.delete(&[self.log_start_key(partition, previous)]))
+
+        if let Some(previous) = previous
+            && previous < offset
+        {
+            self.store.delete(&[self.log_start_key(partition, previous)])?;
+        }
+        Ok(())
     }
 
     /// Returns the highest log start offset of a listing, or the default if it has none.
@@ -195,7 +207,8 @@ impl RemoteStorage {
         Ok(MarkedStart { offset, epoch: String::from_utf8_lossy(&bytes).parse().ok().map(LeaderEpoch) })
     }
 
-    /// The manifests go first, so that a restore never finds one whose segment is partly deleted.
+    /// Deletes all objects of the segments whose keys begin with `stems`. The manifests go first, so that a
+    /// restore never finds one whose segment is partly deleted.
     pub(super) fn delete_stems(&self, stems: &[String]) -> Result<(), RemoteError> {
         let keys = |suffix: &'static str| stems.iter().map(move |stem| format!("{stem}{suffix}"));
         self.store.delete(&keys(MANIFEST).collect::<Vec<_>>())?;

@@ -144,10 +144,19 @@ pub struct SegmentIndexes {
     producer_snapshot: Bytes,
     /// Size in bytes of the segment's batches.
     file_size: u32,
-    /// The size of a chunk before compression, and the position of each chunk and of the object's end.
-    compressed: Option<(u32, Vec<u64>)>,
+    /// `None` if the segment is not compressed.
+    compressed: Option<CompressedChunks>,
     /// Estimated bytes of memory.
     pub(super) memory_size: usize,
+}
+
+/// The layout of a `.log` object that the plug-in has compressed chunk by chunk.
+#[derive(Debug)]
+struct CompressedChunks {
+    /// Size in bytes of each chunk before compression. The last one may be shorter.
+    chunk_size: u32,
+    /// The position of each chunk in the object, followed by that of the object's end.
+    positions: Vec<u64>,
 }
 
 /// Returns the `.indexes` object and the manifest of an uncompressed segment.
@@ -169,8 +178,10 @@ pub(super) fn encode(
         leader_epoch: add(&files.leader_epochs),
         transaction: (!files.transactions.is_empty()).then(|| add(&files.transactions)),
     };
+
     joined.extend(checksum(&joined, &segment_indexes));
     joined.extend(CHECKSUM_MAGIC);
+
     let RemotePartition { topic, id } = &segment.partition;
     let chunk_size = BLOCK_SIZE as u32;
     let manifest = Manifest {
@@ -193,6 +204,8 @@ pub(super) fn encode(
                 },
             },
             start_offset: segment.start_offset.0,
+
+            // The plug-in stores the last offset, which is inclusive.
             end_offset: segment.end_offset.0 - 1,
             max_timestamp_ms: segment.max_timestamp.0,
             broker_id: broker.0,
@@ -200,7 +213,7 @@ pub(super) fn encode(
             segment_leader_epochs: segment
                 .epochs
                 .iter()
-                .map(|it| (it.epoch.0, it.start_offset.0))
+                .map(|entry| (entry.epoch.0, entry.start_offset.0))
                 .collect_map(),
         }),
     };
@@ -211,7 +224,7 @@ pub(super) fn encode(
 fn checksum(files: &[u8], positions: &IndexPositions) -> [u8; 4] {
     let IndexPositions { offset, timestamp, producer_snapshot, leader_epoch, transaction } = *positions;
     let all = [offset, timestamp, producer_snapshot, leader_epoch, transaction.unwrap_or_default()];
-    let positions = all.map(|it| [it.position.to_be_bytes(), it.size.to_be_bytes()]);
+    let positions = all.map(|file| [file.position.to_be_bytes(), file.size.to_be_bytes()]);
     (crc32c(files) ^ crc32c(positions.as_flattened().as_flattened())).to_be_bytes()
 }
 
@@ -219,6 +232,7 @@ impl Manifest {
     fn read(storage: &RemoteStorage, key: &str) -> Result<Self, RemoteError> {
         let manifest: Self = serde_json::from_slice(&storage.store.get(key, None)?)
             .map_err(|error| RemoteError::corrupt(key, error))?;
+
         if manifest.version != "1" {
             return Err(RemoteError::corrupt(key, format!("unknown version {}", manifest.version)));
         }
@@ -237,7 +251,9 @@ impl Manifest {
         original_file_size
     }
 
-    fn compressed_chunks(&self) -> Result<Option<(u32, Vec<u64>)>, &'static str> {
+    /// Returns the layout of the chunks, or `None` if the segment is not compressed. Errors: the reason why
+    /// the chunk index is invalid.
+    fn compressed_chunks(&self) -> Result<Option<CompressedChunks>, &'static str> {
         match &self.chunk_index {
             _ if !self.compression => Ok(None),
             ChunkIndex::Variable {
@@ -246,27 +262,41 @@ impl Manifest {
                 ..
             } => {
                 let positions = chunk_positions(transformed_chunks, self.file_size().div_ceil(*size));
-                Ok(Some((*size, positions.ok_or("invalid chunk sizes")?)))
+                let positions = positions.ok_or("invalid chunk sizes")?;
+                Ok(Some(CompressedChunks { chunk_size: *size, positions }))
             }
             _ => Err("invalid chunk index"),
         }
     }
 }
 
-/// Decodes the sizes of `count` compressed chunks into their positions. The text is the base64 of a zstd
-/// frame with: the count; a base and a byte width, and each size but the last as its difference from the
-/// base, unless there is only one; and the last size.
+/// Decodes the sizes of `count` compressed chunks into their positions. Returns `None` if `text` is invalid.
+///
+/// The text is the base64 of a zstd frame with these big-endian fields:
+///
+/// ```text
+/// count:u32  [ base:u32  width:u8  difference* ]  last_size:u32
+/// ```
+///
+/// Each chunk but the last has a difference of `width` bytes, which is its size minus `base`. The part in
+/// brackets is absent if there is only one chunk.
 fn chunk_positions(text: &str, count: u32) -> Option<Vec<u64>> {
-    let size_max = (count <= CHUNK_COUNT_MAX).then(|| 9 + 4 * count as usize)?;
+    if count > CHUNK_COUNT_MAX {
+        return None;
+    }
+    let size_max = 9 + 4 * count as usize;
     let bytes = decompress(Compression::Zstd, &STANDARD.decode(text).ok()?, size_max).ok()?;
+
     let mut rest = &bytes[..];
     let mut take = |width: u64| {
         let field = rest.split_off(..usize::try_from(width).ok().filter(|width| (1..=4).contains(width))?)?;
         Some(field.iter().fold(0_u64, |value, byte| value << 8 | u64::from(*byte)))
     };
+
     if take(4)? != u64::from(count) {
         return None;
     }
+
     let (base, width) = if count > 1 { (take(4)?, take(1)?) } else { (0, 0) };
     let mut positions = vec![0];
     let mut end = 0;
@@ -318,21 +348,23 @@ impl RemoteStorage {
     ) -> Result<RemoteSegment, RemoteError> {
         let key = format!("{}{MANIFEST}", listed.key_stem);
         let manifest = Manifest::read(self, &key)?;
-        let Some(it) = &manifest.remote_log_segment_metadata else {
+        let Some(description) = &manifest.remote_log_segment_metadata else {
             return Err(RemoteError::corrupt(&key, "it does not describe the segment"));
         };
-        let epochs = it.segment_leader_epochs.iter().map(|(epoch, offset)| (*epoch, *offset));
-        let (offsets, epochs) = checked_offsets((it.start_offset, it.end_offset), epochs)
+
+        let epochs = description.segment_leader_epochs.iter().map(|(epoch, offset)| (*epoch, *offset));
+        let (offsets, epochs) = checked_offsets((description.start_offset, description.end_offset), epochs)
             .map_err(|error| RemoteError::corrupt(&key, error))?;
         if offsets.start != listed.start_offset {
             return Err(RemoteError::corrupt(&key, format!("its start offset is {}", offsets.start)));
         }
+
         Ok(RemoteSegment {
             partition: partition.clone(),
             id: listed.id,
             start_offset: offsets.start,
             end_offset: offsets.end,
-            max_timestamp: Timestamp(it.max_timestamp_ms),
+            max_timestamp: Timestamp(description.max_timestamp_ms),
             size: manifest.file_size(),
             epochs,
             may_have_aborts: manifest.segment_indexes.transaction.is_some_and(|index| index.size > 0),
@@ -344,22 +376,31 @@ impl RemoteStorage {
     pub fn copy_segment(&self, source: &RemoteSegment, copy: &RemoteSegment) -> Result<(), RemoteError> {
         let from = |suffix| source.key(&self.prefix, suffix);
         let to = |suffix| copy.key(&self.prefix, suffix);
+
         let mut manifest = Manifest::read(self, &from(MANIFEST))?;
         let chunks =
             manifest.compressed_chunks().map_err(|reason| RemoteError::corrupt(&from(MANIFEST), reason))?;
-        let size = chunks.and_then(|(_, positions)| positions.last().copied()).unwrap_or(source.size.into());
+        let compressed_size = chunks.and_then(|chunks| chunks.positions.last().copied());
+        let size = compressed_size.unwrap_or(source.size.into());
+
         self.store.upload(&to(LOG), size, &|range| {
             let bytes = self.store.get(&from(LOG), Some(range.clone()))?;
-            let is_complete = bytes.len() as u64 == range.end - range.start;
-            is_complete.then_some(bytes).ok_or_else(|| RemoteError::corrupt(&from(LOG), "it is truncated"))
+            if bytes.len() as u64 != range.end - range.start {
+                return Err(RemoteError::corrupt(&from(LOG), "it is truncated"));
+            }
+            Ok(bytes)
         })?;
+
         self.store.put(&to(INDEXES), self.store.get(&from(INDEXES), None)?)?;
+
+        // The manifest is written last, so that a segment which has one is complete.
         if let Some(description) = &mut manifest.remote_log_segment_metadata {
             description.remote_log_segment_id.id = copy.id.to_string();
         }
         self.store.put(&to(MANIFEST), serde_json::to_vec(&manifest).expect("a manifest is valid JSON").into())
     }
 
+    /// Downloads and validates the manifest and the indexes of a segment, without the cache.
     pub(super) fn download_indexes(&self, segment: &RemoteSegment) -> Result<SegmentIndexes, RemoteError> {
         let key = segment.key(&self.prefix, MANIFEST);
         let manifest = Manifest::read(self, &key)?;
@@ -367,41 +408,55 @@ impl RemoteStorage {
             return Err(RemoteError::corrupt(&key, format!("the segment's size is {}", segment.size)));
         }
         let compressed = manifest.compressed_chunks().map_err(|reason| RemoteError::corrupt(&key, reason))?;
+
         let key = segment.key(&self.prefix, INDEXES);
         let joined = self.store.get(&key, None)?;
         let corrupt = |error: &dyn std::fmt::Display| RemoteError::corrupt(&key, error);
         let file = |Position { position, size }| {
             let range = position as usize..position as usize + size as usize;
-            (range.end <= joined.len())
-                .then(|| joined.slice(range))
-                .ok_or_else(|| corrupt(&"it is truncated"))
+            if range.end > joined.len() {
+                return Err(corrupt(&"it is truncated"));
+            }
+            Ok(joined.slice(range))
         };
+
+        // Only an object that Ottla has written ends with a checksum.
         let positions = &manifest.segment_indexes;
         if let Some((files, stored)) = joined.strip_suffix(CHECKSUM_MAGIC).and_then(<[u8]>::split_last_chunk)
             && checksum(files, positions) != *stored
         {
             return Err(corrupt(&"its checksum does not match it or the manifest"));
         }
+
         let producer_snapshot = file(positions.producer_snapshot)?;
         let producers = snapshot::decode(&producer_snapshot).map_err(|error| corrupt(&error))?;
+
+        // The checkpoint may have epochs that began after the segment. Without those, it must end with the
+        // segment's last epoch.
         let mut epochs = parse_epochs(&file(positions.leader_epoch)?).map_err(|error| corrupt(&error))?;
         epochs.retain(|entry| entry.start_offset < segment.end_offset);
         if epochs.last().is_none_or(|last| last.epoch != segment.last_epoch()) {
             return Err(corrupt(&"its leader epochs are not those of the segment"));
         }
+
         let transactions = file(positions.transaction.unwrap_or_default())?;
-        let aborted = transaction::entries(&transactions, segment.start_offset).map_err(|it| corrupt(&it))?;
+        let aborted =
+            transaction::entries(&transactions, segment.start_offset).map_err(|error| corrupt(&error))?;
+
         Ok(SegmentIndexes {
             offsets: file(positions.offset)?,
             times: file(positions.timestamp)?,
             aborted,
-            first_open_offset: producers.iter().filter_map(|it| it.transaction_first_offset).min(),
+            first_open_offset: producers
+                .iter()
+                .filter_map(|producer| producer.transaction_first_offset)
+                .min(),
             epochs,
             producer_snapshot,
             file_size: segment.size,
             memory_size: joined.len()
                 + transactions.len()
-                + compressed.as_ref().map_or(0, |it| 8 * it.1.len()),
+                + compressed.as_ref().map_or(0, |chunks| 8 * chunks.positions.len()),
             compressed,
         })
     }
@@ -414,28 +469,37 @@ impl RemoteStorage {
         range: Range<u32>,
     ) -> Result<Bytes, RemoteError> {
         let key = segment.key(&self.prefix, LOG);
+
         let get = |range: Range<u64>| {
             let bytes = self.store.get(&key, Some(range.clone()))?;
-            let is_complete = bytes.len() as u64 == range.end - range.start;
-            is_complete.then_some(bytes).ok_or_else(|| RemoteError::corrupt(&key, "it is truncated"))
+            if bytes.len() as u64 != range.end - range.start {
+                return Err(RemoteError::corrupt(&key, "it is truncated"));
+            }
+            Ok(bytes)
         };
-        let Some((chunk_size, positions)) = &indexes.compressed else {
+        let Some(CompressedChunks { chunk_size, positions }) = &indexes.compressed else {
             return get(range.start.into()..range.end.into());
         };
+
+        // Download all compressed chunks that overlap the range, with one request.
         let first = range.start / chunk_size;
         let end = range.end.div_ceil(*chunk_size);
         let positions = &positions[first as usize..=end as usize];
         let chunks = get(positions[0]..positions[positions.len() - 1])?;
+
+        // Decompress each chunk, and keep its part of the range.
         let mut plain = Vec::new();
         for (index, bounds) in (first..).zip(positions.windows(2)) {
             let chunk = &chunks[(bounds[0] - positions[0]) as usize..(bounds[1] - positions[0]) as usize];
             let start = index * chunk_size;
             let size = (*chunk_size).min(segment.size - index * chunk_size);
+
             let chunk = decompress(Compression::Zstd, chunk, size as usize)
                 .map_err(|error| RemoteError::corrupt(&key, error))?;
             if chunk.len() != size as usize {
                 return Err(RemoteError::corrupt(&key, format!("chunk {index} is too short")));
             }
+
             let wanted = range.start.saturating_sub(start) as usize..(range.end - start).min(size) as usize;
             plain.extend_from_slice(&chunk[wanted]);
         }

@@ -48,6 +48,8 @@ impl Orphan {
             return Ok(Some(Self(listed.clone())));
         }
 
+        // A complete segment is an orphan only if the log has all its batches. If a missing or corrupt object
+        // prevents that comparison, the segment is kept.
         let Some(log) = log.filter(|log| log.index_of(listed.start_offset).is_some()) else {
             return Ok(None);
         };

@@ -85,25 +85,33 @@ impl RemoteRead {
     pub fn run(mut self) -> Result<(RemoteRecords, Vec<ReadAhead>), RemoteError> {
         // Another replica's segment may extend into the local log, where `locally_aborted` is incomplete.
         self.request.upper_bound = self.request.upper_bound.min(self.local_start);
+
         let first = self.log.index_of(self.request.offset).expect("the remote log has the offset");
         let mut next = self.request.offset;
-        // Compaction before the topic was tiered may have left offsets without a batch.
+        // Compaction before the topic was tiered may have left offsets without a batch. So the read moves on
+        // through adjacent ranges until it finds one.
         for (index, range) in self.log.ranges().iter().enumerate().skip(first) {
             if next >= self.request.upper_bound || range.offsets.start > next {
                 break;
             }
             next = range.offsets.end;
+
             let mut cursor = Cursor::at(&self.storage, &range.segment, self.request.offset)?;
             let Some(region) = self.read_batches(&mut cursor, &range.offsets)? else { continue };
             let aborted = self.aborted(index, region.end_offset)?;
             return Ok((RemoteRecords { region: Some(region), aborted }, self.read_ahead(index, &cursor)));
         }
+
+        // No batch was found. That is an error only if the remote segments end, or have a gap, below the
+        // upper bound.
         if next < self.request.upper_bound {
             return Err(gap_error(&self.storage, Some(&self.log.ranges()[first].segment), next));
         }
         Ok((RemoteRecords { region: None, aborted: Vec::new() }, Vec::new()))
     }
 
+    /// Reads whole batches from the cursor, within the request's bounds and the `offsets` that the cursor's
+    /// segment provides. Returns `None` if there is no such batch.
     fn read_batches(
         &self,
         cursor: &mut Cursor<'_>,
@@ -112,6 +120,7 @@ impl RemoteRead {
         let from = self.request.offset.max(offsets.start);
         let end = self.request.upper_bound.min(offsets.end);
         let size_max = self.request.max_bytes.min(READ_SIZE_MAX) as usize;
+
         let mut bytes = Vec::new();
         let mut read = None::<Range<Offset>>;
         while let Some(header) = cursor.next {
@@ -120,6 +129,7 @@ impl RemoteRead {
             {
                 break;
             }
+
             let batch = match cursor.take() {
                 Ok(batch) => batch,
                 // The next read starts with this batch, and reports the error.
@@ -129,6 +139,8 @@ impl RemoteRead {
             if header.last_offset() >= end {
                 break;
             }
+
+            // The cursor starts at an index entry, which may be before the requested offset.
             if header.last_offset() >= from {
                 if read.is_none() {
                     bytes.reserve(
@@ -140,6 +152,7 @@ impl RemoteRead {
                 read = Some(start..header.next_offset());
             }
         }
+
         Ok(read.map(|offsets| Region {
             position: 0,
             size: bytes.len() as u32,
@@ -156,6 +169,7 @@ impl RemoteRead {
     /// be in any segment from that of the range at `first` on, remote or local.
     fn aborted(&self, first: usize, to: Offset) -> Result<Vec<AbortedTransaction>, RemoteError> {
         let Some(local) = &self.locally_aborted else { return Ok(Vec::new()) };
+
         let from = self.request.offset;
         let mut found = Vec::new();
         let mut searched_to = from;
@@ -163,16 +177,20 @@ impl RemoteRead {
             if searched_to >= self.local_start {
                 break;
             }
+
             self.check_no_gap_before(index, first)?;
             searched_to = range.offsets.end;
             if index > first && !range.segment.may_have_aborts {
                 continue;
             }
             let indexes = self.storage.indexes(&range.segment)?;
+
+            // The search ends once every transaction that began below `to` has ended. Two things show that:
+            // the producer snapshot at the segment's end, and the last stable offset of an index entry.
             let mut is_complete = has_bug(Bug::HideLaterRemoteAborts)
                 || (searched_to == range.segment.end_offset
                     && indexes.first_open_offset.is_none_or(|open| open >= to));
-            for entry in indexes.aborted.iter().filter(|it| range.offsets.contains(&it.last_offset)) {
+            for entry in indexes.aborted.iter().filter(|entry| range.offsets.contains(&entry.last_offset)) {
                 let AbortedTransactionEntry { producer_id, first_offset, last_offset, .. } = *entry;
                 if last_offset >= from && first_offset < to {
                     found.push(AbortedTransaction { producer_id, first_offset, last_offset });
@@ -183,10 +201,15 @@ impl RemoteRead {
                 return Ok(found);
             }
         }
+
+        // A transaction may still be open at the end of the remote segments, and be aborted by a local
+        // marker.
         if searched_to < self.local_start {
             return Err(gap_error(&self.storage, Some(&self.log.ranges()[first].segment), searched_to));
         }
-        found.extend(local.iter().filter(|it| it.last_offset >= searched_to && it.first_offset < to));
+        found.extend(
+            local.iter().filter(|aborted| aborted.last_offset >= searched_to && aborted.first_offset < to),
+        );
         Ok(found)
     }
 
@@ -199,16 +222,20 @@ impl RemoteRead {
         }
     }
 
-    /// Reserves the blocks after the cursor, across segments. A reader that has missed the cache may only
-    /// have sought, so it gets one.
+    /// Reserves the blocks after the cursor, across segments. A reader that has hit the cache gets
+    /// [`READ_AHEAD_BLOCKS`]. One that has missed it may only have jumped to this offset, and may not read
+    /// on, so it gets one block.
     fn read_ahead(&self, index: usize, cursor: &Cursor<'_>) -> Vec<ReadAhead> {
         let storage = &self.storage;
         let block_size = self.storage.block_size;
-        let remote = self.log.ranges()[index..].iter().take_while(|it| it.offsets.start < self.local_start);
+        let remote =
+            self.log.ranges()[index..].iter().take_while(|range| range.offsets.start < self.local_start);
+
         let blocks = remote.enumerate().flat_map(|(at, range)| {
             let first = if at == 0 { cursor.position / block_size + 1 } else { 0 };
             (first..range.segment.size.div_ceil(block_size)).map(move |block| (&range.segment, block))
         });
+
         let blocks = blocks.take(if cursor.has_hit_cache { READ_AHEAD_BLOCKS } else { 1 });
         blocks
             .filter(|(segment, block)| {
@@ -256,6 +283,7 @@ impl RemoteSearch {
             if range.offsets.start > next {
                 return Err(gap_error(&self.storage, Some(&range.segment), next));
             }
+
             if range.segment.max_timestamp >= self.target
                 && let Some(found) = self.search(&range.segment, next..range.offsets.end, self.target)?
             {
@@ -263,8 +291,13 @@ impl RemoteSearch {
             }
             next = range.offsets.end;
         }
+
         if next < self.offsets.end {
-            return Err(gap_error(&self.storage, self.log.ranges().last().map(|it| &*it.segment), next));
+            return Err(gap_error(
+                &self.storage,
+                self.log.ranges().last().map(|range| &*range.segment),
+                next,
+            ));
         }
         Ok(None)
     }
@@ -280,7 +313,11 @@ impl RemoteSearch {
             )
         });
         let mut candidates: Vec<_> = clipped.filter(|(_, offsets)| !offsets.is_empty()).collect();
+
+        // A later timestamp wins, and then an earlier offset. A segment's own largest timestamp bounds its
+        // records. So the segments are searched in that order, and those that cannot win are not downloaded.
         candidates.sort_by_key(|(segment, _)| Reverse(segment.max_timestamp));
+
         let rank = |found: &TimestampedOffset| (found.timestamp, Reverse(found.offset));
         let mut best = None;
         for (segment, offsets) in candidates {
@@ -288,12 +325,15 @@ impl RemoteSearch {
             if segment.max_timestamp < self.target || best.as_ref().is_some_and(|best| rank(best) > bound) {
                 continue;
             }
+
             let mut found = self.search(segment, offsets.clone(), segment.max_timestamp)?;
-            // The record with the segment's largest timestamp is deleted, or belongs to another lineage.
+            // Nothing is found if the record with the segment's largest timestamp is deleted, or belongs to
+            // another lineage. The largest timestamp among `offsets` must then be read from the batches.
             if found.is_none() {
                 let largest = self.largest_in(segment, offsets.clone())?;
                 found = self.search(segment, offsets, largest.max(self.target))?;
             }
+
             best = best.into_iter().chain(found).max_by_key(rank);
         }
         Ok(best)
@@ -302,6 +342,8 @@ impl RemoteSearch {
     /// Returns the largest timestamp of the records at `offsets`, all of whose batches are read.
     fn largest_in(&self, segment: &RemoteSegment, offsets: Range<Offset>) -> Result<Timestamp, RemoteError> {
         let mut cursor = Cursor::at(&self.storage, segment, offsets.start)?;
+
+        // `track` never accepts a record, so `first_record` calls it for all records of a batch.
         let largest = Cell::new(Timestamp::NONE);
         let track = |timestamp: Timestamp, offset| {
             if offsets.contains(&offset) {
@@ -309,7 +351,10 @@ impl RemoteSearch {
             }
             false
         };
-        while let Some(header) = cursor.next.filter(|_| cursor.next_offset < offsets.end) {
+
+        while let Some(header) = cursor.next
+            && cursor.next_offset < offsets.end
+        {
             let batch = cursor.take()?;
             if header.max_timestamp() > largest.get() {
                 first_record(Path::new(""), &batch, &header, track).map_err(|error| {
@@ -320,28 +365,35 @@ impl RemoteSearch {
         Ok(largest.get())
     }
 
+    /// Returns the first record of `segment` within `offsets` whose timestamp is at least `target`.
     fn search(
         &self,
         segment: &RemoteSegment,
         offsets: Range<Offset>,
         target: Timestamp,
     ) -> Result<Option<TimestampedOffset>, RemoteError> {
+        // No record up to the last time index entry below the target can match, so the scan starts there.
         let times = &self.storage.indexes(segment)?.times;
         let floor = floor(times, |entry: &TimeEntry| entry.timestamp < target);
         let floor = segment.start_offset.plus(floor.map_or(0, |entry| entry.relative_offset.into()));
         let mut cursor = Cursor::at(&self.storage, segment, floor.max(offsets.start))?;
-        while let Some(header) = cursor.next.filter(|_| cursor.next_offset < offsets.end) {
+
+        while let Some(header) = cursor.next
+            && cursor.next_offset < offsets.end
+        {
             let batch = cursor.take()?;
             if header.max_timestamp() < target {
                 continue;
             }
+
             let is_wanted = |timestamp, offset| timestamp >= target && offsets.contains(&offset);
             let found = first_record(Path::new(""), &batch, &header, is_wanted).map_err(|error| {
                 RemoteError::new(RemoteErrorKind::Unavailable, &cursor.key(), error.source)
             })?;
             if let Some((timestamp, offset)) = found {
                 let epoch = segment.epoch_ranges().find(|(_, range)| range.contains(&offset));
-                return Ok(Some(TimestampedOffset { timestamp, offset, leader_epoch: epoch.map(|it| it.0) }));
+                let leader_epoch = epoch.map(|(leader_epoch, _)| leader_epoch);
+                return Ok(Some(TimestampedOffset { timestamp, offset, leader_epoch }));
             }
         }
         Ok(None)
@@ -367,8 +419,10 @@ impl RemoteStorage {
         if log.first_gap(segment.start_offset..segment.end_offset).is_some() {
             return Ok(false);
         }
+
         let mut own = Cursor::at(self, segment, segment.start_offset)?;
         while let Some(header) = own.next {
+            // The log's segments may end at other offsets, so compare with one of its ranges at a time.
             let Some(index) = log.index_of(header.last_offset()) else { return Ok(false) };
             let range = &log.ranges()[index];
             let mut other = Cursor::before(self, &range.segment, header.last_offset())?;
@@ -493,10 +547,14 @@ impl<'a> Cursor<'a> {
             Caching::Used => storage.indexes(segment)?,
             Caching::Bypassed => Arc::new(storage.download_indexes(segment)?),
         };
+
+        // Start at the last index entry at or below `offset`. `take` later confirms that entry against the
+        // batches.
         let last_offset = |entry: &OffsetEntry| segment.start_offset.plus(entry.relative_offset.into());
         let entry = floor(&indexes.offsets, |entry: &OffsetEntry| last_offset(entry) <= offset);
         let position = entry.map_or(0, |entry| entry.position);
         let next_offset = segment.start_offset;
+
         let mut cursor = Self {
             storage,
             segment,
@@ -509,6 +567,7 @@ impl<'a> Cursor<'a> {
             next_offset,
             unconfirmed: entry.as_ref().map(last_offset),
         };
+
         cursor.next = cursor.header_at(position)?;
         if entry.is_some() && cursor.next.is_none() {
             return Err(cursor.corrupt(position, "the offset index does not match it"));
@@ -534,13 +593,19 @@ impl<'a> Cursor<'a> {
         let header = self.next.expect("the cursor has a batch");
         let position = self.position;
         let bytes = self.bytes(position, header.size_bytes())?;
+
         let has_valid_crc = match header {
-            AnyHeader::Current(_) => BatchView::first_of(&bytes).is_ok_and(|it| it.verify_crc().is_ok()),
-            AnyHeader::Legacy(_) => LegacyView::first_of(&bytes).is_ok_and(|it| it.verify_crc().is_ok()),
+            AnyHeader::Current(_) => {
+                BatchView::first_of(&bytes).is_ok_and(|batch| batch.verify_crc().is_ok())
+            }
+            AnyHeader::Legacy(_) => {
+                LegacyView::first_of(&bytes).is_ok_and(|batch| batch.verify_crc().is_ok())
+            }
         };
         if !has_valid_crc {
             return Err(self.corrupt(position, "its CRC does not match"));
         }
+
         let end = position + bytes.len() as u32;
         // The CRC covers neither the base offset, which the neighbors confirm, nor the leader epoch.
         let next = self.header_at(end)?;
@@ -550,10 +615,14 @@ impl<'a> Cursor<'a> {
         if first_offset(&header) < self.next_offset || header.last_offset() >= limit || !has_valid_epoch {
             return Err(self.corrupt(position, "its offset or leader epoch is out of order"));
         }
+
+        // A batch must end exactly at the offset of the index entry at which the cursor began. If the cursor
+        // passes that offset, or the segment ends first, the entry was wrong.
         self.unconfirmed.take_if(|indexed| *indexed == header.last_offset());
         if self.unconfirmed.is_some_and(|indexed| indexed < header.last_offset() || next.is_none()) {
             return Err(self.corrupt(position, "the offset index does not match it"));
         }
+
         self.position = end;
         self.next = next;
         self.next_offset = header.next_offset();
@@ -599,6 +668,7 @@ impl<'a> Cursor<'a> {
                     &self.block.insert((index, block)).1
                 }
             };
+
             let end = block.len().min(start + size - joined.len());
             if end - start == size {
                 return Ok(block.slice(start..end));

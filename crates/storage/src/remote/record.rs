@@ -69,6 +69,8 @@ pub enum RecordError {
 /// number of its partitions, is positive.
 #[must_use]
 pub fn metadata_partition(id: PartitionId, count: i32) -> i32 {
+    // This is Java's hash code of the two halves of the topic id and the partition, so that Kafka chooses the
+    // same partition.
     let bits = id.topic_id.0.as_u128();
     let fold = |half: u64| (half ^ (half >> 32)) as i32;
     let parts = [fold(bits as u64), fold((bits >> 64) as u64), id.partition];
@@ -107,6 +109,7 @@ impl SegmentEvent {
         let (partition, id, state) = self.target();
         let name = partition.topic.to_string();
         let PartitionId { topic_id, partition } = partition.id;
+
         let mut writer = Writer::new();
         match self {
             Self::Add(segment) => {
@@ -119,6 +122,8 @@ impl SegmentEvent {
                 RemoteLogSegmentMetadataRecord {
                     remote_log_segment_id: add::RemoteLogSegmentIdEntry { topic_id_partition, id },
                     start_offset: segment.start_offset.0,
+
+                    // Kafka's record has the last offset, which is inclusive.
                     end_offset: segment.end_offset.0 - 1,
                     broker_id: broker.0,
                     max_timestamp_ms: segment.max_timestamp.0,
@@ -178,8 +183,9 @@ fn partition(topic: &str, topic_id: Uuid, partition: i32) -> RemotePartition {
 
 fn segment(record: RemoteLogSegmentMetadataRecord) -> Result<RemoteSegment, RecordError> {
     let add::RemoteLogSegmentIdEntry { topic_id_partition: of, id } = record.remote_log_segment_id;
-    let epochs = record.segment_leader_epochs.iter().map(|it| (it.leader_epoch, it.offset));
+    let epochs = record.segment_leader_epochs.iter().map(|entry| (entry.leader_epoch, entry.offset));
     let (offsets, epochs) = checked_offsets((record.start_offset, record.end_offset), epochs)?;
+
     Ok(RemoteSegment {
         partition: partition(&of.name, of.id, of.partition),
         id,
@@ -201,9 +207,11 @@ pub(super) fn checked_offsets(
     if first < 0 || last < first || last == i64::MAX {
         return Err(RecordError::Invalid("offsets"));
     }
+
     let entry = |(epoch, offset)| EpochEntry { epoch: LeaderEpoch(epoch), start_offset: Offset(offset) };
     let mut epochs: Box<[_]> = epochs.map(entry).collect();
     epochs.sort_by_key(|entry| entry.epoch);
+
     let has_records = epochs.first().is_some_and(|entry| entry.epoch.0 >= 0 && entry.start_offset.0 <= last);
     if !has_records || !epochs.is_sorted_by_key(|entry| entry.start_offset) {
         return Err(RecordError::Invalid("leader epochs"));

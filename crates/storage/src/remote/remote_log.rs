@@ -53,10 +53,14 @@ impl RemoteSegment {
             let index = epochs.binary_search_by_key(&epoch, |entry| entry.epoch).ok()?;
             Some(epochs[index].start_offset..epochs.get(index + 1).map_or(end, |next| next.start_offset))
         };
+
+        // In each leader epoch that both have, they share the overlap of its offsets.
         let shared = self.epoch_ranges().filter_map(|(epoch, own)| {
             let of_log = of_log(epoch)?;
             Some(own.start.max(of_log.start)..own.end.min(of_log.end)).filter(|range| !range.is_empty())
         });
+
+        // The result is the first run of adjacent overlaps.
         shared.reduce(|all, next| if next.start == all.end { all.start..next.end } else { all })
     }
 }
@@ -66,16 +70,23 @@ impl RemoteLog {
     /// `end`. O(n log n).
     #[must_use]
     pub fn new(segments: &[Arc<RemoteSegment>], epochs: &[EpochEntry], end: Offset) -> Self {
-        let shared = segments.iter().filter_map(|it| Some((it.shared_offsets(epochs, end)?, it)));
+        let shared =
+            segments.iter().filter_map(|segment| Some((segment.shared_offsets(epochs, end)?, segment)));
         let mut shared: Vec<_> = shared.collect();
+
+        // Of the segments that start at the same offset, the longest comes first.
         shared.sort_by_key(|(offsets, segment)| (offsets.start, Reverse(offsets.end), segment.id));
+
         let mut log = Self::default();
         for (offsets, segment) in shared {
+            // A segment whose end the log does not share is readable, but does not count as a copy.
             match log.copied.last_mut() {
                 _ if offsets.end < segment.end_offset => {}
                 Some(last) if offsets.start <= last.end => last.end = last.end.max(offsets.end),
                 _ => log.copied.push(offsets.clone()),
             }
+
+            // Each segment provides only the offsets that no earlier one does.
             let start = log.end_offset().map_or(offsets.start, |end| end.max(offsets.start));
             if start < offsets.end {
                 let range = RemoteRange { segment: Arc::clone(segment), offsets: start..offsets.end };
@@ -83,6 +94,7 @@ impl RemoteLog {
                 log.ranges.push(range);
             }
         }
+
         debug_assert!(
             log.ranges.is_sorted_by(|a, b| a.offsets.end <= b.offsets.start),
             "the ranges do not overlap"

@@ -136,12 +136,14 @@ impl SimulatedStore {
         if faults.is_empty() || !key.ends_with(state.faulty_suffix) || state.random.below(100) >= *percent {
             return run(state);
         }
+
         let fault = faults[state.random.below(faults.len())];
         state.elapsed += match fault {
             StoreFault::Fail => Duration::ZERO,
             StoreFault::Throttle => Duration::from_secs(1),
             StoreFault::Hang | StoreFault::LoseResponse | StoreFault::ApplyLate => TIMEOUT,
         };
+
         match (fault, written) {
             (StoreFault::LoseResponse, _) => drop(run(state)),
             (StoreFault::ApplyLate, Some(bytes)) => state.late_writes.push((key.to_owned(), bytes.clone())),

@@ -76,7 +76,8 @@ impl SegmentUpload {
         let segment = Arc::clone(&self.segment);
         let (generation, current) = self.generation.clone();
         let copied = self.copy_batches(storage);
-        // A truncation also makes the files look corrupt.
+
+        // This check comes before the result of the copy: a truncation also makes the files look corrupt.
         if current.load(Ordering::SeqCst) != generation {
             return Err(UploadError::Changed);
         }
@@ -86,20 +87,26 @@ impl SegmentUpload {
     /// Writes the `.log` object, and returns the contents of the `.indexes` object.
     fn copy_batches(self, storage: &RemoteStorage) -> Result<IndexFiles, UploadError> {
         let Self { segment, file, snapshot, leader_epochs, transactions, attempts, .. } = self;
+
         let mut producer_snapshot = vec![0; snapshot.len()?.min(snapshot::SNAPSHOT_SIZE_MAX) as usize];
         read_exact_at(&*snapshot, &mut producer_snapshot, 0)?;
         snapshot::decode(&producer_snapshot).map_err(|_| UploadError::Snapshot)?;
+
         let (offsets, times) = verify_and_index(&segment, &file)?;
+
+        // All attempts under one segment id must write the same indexes; see `UploadAttempts`.
         let files = [&offsets, &times, &producer_snapshot, &leader_epochs, &transactions];
         let checksum = files.into_iter().fold(0, |checksum, file| crc32c_append(checksum, file));
         if *attempts.0.get_or_init(|| checksum) != checksum {
             return Err(UploadError::Changed);
         }
+
         let key = segment.key(&storage.prefix, LOG);
         storage.store.upload(&key, segment.size.into(), &|range| {
             let mut part = vec![0; (range.end - range.start) as usize];
             let read = read_exact_at(&*file, &mut part, range.start);
-            read.map(|()| part.into()).map_err(|it| RemoteError::new(RemoteErrorKind::Unavailable, &key, it))
+            read.map(|()| part.into())
+                .map_err(|error| RemoteError::new(RemoteErrorKind::Unavailable, &key, error))
         })?;
         Ok(IndexFiles { offsets, times, producer_snapshot, leader_epochs, transactions })
     }
@@ -132,19 +139,23 @@ fn verify_and_index(
     let end = segment.end_offset;
     let mut bounds = BatchBounds { base_offset, expected: base_offset, end, epoch: None, checks_crc: true };
     let mut indexed = Segment::new(base_offset, Timestamp::NONE, 0);
+
     while indexed.size < segment.size {
         let position = indexed.size;
         let corrupt = |reason: &dyn std::fmt::Display| {
             StorageError::invalid_data(file.path(), format!("invalid batch at position {position}: {reason}"))
         };
-        let header = check_batch(&mut reader, position, &bounds, &mut bytes)?.map_err(|it| corrupt(&it))?;
+        let header =
+            check_batch(&mut reader, position, &bounds, &mut bytes)?.map_err(|fault| corrupt(&fault))?;
         if !segment.allows_epoch_of(&header) {
             return Err(corrupt(&"its leader epoch differs from that in leader-epoch-checkpoint"));
         }
+
         bounds.expected = header.next_offset();
         bounds.epoch = Some(batch_epoch(&header));
         indexed.on_batch_written(&header, INDEX_INTERVAL_BYTES);
     }
+
     indexed.index_max_timestamp();
     let indexes = indexed.indexes().expect("a new segment has its indexes in memory");
     let mut offsets = Vec::new();

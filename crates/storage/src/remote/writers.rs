@@ -127,17 +127,31 @@ impl RemoteStorage {
     pub fn renew(&self, owner: &Owner, writer: &Writer) -> Result<Renewal, RemoteError> {
         let dir = self.writers_dir(owner);
         let broker = writer.broker;
+
+        // Find this broker's newest token in the store.
         let numbers = self.list_tokens(&dir, "")?;
         let own_numbers = numbers.get(&broker).map_or(&[][..], Vec::as_slice);
         let newest = own_numbers.last().map(|number| self.get_token(&dir, broker, *number)).transpose()?;
-        let running = self.confirmed().clone().filter(|it| it.owner == *owner).map(|it| it.tokens);
+
+        // Find the tokens that this broker knows: in memory if it is confirmed already, or else on its disk.
+        let running = self
+            .confirmed()
+            .clone()
+            .filter(|confirmed| confirmed.owner == *owner)
+            .map(|confirmed| confirmed.tokens);
         let is_running = running.is_some();
         let created_ns = writer.origin.created_ns;
-        let stored =
-            running.or_else(|| Tokens::read(&*writer.disk, &writer.dir)).filter(|it| it.writers_dir == dir);
+        let stored = running
+            .or_else(|| Tokens::read(&*writer.disk, &writer.dir))
+            .filter(|tokens| tokens.writers_dir == dir);
+
         // A copy that was confirmed has since stored tokens with its own birth time.
-        let is_copy = !is_running && stored.as_ref().is_some_and(|it| it.created_ns != created_ns);
-        let is_current = |it: &Tokens| !is_copy && newest.as_ref().is_some_and(|newest| it.contains(newest));
+        let is_copy = !is_running && stored.as_ref().is_some_and(|tokens| tokens.created_ns != created_ns);
+        let is_current =
+            |tokens: &Tokens| !is_copy && newest.as_ref().is_some_and(|newest| tokens.contains(newest));
+
+        // There is no doubt if the broker knows its newest token, or if no broker has written yet. A running
+        // broker also continues if the store has none of its tokens.
         let doubt = match &stored {
             Some(stored) if is_current(stored) => None,
             _ if numbers.is_empty() || (is_running && newest.is_none()) => None,
@@ -149,7 +163,10 @@ impl RemoteStorage {
                 Some("it has newer writes than this broker's data directory, which is a backup or a clone")
             }
         };
-        // Removed brokers name no later incarnation, and no other broker may be left to do so.
+
+        // A broker in doubt that has just started is still confirmed if the newest object of another broker
+        // names its incarnation. If only removed brokers have written, no object will ever do that, so one
+        // that names this broker's id is enough. A running broker in doubt was overtaken by another process.
         let has_only_removed = numbers.keys().all(|id| !writer.registered.contains_key(id));
         let is_confirming = |peer, object: TokenObject| {
             (peer != broker && object.incarnations.contains(&writer.incarnation.to_string()))
@@ -164,8 +181,12 @@ impl RemoteStorage {
         let confirm = |tokens: &Tokens| {
             *self.confirmed() = Some(Confirmed { owner: owner.clone(), broker, tokens: tokens.clone() });
         };
-        let tokens = match stored.clone().filter(|it| !is_copy && it.previous == newest) {
-            // An attempt that has timed out may still create this object.
+
+        // The token is stored on the disk before its object is created, so that a crash in between does not
+        // make the broker look like a backup.
+        let tokens = match stored.clone().filter(|tokens| !is_copy && tokens.previous == newest) {
+            // The stored token follows the newest object, so it has not been written yet. It is used again,
+            // because an attempt that has timed out may still create its object.
             Some(tokens) => tokens,
             None => {
                 let number = newest.as_ref().map_or(0, |newest| newest.number.saturating_add(1));
@@ -188,9 +209,14 @@ impl RemoteStorage {
                 tokens
             }
         };
+
+        // `check_confirmed` on another thread must know the new number before it can see the new object.
         if is_running {
             confirm(&tokens);
         }
+
+        // Of two processes with this broker's id, only one creates the object. An object that exists with
+        // this token is from an earlier attempt.
         let number = tokens.next.number;
         let object = TokenObject {
             token: tokens.next.value.clone(),
@@ -206,7 +232,8 @@ impl RemoteStorage {
             );
         }
         confirm(&tokens);
-        // Another broker may be reading the previous one.
+
+        // The object that was the newest until now stays, because another broker may be reading it.
         let outdated = own_numbers.iter().rev().skip(1).map(|number| token_key(&dir, broker, *number));
         // The next renewal repeats a failed deletion.
         drop(self.store.delete(&outdated.collect::<Vec<_>>()));
@@ -217,14 +244,19 @@ impl RemoteStorage {
     pub(super) fn check_confirmed(&self, owner: &Owner) -> Result<(), RemoteError> {
         let dir = self.writers_dir(owner);
         let own = || {
-            let confirmed = self.confirmed();
-            confirmed.as_ref().filter(|it| it.owner == *owner).map(|it| (it.broker, it.tokens.next.number))
+            let guard = self.confirmed();
+            guard
+                .as_ref()
+                .filter(|confirmed| confirmed.owner == *owner)
+                .map(|confirmed| (confirmed.broker, confirmed.tokens.next.number))
         };
         let error = |reason| RemoteError::new(RemoteErrorKind::Unavailable, &dir, reason);
         let (broker, _) = own().ok_or_else(|| error("this broker is not confirmed as a writer"))?;
         let numbers = self.list_tokens(&dir, &format!("{broker}/"))?;
-        // A concurrent renewal raises the own number first.
-        if numbers.get(&broker).and_then(|it| it.last().copied()) > own().map(|(_, number)| number) {
+
+        // The own number is read after the listing. A concurrent renewal raises it before it creates the
+        // object, so this broker's own new object is never taken for that of another process.
+        if numbers.get(&broker).and_then(|listed| listed.last().copied()) > own().map(|(_, number)| number) {
             return Err(error("another process writes with this broker's id"));
         }
         Ok(())
@@ -267,10 +299,11 @@ impl RemoteStorage {
         };
         let mut numbers = BTreeMap::<_, Vec<u64>>::new();
         for (broker, number) in
-            self.store.list(&format!("{dir}{subdir}"))?.iter().filter_map(|it| parse(&it.key))
+            self.store.list(&format!("{dir}{subdir}"))?.iter().filter_map(|object| parse(&object.key))
         {
             numbers.entry(broker).or_default().push(number);
         }
+
         numbers.values_mut().for_each(|numbers| numbers.sort_unstable());
         Ok(numbers)
     }
