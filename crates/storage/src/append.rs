@@ -46,11 +46,15 @@ pub struct AppendContext {
 #[derive(Debug)]
 pub struct LeaderBatch<'a> {
     pub(crate) header: BatchHeader,
+    /// The encoded `header`, which is written in front of `records`.
     pub(crate) head: [u8; RECORD_BATCH_OVERHEAD],
+    /// The bytes that follow the header, compressed if the batch is.
     pub(crate) records: Cow<'a, [u8]>,
+    /// `None` until the batch has been passed to an append.
     pub(crate) outcome: Option<Result<Appended, AppendError>>,
     /// Set by the validation for a topic with conditional append.
     pub(crate) conditions: Option<Box<Conditions>>,
+    /// The record whose condition does not hold. See [`Self::set_conflict`].
     pub(crate) conflict: Option<Box<RejectedRecord>>,
 }
 

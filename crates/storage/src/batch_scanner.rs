@@ -61,6 +61,7 @@ pub(crate) fn read_at(
     if access == Access::Wait {
         return Ok(file.read_at(buffer, position)?);
     }
+
     match file.read_cached_at(buffer, position)? {
         Some(size) => Ok(size),
         None => Err(ReadFault::Cold(ColdRead::new(Arc::clone(file), position, buffer.len()))),
@@ -73,8 +74,9 @@ pub(crate) struct HeaderReader<'a> {
     end: u32,
     access: Access,
     buffer: &'a mut [u8],
-    /// The file range that the buffer holds.
+    /// File position of the buffer's first byte.
     held_from: u32,
+    /// Number of valid bytes in the buffer.
     held: usize,
     /// The last batch was so large that filling the whole buffer would not reach the next header.
     is_sparse: bool,
@@ -96,9 +98,14 @@ impl<'a> HeaderReader<'a> {
             Ok(header) => header,
             Err(error) => return Ok(Err(error)),
         };
+
         let needed = header.size_bytes();
         self.is_sparse = needed > self.buffer.len() / 2;
-        Ok(if needed <= left { Ok(header) } else { Err(BatchError::Incomplete { needed, available: left }) })
+
+        if needed > left {
+            return Ok(Err(BatchError::Incomplete { needed, available: left }));
+        }
+        Ok(Ok(header))
     }
 
     /// Returns the whole batch at `position` if it fits the buffer.
@@ -110,6 +117,7 @@ impl<'a> HeaderReader<'a> {
             }
             self.fill(position, self.buffer.len())?;
         }
+
         let at = (position - self.held_from) as usize;
         Ok(self.buffer[..self.held].get(at..at + size))
     }
@@ -117,12 +125,16 @@ impl<'a> HeaderReader<'a> {
     /// Reads up to `size` bytes at `position` into the buffer.
     fn fill(&mut self, position: u32, size: usize) -> Result<(), ReadFault> {
         let size = size.min((self.end - position) as usize);
+
+        // If the read fails, it may have overwritten a part of the buffer, which must then count as empty.
         self.held = 0;
         self.held = read_at(self.file, self.access, &mut self.buffer[..size], u64::from(position))?;
         self.held_from = position;
         Ok(())
     }
 
+    /// Returns the buffered bytes from `position` on. Reads from the file first, unless the buffer has a
+    /// whole header there, or all of the `left` bytes before the end.
     fn bytes_at(&mut self, position: u32, left: usize) -> Result<&[u8], ReadFault> {
         let needed = left.min(RECORD_BATCH_OVERHEAD);
         let held_at = position.checked_sub(self.held_from).map(|at| at as usize);
@@ -170,6 +182,8 @@ pub(crate) fn check_crc(
     buffer: &mut [u8],
 ) -> Result<Result<(), BatchFault>, StorageError> {
     let file = reader.file;
+
+    // A batch that fits the reader's buffer is checked there, which often needs no further read.
     if let AnyHeader::Current(header) = header
         && let Some(bytes) = reader.whole(position, header.size_bytes).map_err(ReadFault::into_storage)?
     {
@@ -177,6 +191,8 @@ pub(crate) fn check_crc(
         let computed = crc32c(&bytes[ATTRIBUTES_OFFSET..]);
         return Ok(if stored == computed { Ok(()) } else { Err(BatchFault::Crc { stored, computed }) });
     }
+
+    // A message of the legacy formats is read and checked as a whole.
     let AnyHeader::Current(header) = header else {
         let bytes = read_batch(file, position, header.size_bytes())?;
         return Ok(match LegacyView::first_of(&bytes) {
@@ -184,6 +200,9 @@ pub(crate) fn check_crc(
             Err(error) => Err(error.into()),
         });
     };
+
+    // Any other batch is checked in pieces, so that its size does not determine the memory that is used. The
+    // CRC covers everything from the attributes on.
     let mut at = u64::from(position) + ATTRIBUTES_OFFSET as u64;
     let mut left = header.size_bytes - ATTRIBUTES_OFFSET;
     let mut computed = 0;
@@ -195,6 +214,7 @@ pub(crate) fn check_crc(
         at += piece.len() as u64;
         left -= piece.len();
     }
+
     let stored = header.crc;
     Ok(if stored == computed { Ok(()) } else { Err(BatchFault::Crc { stored, computed }) })
 }
@@ -224,6 +244,7 @@ pub(crate) fn read_marker(
     if !holds_marker(header) {
         return Ok(None);
     }
+
     let bytes = read_batch(file, position, header.size_bytes)?;
     Ok(BatchView::first_of(&bytes).ok().and_then(|batch| parse_marker(header, batch.records_bytes())))
 }

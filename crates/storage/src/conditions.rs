@@ -22,7 +22,7 @@ pub fn is_conflict_message(message: &str) -> bool {
     [EXPECTED_OFFSET, KEY_UNCHANGED_SINCE].contains(&header) && offset.parse::<i64>().is_ok()
 }
 
-/// A header's value, and the index of its record in the batch.
+/// The value of a condition's header, which is an offset, and the index of its record in the batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Condition {
     offset: i64,
@@ -36,9 +36,9 @@ pub struct Conditions {
     expected: Option<Condition>,
     /// The lowest `ottla-key-unchanged-since` of each slot.
     unchanged_since: BTreeMap<usize, Condition>,
-    /// The highest of all slots.
+    /// The highest `ottla-key-unchanged-since` of the batch. It must not exceed the log end offset.
     highest: Option<Condition>,
-    /// The index of the last record of each slot.
+    /// For each slot, the index of the batch's last record whose key maps to it.
     writes: BTreeMap<usize, i32>,
 }
 
@@ -46,11 +46,14 @@ pub struct Conditions {
 #[derive(Debug, Default)]
 pub(crate) struct ConditionsBuilder {
     conditions: Conditions,
-    /// The keys so far. Slots would make two keys of one batch conflict on every retry.
+    /// The fingerprints of the keys so far. They are compared instead of the slots: two different keys of one
+    /// batch that share a slot would otherwise make every retry of that batch fail.
     keys: BTreeSet<u64>,
 }
 
 impl ConditionsBuilder {
+    /// Adds the conditions and the key of the record at `index` in its batch.
+    ///
     /// Errors: the reason why the record's conditions are malformed, or can never hold.
     pub fn add(&mut self, index: i32, record: &RecordView<'_>) -> Result<(), String> {
         let condition = |name| {
@@ -59,6 +62,9 @@ impl ConditionsBuilder {
         };
         let conditions = &mut self.conditions;
         let key = record.key.map(fingerprint);
+
+        // The records of a batch get consecutive offsets. For example, if record 0 expects offset 10, record
+        // 2 can only expect offset 12.
         if let Some(own) = condition(EXPECTED_OFFSET)? {
             let first = *conditions.expected.get_or_insert(own);
             if own.offset - first.offset != i64::from(own.index - first.index) {
@@ -68,6 +74,9 @@ impl ConditionsBuilder {
                 ));
             }
         }
+
+        // If an earlier record of the batch has the same key, that record changes the key, and the condition
+        // can never hold.
         let is_repeated = key.is_some_and(|key| !self.keys.insert(key));
         if let Some(own) = condition(KEY_UNCHANGED_SINCE)? {
             let key =
@@ -78,10 +87,16 @@ impl ConditionsBuilder {
                     own.offset
                 ));
             }
-            conditions.unchanged_since.entry(slot_of(key)).and_modify(|it| *it = own.min(*it)).or_insert(own);
+
+            // Of the conditions in one slot, the lowest offset is the first to fail.
+            let lowest = conditions.unchanged_since.entry(slot_of(key)).or_insert(own);
+            *lowest = own.min(*lowest);
             conditions.highest = conditions.highest.max(Some(own));
         }
-        conditions.writes.extend(key.map(|key| (slot_of(key), index)));
+
+        if let Some(key) = key {
+            conditions.writes.insert(slot_of(key), index);
+        }
         Ok(())
     }
 
@@ -121,6 +136,7 @@ impl KeyWrites {
             debug_assert!(is_conflict_message(&message), "{message}");
             Some(RejectedRecord { batch_index: condition.index, message })
         };
+
         if let Some(expected) = conditions.expected {
             let wanted = expected.offset;
             let actual = log_end_offset.plus(expected.index.into());
@@ -131,15 +147,24 @@ impl KeyWrites {
                 );
             }
         }
-        if let Some(highest) = conditions.highest.filter(|it| it.offset > log_end_offset.0) {
+
+        // No client can have read up to an offset that the log has not reached.
+        if let Some(highest) = conditions.highest
+            && highest.offset > log_end_offset.0
+        {
             let offset = highest.offset;
             return conflict(
                 highest,
                 format!("{KEY_UNCHANGED_SINCE} is {offset}, but the partition ends at {log_end_offset}"),
             );
         }
-        let mut ends =
-            conditions.unchanged_since.iter().map(|(slot, it)| (*it, self.ends[slot % self.ends.len()]));
+
+        // A condition fails if any key of its slot has been written at or after its offset. That may have
+        // been another key, so the message says "may have changed".
+        let mut ends = conditions
+            .unchanged_since
+            .iter()
+            .map(|(slot, condition)| (*condition, self.ends[slot % self.ends.len()]));
         let (failed, end) = ends.find(|(condition, end)| condition.offset < end.0)?;
         conflict(
             failed,

@@ -87,12 +87,14 @@ impl<E: IndexEntry> SparseIndex<E> {
     pub(crate) fn spill(&mut self, disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
         let file =
             disk.open(path, if self.written == 0 { OpenMode::Truncate } else { OpenMode::Existing })?;
+
         let mut bytes = Vec::with_capacity(self.tail.len() * E::SIZE);
         self.tail.iter().for_each(|entry| entry.encode(&mut bytes));
         let position = u64::from(self.written) * E::SIZE as u64;
         if !bytes.is_empty() {
             file.write_at(&[IoSlice::new(&bytes)], position)?;
         }
+
         self.last_written = self.last();
         self.written += self.tail.len() as u32;
         self.tail.clear();

@@ -58,6 +58,7 @@ impl LeaderEpochs {
         if self.latest().is_some_and(|latest| latest.epoch == epoch && latest.start_offset <= start_offset) {
             return;
         }
+
         while self.latest().is_some_and(|last| last.epoch >= epoch || last.start_offset >= start_offset) {
             self.entries.pop();
         }
@@ -92,10 +93,14 @@ impl LeaderEpochs {
         if epoch == LeaderEpoch::UNKNOWN {
             return None;
         }
+
         let latest = self.latest()?;
         if epoch == latest.epoch {
             return Some(EpochEnd { epoch, end_offset: log_end_offset });
         }
+
+        // The epoch ends where the next higher one starts. For example, with the epochs 1 and 4 starting at
+        // the offsets 0 and 50, the result for epoch 2 is epoch 1 with the end offset 50.
         let next = self.entries.partition_point(|entry| entry.epoch <= epoch);
         let end_offset = self.entries.get(next)?.start_offset;
         let epoch = next.checked_sub(1).map_or(epoch, |floor| self.entries[floor].epoch);

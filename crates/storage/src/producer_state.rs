@@ -220,13 +220,16 @@ impl InheritedBatches {
         }
     }
 
-    /// Retains `entry` if all its batches are from earlier leader epochs.
+    /// Retains `entry` if all its batches are from earlier leader epochs. The producer's batches in this
+    /// leader epoch are about to displace them.
     fn retain(&mut self, producer_id: ProducerId, entry: &ProducerEntry) {
         if entry.last_batch().is_some_and(|batch| batch.last_offset < self.start_offset) {
             self.producers.insert(producer_id, *entry);
         }
     }
 
+    /// Returns the original append if `header` repeats an inherited batch that is recent enough for its
+    /// sequence to be unambiguous.
     fn find_duplicate(&self, header: &BatchHeader) -> Option<Appended> {
         find_duplicate(self.producers.get(&header.producer_id)?, header)
             .filter(|duplicate| header.base_offset.0 - duplicate.last_offset.0 < INHERITED_OFFSETS_MAX)
@@ -266,8 +269,11 @@ impl ProducerStates {
         if has_bug(Bug::ForgetProducers) && validation == SequenceValidation::Skip {
             return Ok(Ok(None));
         }
+
         let known = self.producers.get(&header.producer_id).copied();
         self.inherited.observe_leader_epoch(header);
+
+        // A client's retry of one of the producer's last batches gets the offsets of the original.
         if let SequenceValidation::Enforce { origin: AppendOrigin::Client, .. } = validation
             && !has_bug(Bug::WriteDuplicates)
             && let Some(entry) = &known
@@ -277,6 +283,8 @@ impl ProducerStates {
             }
             self.inherited.retain(header.producer_id, entry);
         }
+
+        // The batch is applied to a copy of the entry, so a rejected batch leaves the entry unchanged.
         let mut entry = known.unwrap_or(ProducerEntry::new(ProducerEpoch::NONE));
         let change = if header.attributes.is_control() {
             let Some(marker) = marker else { return Ok(Ok(None)) };
@@ -284,11 +292,13 @@ impl ProducerStates {
         } else {
             match add_data(&mut entry, header, validation) {
                 Err(error @ AppendError::OutOfOrderSequence { .. }) => {
+                    // The batch may be a late retry of one that an earlier leader has written.
                     return self.inherited.find_duplicate(header).map(Err).ok_or(error);
                 }
                 result => result?,
             }
         };
+
         self.undo.push((header.producer_id, known));
         self.producers.insert(header.producer_id, entry);
         Ok(Ok(change))
@@ -310,10 +320,12 @@ impl ProducerStates {
     /// Removes the producers of which only a marker is known: they have neither a batch nor an open
     /// transaction.
     pub(crate) fn evict_without_batches(&mut self) {
-        let is_bare =
+        let has_only_marker =
             |entry: &&ProducerEntry| entry.transaction_first_offset.is_none() && entry.last_batch().is_none();
-        // They count as the oldest.
-        self.evict_oldest(self.producers.values().filter(is_bare).count());
+        let count = self.producers.values().filter(has_only_marker).count();
+
+        // A producer without a batch sorts before all others, so exactly these are evicted.
+        self.evict_oldest(count);
     }
 
     /// Removes up to `count` producers without an open transaction, those with the oldest last batch first.
@@ -321,10 +333,12 @@ impl ProducerStates {
         let evictable = self.producers.iter().filter(|(_, entry)| entry.transaction_first_offset.is_none());
         let mut by_age: Vec<_> =
             evictable.map(|(id, entry)| (entry.last_batch().map(|batch| batch.last_offset), *id)).collect();
+
         if count < by_age.len() {
             by_age.select_nth_unstable(count);
             by_age.truncate(count);
         }
+
         for (_, id) in by_age {
             self.producers.remove(&id);
             self.inherited.producers.remove(&id);
@@ -362,6 +376,7 @@ impl ProducerStates {
                 let next = self.ongoing.iter().find(|(_, producer_id)| **producer_id != done.producer_id);
                 let last_stable_offset =
                     next.map_or(done.last_offset.next(), |(first_offset, _)| *first_offset);
+
                 self.ongoing.remove(&done.first_offset);
                 self.unreplicated.insert(done.first_offset, done.last_offset);
                 done.is_aborted.then_some((done, last_stable_offset))
@@ -397,7 +412,9 @@ impl ProducerStates {
         self.inherited.producers.retain(|id, _| self.producers.contains_key(id));
     }
 
-    /// Applies a reset batch. Its writer has ended all transactions, unless it is a faulty source.
+    /// Applies a reset batch, with which the log of a mirror topic forgets the source's producers. The
+    /// batch's writer ends all transactions first. If a faulty source has left one open, its producer is
+    /// kept.
     pub(crate) fn reset(&mut self) {
         if !has_bug(Bug::KeepSourceProducers) {
             self.producers.retain(|_, entry| entry.transaction_first_offset.is_some());
@@ -469,13 +486,16 @@ impl ProducerStates {
     }
 }
 
+/// Returns the original append if `header` has the epoch and the sequences of one of the batches in `entry`.
 fn find_duplicate(entry: &ProducerEntry, header: &BatchHeader) -> Option<Appended> {
     if header.producer_epoch != entry.epoch || header.attributes.is_control() {
         return None;
     }
+
     let range = (header.base_sequence, header.last_sequence());
     let batch =
         entry.batches().iter().find(|batch| (batch.first_sequence(), batch.last_sequence) == range)?;
+
     Some(Appended {
         base_offset: Offset(batch.last_offset.0.wrapping_sub(i64::from(batch.offset_delta))),
         last_offset: batch.last_offset,
@@ -484,6 +504,8 @@ fn find_duplicate(entry: &ProducerEntry, header: &BatchHeader) -> Option<Appende
     })
 }
 
+/// Validates a data batch, and adds it to its producer's `entry`. Returns the transaction that the batch
+/// starts, if any.
 fn add_data(
     entry: &mut ProducerEntry,
     header: &BatchHeader,
@@ -491,6 +513,7 @@ fn add_data(
 ) -> Result<Option<TransactionChange>, AppendError> {
     let producer_id = header.producer_id;
     let is_transactional = header.attributes.is_transactional();
+
     if let SequenceValidation::Enforce { origin, transaction_version } = validation {
         if header.producer_epoch < entry.epoch {
             return Err(invalid_epoch(entry, header));
@@ -504,9 +527,11 @@ fn add_data(
             return Err(AppendError::InvalidTransactionState { producer_id, first_offset });
         }
     }
+
     entry.set_epoch(header.producer_epoch);
     entry.push(BatchMetadata::of(header));
     entry.last_timestamp = header.max_timestamp;
+
     if is_transactional && entry.transaction_first_offset.is_none() {
         let first_offset = header.base_offset;
         entry.transaction_first_offset = Some(first_offset);
@@ -515,6 +540,7 @@ fn add_data(
     Ok(None)
 }
 
+/// Checks that a client's batch continues its producer's sequence. A new epoch starts at sequence 0.
 fn check_sequence(
     entry: &ProducerEntry,
     header: &BatchHeader,
@@ -523,20 +549,25 @@ fn check_sequence(
     let got = header.base_sequence;
     let last = entry.last_sequence();
     let is_known = entry.epoch != ProducerEpoch::NONE;
+
     let in_order = if header.producer_epoch != entry.epoch {
         // A producer without state may continue at any sequence, except with a transactional batch under
         // transaction version 2 (KIP-890).
         let must_begin = is_known || (transaction_version >= 2 && header.attributes.is_transactional());
         got == 0 || !must_begin
     } else {
+        // Sequences wrap around to 0 after `i32::MAX`.
         (last == i32::MAX && got == 0) || last.checked_add(1) == Some(got)
     };
+
     if in_order || has_bug(Bug::WriteDuplicates) {
         return Ok(());
     }
     Err(AppendError::OutOfOrderSequence { producer_id: header.producer_id, last, got })
 }
 
+/// Validates a transaction marker, and applies it to its producer's `entry`. Returns the transaction that it
+/// ends, or `None` if the producer has no open one in this log.
 fn complete(
     entry: &mut ProducerEntry,
     header: &BatchHeader,
@@ -544,6 +575,7 @@ fn complete(
     validation: SequenceValidation,
 ) -> Result<Option<CompletedTransaction>, AppendError> {
     let producer_id = header.producer_id;
+
     if let SequenceValidation::Enforce { transaction_version, .. } = validation {
         check_marker_epoch(entry, header, transaction_version)?;
         if marker.coordinator_epoch < entry.coordinator_epoch {
@@ -552,12 +584,14 @@ fn complete(
             return Err(AppendError::CoordinatorFenced { producer_id, current, got });
         }
     }
+
     let completed = entry.transaction_first_offset.take().map(|first_offset| CompletedTransaction {
         producer_id,
         first_offset,
         last_offset: header.base_offset,
         is_aborted: marker.result == TransactionResult::Abort,
     });
+
     entry.set_epoch(header.producer_epoch);
     entry.coordinator_epoch = marker.coordinator_epoch;
     entry.last_timestamp = header.max_timestamp;
@@ -574,6 +608,7 @@ fn check_marker_epoch(
     if transaction_version < 2 {
         return if got < current { Err(invalid_epoch(entry, header)) } else { Ok(()) };
     }
+
     // Each transaction has its own epoch, which its marker bumps. An equal epoch is accepted as a retry if no
     // transaction is open, and at the maximum epoch, which cannot be bumped.
     let is_retry = got == current && (entry.transaction_first_offset.is_none() || got.0 == i16::MAX);

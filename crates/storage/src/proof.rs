@@ -19,8 +19,9 @@ pub struct DeletedPrefix {
 }
 
 impl DeletedPrefix {
-    /// Checks an order to delete the records below `end`: DeleteRecords, the retention of remote segments,
-    /// a mirror's source or a coordinator. Only the leader takes one, and only for committed records.
+    /// Checks an order to delete the records below `end`. Such an order comes from DeleteRecords, the
+    /// retention of remote segments, a mirror's source or a coordinator. Only the leader accepts one, and
+    /// only for committed records.
     #[must_use]
     pub fn by_order(role: Role, end: Offset, high_watermark: Offset) -> Option<Self> {
         let is_committed = (Offset::ZERO..=high_watermark).contains(&end);

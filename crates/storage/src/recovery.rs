@@ -24,9 +24,13 @@ pub fn unsynced_size(disk: &dyn Disk, dir: &Path, recovery_point: Offset) -> Res
     let logs = names.filter(|name| name.kind == FileKind::Log && name.state == FileState::Live);
     let mut logs: Vec<FileName> = logs.collect();
     logs.sort_unstable();
+
+    // The scan starts at the segment that contains the recovery point. After a truncation, records below the
+    // checkpointed recovery point may be unsynced too.
     let truncated_at = entries.iter().filter_map(|entry| parse_truncation_marker(&entry.name)).min();
     let from = truncated_at.map_or(recovery_point, |offset| offset.min(recovery_point));
     let first = logs.partition_point(|name| name.offset <= from).saturating_sub(1);
+
     let mut size = 0;
     for name in &logs[first..] {
         size += disk.stat(&name.in_dir(dir))?.map_or(0, |stat| stat.size);
@@ -128,12 +132,14 @@ impl fmt::Display for RecoveryReport {
                 f.write_str(", below the recovery point")?;
             }
         }
+
         if self.bytes_replayed > 0 {
             write!(f, ", {} bytes replayed from the journal", self.bytes_replayed)?;
         }
         if let Some(corruption) = &self.corruption {
             write!(f, ", corruption truncated: {}", OpenError::Corrupt(Box::new(corruption.clone())))?;
         }
+
         for (count, what) in [
             (self.corrupt_range_count, "corrupt ranges kept"),
             (self.indexes_rebuilt, "indexes rebuilt"),
@@ -143,6 +149,7 @@ impl fmt::Display for RecoveryReport {
                 write!(f, ", {count} {what}")?;
             }
         }
+
         if self.epochs_rebuilt {
             f.write_str(", leader epochs rebuilt")?;
         }

@@ -54,6 +54,9 @@ pub(crate) fn splice(
     let temporary = with_suffix(path, TEMPORARY_SUFFIX);
     write_spliced(disk, path, &temporary, ranges, staged)
         .inspect_err(|_| drop(disk.remove_file(&temporary)))?;
+
+    // The seal and the indexes describe the old file. Their removal must be durable before the new file takes
+    // its name.
     let dir = path.parent().unwrap_or(Path::new("."));
     if let Some(name) = path.file_name().and_then(|name| FileName::parse(name.to_str()?)) {
         unseal_closed_log(disk, dir, name.offset)?;
@@ -68,6 +71,7 @@ pub(crate) fn splice(
     disk.sync_dir(dir)
 }
 
+/// Writes the repaired form of the segment at `path` to the new file `to`, and syncs it.
 fn write_spliced(
     disk: &dyn Disk,
     path: &Path,
@@ -78,6 +82,7 @@ fn write_spliced(
     let original = disk.open(path, OpenMode::ReadOnly)?;
     let size = original.len()?;
     let mut repaired = Copy::begin(disk, to)?;
+
     let mut from = 0;
     for range in ranges {
         repaired.copy_from(&original, from, range.from)?;
@@ -87,6 +92,8 @@ fn write_spliced(
             repaired.copy_from(&original, range.from, range.to)?;
             repaired.file.write_at(&[IoSlice::new(&range.epoch.0.to_be_bytes())], position)?;
         } else {
+            // Write the batches that replace the range. A placeholder covers each run of offsets that none of
+            // them has, with the leader epoch of the batch before it.
             let mut next = range.offset;
             let mut epoch = range.epoch;
 
@@ -107,8 +114,10 @@ fn write_spliced(
             }
             repaired.write(&placeholder(next..range.resumes_at.unwrap_or(next), epoch))?;
         }
+
         from = range.to;
     }
+
     repaired.copy_from(&original, from, size)?;
     repaired.file.sync_data()
 }
@@ -149,6 +158,7 @@ pub(crate) fn placeholder(lost: Range<Offset>, epoch: LeaderEpoch) -> Vec<u8> {
     if count == 0 {
         return Vec::new();
     }
+
     let header = BatchHeader {
         base_offset: lost.start,
         size_bytes: 0,

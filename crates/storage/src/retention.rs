@@ -58,18 +58,22 @@ impl Rules {
         segment: &Candidate,
         largest_timestamp: impl FnOnce() -> Result<Timestamp, E>,
     ) -> Result<Option<RetentionReason>, E> {
+        // Deleting an empty active segment would only replace it by another one.
         if (segment.is_active && segment.size == 0) || segment.end_offset > self.high_watermark {
             return Ok(None);
         }
+
         if !segment.is_active && segment.end_offset <= self.log_start_offset {
             return Ok(Some(RetentionReason::LogStartOffset));
         }
+
         if !self.deletes_by_age_and_size {
             return Ok(None);
         }
         if self.retention_bytes.is_some_and(|retention_bytes| segment.later_size >= retention_bytes) {
             return Ok(Some(RetentionReason::Size));
         }
+
         let Some(retention_ms) = self.retention_ms else { return Ok(None) };
         let Some(now) = self.now else { return Ok(None) };
         let age_ms = now.0.saturating_sub(largest_timestamp()?.0);

@@ -139,6 +139,8 @@ impl Segment {
         if self.indexes.is_some() {
             return Ok(true);
         }
+
+        // Only the first and the last entry of each index are read and checked.
         let relative_end = end_offset.0.saturating_sub(self.base_offset.0);
         let is_inside = |relative: u32| i64::from(relative) < relative_end;
         let offsets = read_index(disk, &self.path(dir, FileKind::OffsetIndex), |_, last: &OffsetEntry| {
@@ -151,6 +153,7 @@ impl Segment {
                     && first.timestamp <= last.timestamp
             })?;
         let (Some(offsets), Some(times)) = (offsets, times) else { return Ok(false) };
+
         // A segment of this size from another process normally has an offset index entry, and every segment
         // with a timestamp has a time index entry.
         let lacks_entries =
@@ -158,6 +161,7 @@ impl Segment {
         if lacks_entries || (times.len() == 0 && self.size > 0) {
             return Ok(false);
         }
+
         let last = times.last();
         self.max_timestamp.get_or_insert(MaxTimestamp {
             timestamp: last.map_or(Timestamp::NONE, |last| last.timestamp),
@@ -228,6 +232,7 @@ impl Segment {
         if self.max_timestamp.is_none_or(|max| timestamp > max.timestamp) {
             self.max_timestamp = Some(MaxTimestamp { timestamp, offset });
         }
+
         if self.bytes_since_index_entry > index_interval_bytes {
             let relative_offset = relative_to(self.base_offset, offset);
             let indexes = self.indexes.as_mut().expect("the indexes of a growing segment are open");
@@ -303,6 +308,9 @@ impl Segment {
     /// Releases the file, and the indexes if they are fully written.
     pub(crate) fn release(&mut self) {
         self.file = None;
+
+        // The indexes stay in memory while the time index lacks the largest timestamp, because opening them
+        // reads that timestamp from the last entry.
         let max = self.max_timestamp.map_or(Timestamp::NONE, |max| max.timestamp);
         let is_written = |open: &Indexes| {
             let last = open.times.last().map_or(Timestamp::NONE, |last| last.timestamp);
@@ -311,6 +319,7 @@ impl Segment {
         if self.indexes.as_deref().is_some_and(is_written) {
             self.indexes = None;
         }
+
         self.transactions.release();
     }
 
@@ -380,6 +389,7 @@ fn read_index<E: IndexEntry>(
         Err(error) if error.is_not_found() => return Ok(None),
         Err(error) => return Err(error),
     };
+
     let size = file.len()?;
     let Ok(count) = u32::try_from(size / E::SIZE as u64) else { return Ok(None) };
     if size % E::SIZE as u64 != 0 {
@@ -388,6 +398,7 @@ fn read_index<E: IndexEntry>(
     if count == 0 {
         return Ok(Some(SparseIndex::default()));
     }
+
     let mut bytes = [0; 16];
     let mut entry = |index: u32| {
         read_exact_at(&*file, &mut bytes[..E::SIZE], u64::from(index) * E::SIZE as u64)?;

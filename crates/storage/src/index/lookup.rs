@@ -19,8 +19,11 @@ const BLOCK_SIZE: usize = BLOCK_ENTRIES as usize * OffsetEntry::SIZE;
 #[derive(Debug)]
 pub(crate) struct IndexBlock {
     file: CachedFile,
+    /// Base offset of the segment that the index belongs to.
     segment: Offset,
+    /// Index of the block in the file.
     number: u32,
+    /// Number of valid bytes, which is a multiple of the entry size.
     size: usize,
     bytes: Box<[u8; BLOCK_SIZE]>,
 }
@@ -70,28 +73,38 @@ pub(crate) fn neighbors(
     (disk, dir, segment): (&dyn Disk, &Path, Offset),
     access: Access,
 ) -> Result<Neighbors, ReadFault> {
+    // The entries in memory are the newest. If the key is at or above the first of them, the file is not
+    // read.
     let tail = index.tail();
     if index.written() == 0 || tail.first().is_some_and(|first| key.is_at_or_above(first)) {
         let at = tail.partition_point(|entry| key.is_at_or_above(entry));
         let floor = at.checked_sub(1).map(|at| tail[at]);
         return Ok(Neighbors { floor, next: tail.get(at).copied() });
     }
+
     let written = index.written();
     let last = index.last_written.map_or(0, |last| key.of(&last));
     let mut low = 0;
     let mut high = (written - 1) / BLOCK_ENTRIES;
+
     // Entries are usually spread evenly, so interpolation tends to hit the right block.
     let share = u64::from(key.target().min(last)) * u64::from(written) / (u64::from(last) + 1);
     let mut number = ((share / u64::from(BLOCK_ENTRIES)) as u32).min(high);
+
+    // The search narrows the blocks to `low..=high`. A neighbor of the key may be in a block that has been
+    // excluded, so the nearest entry on each side is remembered.
     let mut floor_before = None;
     let mut next_after = tail.first().copied();
+
     loop {
         let entries = read_block(block, (disk, dir, segment), number, written, access)?;
         let at = entries.partition_point(|entry| key.is_at_or_above(entry));
         if at == 0 && number > low {
+            // The whole block is above the key.
             next_after = entries.first();
             high = number - 1;
         } else if at == entries.len() && number < high {
+            // The whole block is at or below the key.
             floor_before = entries.last();
             low = number + 1;
         } else {
@@ -99,6 +112,7 @@ pub(crate) fn neighbors(
             let next = if at < entries.len() { Some(entries.get(at)) } else { next_after };
             return Ok(Neighbors { floor, next });
         }
+
         // Try the adjacent block next, because the estimate was close.
         number = number.clamp(low, high);
     }
@@ -135,6 +149,8 @@ impl Entries<'_> {
     }
 }
 
+/// Returns the entries of block `number` of an index file that has `written` entries. Reads the block into
+/// the cache `block`, unless that has it already.
 fn read_block<'a>(
     block: &'a mut Option<IndexBlock>,
     (disk, dir, segment): (&dyn Disk, &Path, Offset),
@@ -144,8 +160,11 @@ fn read_block<'a>(
 ) -> Result<Entries<'a>, ReadFault> {
     let count = (written - number * BLOCK_ENTRIES).min(BLOCK_ENTRIES);
     let size = count as usize * OffsetEntry::SIZE;
+
+    // The last block grows with the index, so a cached copy of it may be too short.
     let held = block.as_ref().filter(|held| held.segment == segment);
     if held.is_none_or(|held| held.number != number || held.size < size) {
+        // Reuse the cache's buffer and its file, if that belongs to this segment and is still open.
         let held = block.take().filter(|held| held.segment == segment);
         let (file, mut read) = match held.and_then(|held| Some((held.file.get()?, held))) {
             Some(open) => open,
@@ -157,6 +176,7 @@ fn read_block<'a>(
                 (file, IndexBlock { file: cached, segment, number, size: 0, bytes })
             }
         };
+
         read.number = number;
         read.size = 0;
         let position = u64::from(number) * BLOCK_SIZE as u64;
@@ -166,6 +186,7 @@ fn read_block<'a>(
         read.size = got / OffsetEntry::SIZE * OffsetEntry::SIZE;
         *block = Some(read);
     }
+
     let held = block.as_ref().expect("read above");
     Ok(Entries(&held.bytes[..held.size.min(size)]))
 }

@@ -74,6 +74,7 @@ pub fn entries(
         if version != VERSION {
             return Err(TransactionIndexError::Version { index, version });
         }
+
         let field = |at: usize| i64::from_be_bytes(bytes[at..at + 8].try_into().expect("8 bytes"));
         let entry = AbortedTransactionEntry {
             producer_id: ProducerId(field(2)),
@@ -81,6 +82,7 @@ pub fn entries(
             last_offset: Offset(field(18)),
             last_stable_offset: Offset(field(26)),
         };
+
         let ascends = entries.last().is_none_or(|last| entry.last_offset > last.last_offset);
         if !ascends || entry.last_offset < base_offset || entry.first_offset >= entry.last_offset {
             return Err(TransactionIndexError::Order { index });
@@ -175,11 +177,13 @@ impl TransactionIndex {
         if self.written == entries.len() {
             return Ok(());
         }
+
         let mode = if self.written == 0 { OpenMode::Truncate } else { OpenMode::Existing };
         let file = disk.open(path, mode)?;
         let mut bytes = Vec::with_capacity((entries.len() - self.written) * ENTRY_SIZE);
         entries[self.written..].iter().for_each(|entry| entry.encode(&mut bytes));
         file.write_at(&[IoSlice::new(&bytes)], (self.written * ENTRY_SIZE) as u64)?;
+
         self.written = entries.len();
         self.has_file = true;
         Ok(())

@@ -87,13 +87,19 @@ pub(crate) fn encode_batches(states: &ProducerStates, batch_count: usize) -> Vec
         offset_delta: 0,
         timestamp: Timestamp::NONE,
     }];
+
+    // The CRC and the count are left as zeros, and are filled in at the end.
     let mut bytes = Vec::with_capacity(ENTRIES_OFFSET + 4 + states.len() * ENTRY_SIZE);
     bytes.extend_from_slice(&VERSION.to_be_bytes());
     bytes.extend_from_slice(&[0; 8]);
+
     for (producer_id, entry) in states.entries() {
         let batches = if entry.batches().is_empty() { NO_BATCH } else { entry.batches() };
         for (index, batch) in batches.iter().enumerate().skip(batches.len().saturating_sub(batch_count)) {
-            let transaction = entry.transaction_first_offset.filter(|_| index + 1 == batches.len());
+            // Only a producer's last entry has its open transaction.
+            let is_last = index + 1 == batches.len();
+            let transaction = if is_last { entry.transaction_first_offset } else { None };
+
             bytes.extend_from_slice(&producer_id.0.to_be_bytes());
             bytes.extend_from_slice(&entry.epoch.0.to_be_bytes());
             bytes.extend_from_slice(&batch.last_sequence.to_be_bytes());
@@ -105,9 +111,11 @@ pub(crate) fn encode_batches(states: &ProducerStates, batch_count: usize) -> Vec
             bytes.extend_from_slice(&transaction.unwrap_or(Offset::UNKNOWN).0.to_be_bytes());
         }
     }
+
     let count = (bytes.len() - ENTRIES_OFFSET - 4) / ENTRY_SIZE;
     let count = i32::try_from(count).expect("fewer than 2^31 entries");
     bytes[ENTRIES_OFFSET..][..4].copy_from_slice(&count.to_be_bytes());
+
     let crc = crc32c(&bytes[ENTRIES_OFFSET..]);
     bytes[2..ENTRIES_OFFSET].copy_from_slice(&crc.to_be_bytes());
     bytes
@@ -123,17 +131,20 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<SnapshotEntry>, SnapshotError> {
     if version != VERSION {
         return Err(SnapshotError::Version(version));
     }
+
     let (stored, covered) = rest.split_first_chunk().ok_or(incomplete.clone())?;
     let stored = u32::from_be_bytes(*stored);
     let computed = crc32c(covered);
     if stored != computed {
         return Err(SnapshotError::Crc { stored, computed });
     }
+
     let (count, entries) = covered.split_first_chunk().ok_or(incomplete)?;
     let count = i32::from_be_bytes(*count);
     if usize::try_from(count).ok().and_then(|count| count.checked_mul(ENTRY_SIZE)) != Some(entries.len()) {
         return Err(SnapshotError::Count { count, size: entries.len() });
     }
+
     Ok(entries.as_chunks::<ENTRY_SIZE>().0.iter().map(decode_entry).collect())
 }
 
@@ -146,6 +157,7 @@ fn decode_entry(bytes: &[u8; ENTRY_SIZE]) -> SnapshotEntry {
         let negative = field[0] & 0x80 != 0;
         field.iter().fold(if negative { -1 } else { 0 }, |value: i64, byte| (value << 8) | i64::from(*byte))
     };
+
     SnapshotEntry {
         producer_id: ProducerId(take(8)),
         epoch: ProducerEpoch(take(2) as i16),
@@ -166,6 +178,7 @@ pub(crate) fn producers(entries: &[SnapshotEntry]) -> Vec<(ProducerId, ProducerE
         entry.coordinator_epoch = last.coordinator_epoch;
         entry.last_timestamp = last.timestamp;
         entry.transaction_first_offset = last.transaction_first_offset;
+
         for &SnapshotEntry { last_sequence, last_offset, offset_delta, timestamp, .. } in entries {
             if last_offset >= Offset::ZERO {
                 entry.push(BatchMetadata { last_sequence, last_offset, offset_delta, timestamp });
@@ -173,5 +186,6 @@ pub(crate) fn producers(entries: &[SnapshotEntry]) -> Vec<(ProducerId, ProducerE
         }
         (last.producer_id, entry)
     };
+
     entries.chunk_by(|a, b| (a.producer_id, a.epoch) == (b.producer_id, b.epoch)).map(producer).collect()
 }

@@ -55,6 +55,8 @@ impl DamagedBatch {
         file.read_at(&mut field, u64::from(rest.start) + LENGTH_OFFSET as u64)?;
         let declared = u32::from_be_bytes(field);
 
+        // Try the length field as it is, then the distance to the next batch, and then each length that
+        // differs from the field in one bit.
         let likely = (likely_end - rest.start).saturating_sub(LOG_OVERHEAD as u32);
         let guesses =
             (0..u32::BITS).map(|bit| declared ^ (1 << bit)).filter(|length| *length <= GUESSED_LENGTH_MAX);

@@ -3,6 +3,7 @@
 //! Source: Kafka `LogLoader.removeTempFilesAndCollectSwapFiles`, `LogLoader.load`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::Path;
 
 use ottla_protocol::collect::CollectTree;
@@ -37,11 +38,13 @@ pub(crate) fn clean_up_dir(
 
     let mut names: BTreeSet<FileName> = files.filter_map(|entry| FileName::parse(&entry.name)).collect_set();
     let before = names.len();
+
     // Unfinished compaction has changed nothing yet. A split writes all its parts as `.cleaned` and then
     // renames them from last to first, so `.swap` files at or after a `.cleaned` one belong to an unfinished
     // split.
     let unfinished =
         names.iter().filter(|name| name.state == FileState::Cleaned).map(|name| name.offset).min();
+
     let remove = |names: &mut BTreeSet<FileName>, is_useless: &dyn Fn(&FileName) -> bool| {
         let useless: Vec<_> = names.iter().filter(|name| is_useless(name)).copied().collect();
         for name in useless {
@@ -50,26 +53,29 @@ pub(crate) fn clean_up_dir(
         }
         Ok::<_, StorageError>(())
     };
+
     // The `.swap` files go first: after a crash in between, they would pass for a finished split.
     remove(&mut names, &|name| {
         name.state == FileState::Swap && unfinished.is_some_and(|offset| name.offset >= offset)
     })?;
     remove(&mut names, &|name| matches!(name.state, FileState::Deleted | FileState::Cleaned))?;
-    if let Some((from, to)) = swapped_range(disk, dir, &names)? {
+
+    // A `.swap` segment that is left is complete. Finish its swap: first remove the segments that it
+    // replaces, and then give it its live name.
+    if let Some(offsets) = swapped_range(disk, dir, &names)? {
         // The cleaner leaves a corrupt log alone, so a swap with this marker is that of a recopy.
-        if disk.exists(&CorruptionMarker { segment: from, is_unreplayed: true }.in_dir(dir))? {
+        if disk.exists(&CorruptionMarker { segment: offsets.start, is_unreplayed: true }.in_dir(dir))? {
             let segments =
                 names.iter().filter(|name| name.state == FileState::Live && name.kind == FileKind::Log);
-            for name in segments.filter(|name| (from..to).contains(&name.offset)) {
+            for name in segments.filter(|name| offsets.contains(&name.offset)) {
                 keep_replaced(disk, &name.in_dir(dir))?;
             }
         }
 
-        // Remove the segments that the swap replaces.
         remove(&mut names, &|name| {
             name.state == FileState::Live
                 && FileKind::OF_SEGMENT.contains(&name.kind)
-                && (from..to).contains(&name.offset)
+                && offsets.contains(&name.offset)
         })?;
     }
     let swapped: Vec<_> = names.iter().filter(|name| name.state == FileState::Swap).copied().collect();
@@ -79,10 +85,12 @@ pub(crate) fn clean_up_dir(
         names.remove(&name);
         names.insert(live);
     }
+
     // Remove index files without a segment.
     let logs: BTreeSet<Offset> =
         names.iter().filter(|name| name.kind == FileKind::Log).map(|name| name.offset).collect_set();
     remove(&mut names, &|name| name.kind != FileKind::ProducerSnapshot && !logs.contains(&name.offset))?;
+
     let mut files = SegmentFiles { removed: before - names.len(), ..SegmentFiles::default() };
     for name in names {
         if name.kind == FileKind::ProducerSnapshot {
@@ -91,6 +99,7 @@ pub(crate) fn clean_up_dir(
             files.segments.entry(name.offset).or_default().insert(name.kind);
         }
     }
+
     remove_stray_snapshots(disk, dir, &mut files)?;
     Ok(files)
 }
@@ -117,12 +126,12 @@ fn swapped_range(
     disk: &dyn Disk,
     dir: &Path,
     names: &BTreeSet<FileName>,
-) -> Result<Option<(Offset, Offset)>, StorageError> {
-    let mut range: Option<(Offset, Offset)> = None;
+) -> Result<Option<Range<Offset>>, StorageError> {
+    let mut range: Option<Range<Offset>> = None;
     for name in names.iter().filter(|name| name.state == FileState::Swap && name.kind == FileKind::Log) {
         let end = end_offset(disk, &name.in_dir(dir), name.offset)?;
-        let (from, to) = range.unwrap_or((name.offset, end));
-        range = Some((from.min(name.offset), to.max(end)));
+        let so_far = range.unwrap_or(name.offset..end);
+        range = Some(so_far.start.min(name.offset)..so_far.end.max(end));
     }
     Ok(range)
 }
@@ -133,6 +142,7 @@ pub(crate) fn end_offset(disk: &dyn Disk, path: &Path, base_offset: Offset) -> R
     let size = u32::try_from(file.len()?).unwrap_or(u32::MAX);
     let mut buffer = vec![0; CHUNK_SIZE];
     let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);
+
     let mut position = 0;
     let mut end = base_offset;
     while position < size {
@@ -153,6 +163,7 @@ fn remove_stray_snapshots(disk: &dyn Disk, dir: &Path, files: &mut SegmentFiles)
         .filter(|offset| !files.segments.contains_key(offset) && Some(**offset) != newest)
         .copied()
         .collect();
+
     for offset in strays {
         disk.remove_file(&FileName::live(offset, FileKind::ProducerSnapshot).in_dir(dir))?;
         files.snapshots.remove(&offset);

@@ -30,6 +30,14 @@ pub(crate) struct NextValidBatch {
     pub base_offset: Offset,
 }
 
+/// The offset and the extent of a batch that counts as valid.
+#[derive(Clone, Copy)]
+struct ValidBatch {
+    base_offset: Offset,
+    /// Position of the first byte after the batch.
+    end: u32,
+}
+
 /// The extent of the invalid bytes that begin with an invalid batch.
 pub(crate) struct Damage {
     /// The invalid batch, unless it is incomplete or its header is destroyed.
@@ -40,6 +48,7 @@ pub(crate) struct Damage {
 /// A search for valid batches in the rest of a segment.
 pub(crate) struct Search<'a> {
     pub file: &'a Arc<dyn DiskFile>,
+    /// Base offset of the segment.
     pub segment: Offset,
     /// Size of the file in bytes.
     pub size: u32,
@@ -58,6 +67,8 @@ impl Search<'_> {
         let reaches_beyond = header.is_some_and(|header| self.reaches_beyond(self.from, &header));
         let found = self.try_each_position(self.from + 1, reaches_beyond)?;
 
+        // Find the real size of the invalid batch, because its length field may be the damage. If no size
+        // makes the CRC match, the declared one is used.
         let rest = self.from..self.size;
         let likely_end = found.map_or(self.size, |found| found.position);
         let batch = match (DamagedBatch::with_valid_crc(self.file, &rest, likely_end)?, header) {
@@ -65,7 +76,8 @@ impl Search<'_> {
             (batch, _) => batch,
         };
 
-        // `found` may be a batch that a producer has sent as a value, so it is the last resort.
+        // `found` may be a batch that a producer has sent as a value, so it is the last resort. If the
+        // invalid batch's size is known, the search continues after that batch instead.
         let next_valid = match &batch {
             Some(batch) => self.follow_lengths(batch.end())?,
             None if reaches_beyond && self.may_be_torn => None,
@@ -100,13 +112,17 @@ impl Search<'_> {
             return Ok(false);
         }
 
+        // There is a sector of zeros, but a record may contain zeros too. If the damage is exactly one batch,
+        // its CRC can show that the zeros are its own.
         let Some(batch) = damage.batch.as_ref().filter(|batch| batch.end() == end) else { return Ok(true) };
         if batch.has_valid_crc() {
             return Ok(false);
         }
 
-        // A power loss tears last batches far more often than others, so one of them would sooner pass for a
-        // flipped bit. And its truncation discards no valid batch.
+        // A wrong CRC that one flipped bit explains suggests corruption, but a lost sector can look like that
+        // by chance. A power loss tears the last batch far more often than others, so that chance matters
+        // most there. And truncating the last batch discards no valid one. So it always counts as a lost
+        // write.
         Ok(damage.next_valid.is_none() || !batch.has_only_flipped_bit())
     }
 
@@ -116,12 +132,14 @@ impl Search<'_> {
     pub(crate) fn has_hole_before(&self, end: u32) -> Result<bool, StorageError> {
         // A batch begins with the leading zeros of its base offset, so only a longer run is a hole.
         let hole_at_start_min = (self.expected.0.leading_zeros() as usize / 8 + 1).min(size_of::<Offset>());
+
         let mut start = u64::from(self.from);
         let mut sector = [0; SECTOR as usize];
         while start < u64::from(end) {
             let sector_end = (start / SECTOR + 1) * SECTOR;
             let part = &mut sector[..(sector_end - start) as usize];
             let held = self.file.read_at(part, start)?;
+
             let least = if start % SECTOR == 0 { 1 } else { hole_at_start_min };
             if held >= least && part[..held].iter().all(|byte| *byte == 0) {
                 return Ok(true);
@@ -169,15 +187,19 @@ impl Search<'_> {
         reaches_beyond: bool,
     ) -> Result<Option<NextValidBatch>, StorageError> {
         let left = self.size - self.from;
+
         // Batch headers forged inside records could otherwise force a CRC over the rest of the file at every
         // byte.
         let mut crc_budget = 4 * u64::from(left) + (1 << 20);
+
         let mut chunk = vec![0; CHUNK_SIZE];
         while u64::from(at) + RECORD_BATCH_OVERHEAD as u64 <= u64::from(self.size) {
             let held = self.file.read_at(&mut chunk, u64::from(at))?;
             if held < RECORD_BATCH_OVERHEAD {
                 break;
             }
+
+            // Only positions with a whole header in the chunk are tried. The next chunk starts after them.
             let starts = held - RECORD_BATCH_OVERHEAD + 1;
             for start in 0..starts {
                 if !self.is_candidate(&chunk[start..held], at + start as u32) {
@@ -197,37 +219,39 @@ impl Search<'_> {
         if bytes[MAGIC_OFFSET] != MAGIC_V2 as u8 || bytes[ATTRIBUTES_OFFSET] != 0 {
             return false;
         }
+
         let length = i32::from_be_bytes(bytes[LENGTH_OFFSET..LOG_OVERHEAD].try_into().expect("4 bytes"));
         let end = i64::from(position) + LOG_OVERHEAD as i64 + i64::from(length);
         if length < (RECORD_BATCH_OVERHEAD - LOG_OVERHEAD) as i32 || end > i64::from(self.size) {
             return false;
         }
+
         let base_offset = Offset(i64::from_be_bytes(bytes[..8].try_into().expect("8 bytes")));
         base_offset >= self.expected && is_in_range(self.segment, base_offset)
     }
 
+    /// Returns the batch at `position` if it is valid, and meets the condition of
+    /// [`Self::try_each_position`].
     fn check(
         &self,
         position: u32,
         reaches_beyond: bool,
         crc_budget: &mut u64,
     ) -> Result<Option<NextValidBatch>, StorageError> {
-        let Some((base_offset, end)) = self.valid_batch(position, crc_budget)? else { return Ok(None) };
-        let next_valid = NextValidBatch { position, base_offset };
-        if !reaches_beyond || end == self.size {
+        let Some(batch) = self.valid_batch(position, crc_budget)? else { return Ok(None) };
+        let next_valid = NextValidBatch { position, base_offset: batch.base_offset };
+        if !reaches_beyond || batch.end == self.size {
             return Ok(Some(next_valid));
         }
-        let next = self.valid_batch(end, crc_budget)?;
-        Ok(next.is_some_and(|(next, _)| next > base_offset).then_some(next_valid))
+
+        let following = self.valid_batch(batch.end, crc_budget)?;
+        Ok(following.is_some_and(|following| following.base_offset > batch.base_offset).then_some(next_valid))
     }
 
-    /// Returns the base offset and end position of the batch at `position` if it is valid. Once the budget is
-    /// spent, every candidate counts as valid, because failing to open is safer than truncating good data.
-    fn valid_batch(
-        &self,
-        position: u32,
-        crc_budget: &mut u64,
-    ) -> Result<Option<(Offset, u32)>, StorageError> {
+    /// Returns the batch at `position` if it is valid. `crc_budget` is the number of bytes whose CRC may
+    /// still be computed. Once it is spent, every candidate counts as valid, because failing to open is safer
+    /// than truncating good data.
+    fn valid_batch(&self, position: u32, crc_budget: &mut u64) -> Result<Option<ValidBatch>, StorageError> {
         let mut head = [0; RECORD_BATCH_OVERHEAD];
         let held = self.file.read_at(&mut head, u64::from(position))?;
         if held < HEADER_SIZE_UP_TO_MAGIC {
@@ -238,9 +262,11 @@ impl Search<'_> {
         if end > u64::from(self.size) {
             return Ok(None);
         }
-        let found = Some((header.base_offset, end as u32));
+
+        let found = Some(ValidBatch { base_offset: header.base_offset, end: end as u32 });
         let Some(rest) = crc_budget.checked_sub(header.size_bytes as u64) else { return Ok(found) };
         *crc_budget = rest;
+
         let mut bytes = vec![0; header.size_bytes];
         let held = self.file.read_at(&mut bytes, u64::from(position))?;
         let batch = BatchView::first_of(&bytes[..held]);
