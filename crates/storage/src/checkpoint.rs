@@ -118,6 +118,9 @@ fn format_entries<T>(
     format!("0\n{count}\n{lines}")
 }
 
+/// Parses a checkpoint file. `entry` converts the fields of one line, or returns `None` if they are invalid;
+/// `expected` describes a valid line for that error. Empty content has no entries, and blank lines are
+/// skipped.
 fn parse<T>(
     bytes: &[u8],
     expected: &'static str,
@@ -126,12 +129,15 @@ fn parse<T>(
     let malformed = |line, expected| CheckpointError::Malformed { line, expected };
     let text = std::str::from_utf8(bytes).map_err(|_| malformed(1, "text"))?;
     let mut lines = text.lines().enumerate();
+
     let Some((_, version)) = lines.next() else { return Ok(Vec::new()) };
     if number::<i32>(version.trim()) != Some(0) {
         return Err(malformed(1, "version 0"));
     }
+
     let count: usize =
         lines.next().and_then(|(_, count)| number(count.trim())).ok_or(malformed(2, "a count"))?;
+
     // Do not preallocate from `count`: it may be corrupt.
     let mut entries = Vec::new();
     for (index, line) in lines {
@@ -139,11 +145,13 @@ fn parse<T>(
         if fields.is_empty() {
             continue;
         }
+
         if entries.len() == count {
             return Err(malformed(index + 1, "the end, by the count in line 2"));
         }
         entries.push(entry(&fields).ok_or(malformed(index + 1, expected))?);
     }
+
     if entries.len() != count {
         return Err(malformed(2, "the count of lines that follow"));
     }

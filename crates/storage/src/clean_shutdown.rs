@@ -29,6 +29,9 @@ pub fn take(disk: &dyn Disk, log_dir: &Path) -> Result<Option<CleanShutdown>, St
         Err(error) if error.is_corruption() => None,
         Err(error) => return Err(error),
     };
+
+    // The removal must be durable before any log changes. Otherwise a crash could bring the marker back, and
+    // the next start would take that crash for a clean shutdown.
     disk.remove_file(&path)?;
     disk.sync_dir(log_dir)?;
     Ok(Some(CleanShutdown { broker_epoch }))

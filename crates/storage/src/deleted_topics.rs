@@ -1,7 +1,8 @@
 //! The ids of the topics whose deletion a node has read in the committed metadata log.
 //!
-//! A snapshot of the metadata only lacks a deleted topic, as it lacks one that a restored backup has never
-//! had. This file is the evidence on which the remote segments of a topic are deleted
+//! A snapshot of the metadata does not record deletions: it merely lacks the topic. But metadata that was
+//! restored from a backup also lacks every topic that is newer than the backup. So a missing topic proves
+//! nothing, and this file is the evidence on which the remote segments of a topic are deleted
 //! (docs/design/recovery.md#evidence).
 
 use std::path::Path;
@@ -32,6 +33,7 @@ pub fn add(disk: &dyn Disk, dir: &Path, added: &[TopicId]) -> Result<(), Storage
     if ids.len() == count {
         return Ok(());
     }
+
     let lines: Vec<_> =
         ids[ids.len().saturating_sub(COUNT_MAX)..].iter().map(|id| format!("{id}\n")).collect();
     replace_file(disk, &dir.join(DELETED_TOPICS), lines.concat().as_bytes())

@@ -70,10 +70,13 @@ pub fn dump(
         let epochs = read_epochs(disk, path)?.unwrap_or_default();
         return Ok(visit_all(epochs.into_iter().map(DumpItem::Epoch), visit));
     }
+
+    // A snapshot of the metadata log consists of batches, as a segment does.
     if name.ends_with(CHECKPOINT_SUFFIX) {
         let start = SnapshotName::parse(name).map_or(DumpItem::Bootstrap, DumpItem::Snapshot);
         return log_file::dump(disk, path, &start, options, visit);
     }
+
     let Some(file) = FileName::parse(name) else { return Err(DumpError::UnknownFile(name.to_owned())) };
     match file.kind {
         FileKind::Log => log_file::dump(disk, path, &DumpItem::LogStart(file.offset), options, visit),
@@ -120,14 +123,18 @@ fn dump_offset_index(
     let bytes = content(disk, path)?;
     let mut problems = uneven(bytes.len(), 8);
     let batches = log_file::Headers::open(disk, &log_path(path, file))?;
+
     let mut last = None;
     for entry in offset::entries(&bytes) {
         if last.is_some_and(|last| last >= entry.relative_offset) {
             // An index that is being written, or was when the process died, ends with zeros.
-            problems.extend((entry.relative_offset != 0).then(|| "offsets do not ascend".to_owned()));
+            if entry.relative_offset != 0 {
+                problems.push("offsets do not ascend".to_owned());
+            }
             break;
         }
         last = Some(entry.relative_offset);
+
         let offset = file.offset.plus(i64::from(entry.relative_offset));
         match batches.at(entry.position)? {
             Some(header) if header.last_offset() == offset => {}
@@ -138,6 +145,7 @@ fn dump_offset_index(
                 problems.push(format!("no batch at position {} of index offset {offset}", entry.position))
             }
         }
+
         if !options.verify_only
             && visit(&DumpItem::OffsetEntry { offset, position: entry.position }).is_break()
         {
@@ -159,33 +167,41 @@ fn dump_time_index(
     let bytes = content(disk, path)?;
     let mut problems = uneven(bytes.len(), 12);
     let mut batches = log_file::Headers::open(disk, &log_path(path, file))?.cursor();
-    let mut last = None;
-    let mut largest = None;
+    let mut last_timestamp = None;
+    let mut largest_timestamp = None;
+
     for entry in time::entries(&bytes) {
-        if last.is_some_and(|(timestamp, _)| timestamp >= entry.timestamp) {
-            let is_rest = entry.relative_offset == 0 && entry.timestamp.0 == 0;
-            problems.extend((!is_rest).then(|| format!("timestamp {} does not ascend", entry.timestamp)));
+        if last_timestamp.is_some_and(|last| last >= entry.timestamp) {
+            // An index that is being written, or was when the process died, ends with zeros.
+            let is_padding = entry.relative_offset == 0 && entry.timestamp.0 == 0;
+            if !is_padding {
+                problems.push(format!("timestamp {} does not ascend", entry.timestamp));
+            }
             break;
         }
-        last = Some((entry.timestamp, entry.relative_offset));
+        last_timestamp = Some(entry.timestamp);
+
+        // The entries ascend, so one pass over the batches serves all of them.
         let offset = file.offset.plus(i64::from(entry.relative_offset));
         let mut found = None;
         while let Some(header) = batches.next()? {
-            largest = largest.max(Some(header.max_timestamp()));
+            largest_timestamp = largest_timestamp.max(Some(header.max_timestamp()));
             if header.last_offset() >= offset {
                 found = Some(header.last_offset());
                 break;
             }
         }
+
         if found != Some(offset) {
             problems.push(format!(
                 "indexed offset {offset}, found log offset {}",
                 found.unwrap_or(Offset::UNKNOWN)
             ));
-        } else if largest != Some(entry.timestamp) {
-            let found = largest.unwrap_or_default();
-            problems.push(format!("index timestamp {}, log timestamp {found}", entry.timestamp));
+        } else if largest_timestamp != Some(entry.timestamp) {
+            let in_log = largest_timestamp.unwrap_or_default();
+            problems.push(format!("index timestamp {}, log timestamp {in_log}", entry.timestamp));
         }
+
         let item = DumpItem::TimeEntry { timestamp: entry.timestamp, offset };
         if !options.verify_only && visit(&item).is_break() {
             break;
@@ -194,6 +210,7 @@ fn dump_time_index(
     Ok(problems)
 }
 
+/// Returns a problem if an index file of `size` bytes ends with a partial entry.
 fn uneven(size: usize, entry_size: usize) -> Vec<String> {
     let rest = size % entry_size;
     if rest == 0 { Vec::new() } else { vec![format!("{size} bytes are not a multiple of {entry_size}")] }

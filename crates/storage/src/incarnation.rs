@@ -53,28 +53,31 @@ pub fn read_if_intact(disk: &dyn Disk, log_dir: &Path, origin: DirectoryOrigin) 
     let broker_epoch = incarnation.get("brokerEpoch")?.as_i64()?;
     let successor = incarnation.get("successor").and_then(|id| id.as_str()?.parse().ok());
     let may_have_lost_writes = incarnation.get("mayHaveLostWrites").and_then(Value::as_bool).unwrap_or(true);
-    (incarnation.get("lifetime")?.as_str()? == lifetime).then_some(IncarnationFile {
-        broker_epoch,
-        successor,
-        may_have_lost_writes,
-    })
+
+    if incarnation.get("lifetime")?.as_str()? != lifetime {
+        return None;
+    }
+    Some(IncarnationFile { broker_epoch, successor, may_have_lost_writes })
 }
 
 /// Records that this incarnation uses the log directory. The file is replaced atomically but not synced. May
 /// block if the disk is busy.
 pub fn write(disk: &dyn Disk, log_dir: &Path, incarnation: IncarnationFile) -> Result<(), StorageError> {
+    // Without a lifetime, the next start could not prove anything, and must not find an older file.
     let Some(lifetime) = lifetime(disk, log_dir) else { return remove(disk, log_dir) };
+
     let successor = incarnation.successor.map(|id| id.to_string());
-    let incarnation = json!({
+    let content = json!({
         "version": 0,
         "brokerEpoch": incarnation.broker_epoch,
         "lifetime": lifetime,
         "successor": successor,
         "mayHaveLostWrites": incarnation.may_have_lost_writes,
     });
+
     let temporary = log_dir.join(format!("{INCARNATION}{TEMPORARY_SUFFIX}"));
     disk.open(&temporary, OpenMode::Truncate)?
-        .write_at(&[IoSlice::new(incarnation.to_string().as_bytes())], 0)?;
+        .write_at(&[IoSlice::new(content.to_string().as_bytes())], 0)?;
     disk.rename(&temporary, &log_dir.join(INCARNATION))
 }
 
@@ -86,7 +89,7 @@ pub fn remove(disk: &dyn Disk, log_dir: &Path) -> Result<(), StorageError> {
 
 /// Returns a text that changes with a reboot, a remount, or a copy of the directory.
 fn lifetime(disk: &dyn Disk, log_dir: &Path) -> Option<String> {
-    let origin = disk.origin(&log_dir.join(LOCK)).map(|it| (it.inode, it.created_ns, it.changed_ns));
+    let origin = disk.origin(&log_dir.join(LOCK)).map(|lock| (lock.inode, lock.created_ns, lock.changed_ns));
     let (inode, created_ns, changed_ns) = origin.unwrap_or_default();
     Some(format!("{} {inode} {} {changed_ns}", disk.lifetime(log_dir)?, created_ns.unwrap_or(0)))
 }

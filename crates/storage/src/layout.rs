@@ -138,6 +138,8 @@ impl JournalFileName {
     pub fn parse(name: &str) -> Option<Self> {
         let (generation, salt) = name.strip_prefix(JOURNAL_PREFIX)?.split_once('.')?;
         let parsed = Self { generation: generation.parse().ok()?, salt: u64::from_str_radix(salt, 16).ok()? };
+
+        // A number has other spellings, such as with a leading `+`. `in_dir` would not find such a file.
         (parsed.to_string() == name).then_some(parsed)
     }
 
@@ -166,6 +168,7 @@ pub(crate) fn is_numbered_deleted_name(name: &str) -> bool {
     else {
         return false;
     };
+
     let is_segment =
         FileName::parse(segment).is_some_and(|file| file == FileName::live(file.offset, FileKind::Log));
     is_segment && number.parse::<u32>().is_ok()
@@ -453,12 +456,14 @@ impl FileName {
             FileState::ALL.iter().find_map(|state| Some((name.strip_suffix(state.suffix())?, *state)))?;
         let (digits, kind) =
             FileKind::ALL.iter().find_map(|kind| Some((rest.strip_suffix(kind.suffix())?, *kind)))?;
+
         // No real log reaches this offset. The limit keeps the offsets within a segment from overflowing.
         const OFFSET_MAX: i64 = i64::MAX - (1 << 33);
         let offset = offset_of(digits)?;
         if offset.0 > OFFSET_MAX || name == SEAL_GUARD {
             return None;
         }
+
         Some(Self { offset, kind, state })
     }
 
@@ -526,6 +531,7 @@ impl ReplicaDirName {
         if kind == ReplicaDirKind::Current {
             return Self::current(topic_partition);
         }
+
         let tail = format!("-{}.{:032x}{}", topic_partition.partition, unique_id.as_u128(), kind.suffix());
         let topic: &str = &topic_partition.topic;
         let size_max = if kind == ReplicaDirKind::Future { topic.len() } else { NAME_SIZE_MAX - tail.len() };
@@ -537,6 +543,7 @@ impl ReplicaDirName {
     /// Parses the name of a replica's directory. Returns `None` for any other name.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
+        // A name such as `orders-0.<unique id>-delete` is first reduced to `orders-0`.
         let suffixed = ReplicaDirKind::SUFFIXED
             .iter()
             .find_map(|kind| Some((name.strip_suffix(kind.suffix())?.rsplit_once('.')?, *kind)));
@@ -544,16 +551,18 @@ impl ReplicaDirName {
             Some(((base, unique_id), kind)) if !unique_id.is_empty() => (base, kind),
             _ => (name, ReplicaDirKind::Current),
         };
+
         let (topic, partition) = base.rsplit_once('-')?;
         let is_number = !partition.is_empty() && partition.bytes().all(|byte| byte.is_ascii_digit());
         if topic.is_empty() || !is_number {
             return None;
         }
+
         let topic_partition = TopicPartition::new(topic, partition.parse().ok()?);
         Some(Self { topic_partition, kind, name: name.into() })
     }
 
-    /// The name.
+    /// Returns the name as it is on disk, with any unique id and suffix.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.name

@@ -114,13 +114,13 @@ impl LogDir {
         Ok(Self { disk, path: path.to_path_buf(), meta_properties, _lock: lock })
     }
 
-    /// The directory.
+    /// Returns the path of the directory, as it was passed to [`Self::open`].
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The file system that it is on.
+    /// Returns the file system that the directory is on.
     #[must_use]
     pub const fn disk(&self) -> &Arc<dyn Disk> {
         &self.disk
@@ -146,6 +146,7 @@ impl LogDir {
             if entry.kind != EntryKind::Directory || entry.name == REMOTE_LOG_INDEX_CACHE {
                 continue;
             }
+
             let path = self.path.join(&entry.name);
             if entry.name == CLUSTER_METADATA_DIR {
                 replicas.has_cluster_metadata = true;
@@ -160,6 +161,7 @@ impl LogDir {
 
     /// Reads the checkpoint files.
     pub fn checkpoints(&self) -> Result<Checkpoints, StorageError> {
+        // A malformed file counts as empty, and is reported. Only a failure of the disk is an error.
         let mut unreadable = Vec::new();
         let mut read = |kind: CheckpointKind| {
             let path = self.path.join(kind.file_name());
@@ -172,6 +174,7 @@ impl LogDir {
                 }
             }
         };
+
         Ok(Checkpoints {
             recovery_points: read(CheckpointKind::RecoveryPoint)?,
             log_start_offsets: read(CheckpointKind::LogStartOffset)?,

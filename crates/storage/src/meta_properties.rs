@@ -100,6 +100,7 @@ impl MetaProperties {
             Some("1") => 1,
             Some(other) => return Err(format!("unsupported version `{other}`")),
         };
+
         let id_key = if version == 0 { "broker.id" } else { "node.id" };
         let node_id = properties.get(id_key).map(|text| match text.parse() {
             Ok(id) if id >= 0 => Ok(BrokerId(id)),
@@ -110,12 +111,14 @@ impl MetaProperties {
             let is_reserved = id.0.as_u128() < RESERVED_DIRECTORY_IDS;
             if is_reserved { Err(format!("directory.id {id} is reserved")) } else { Ok(id) }
         });
+
         let properties = Self {
             version,
             cluster_id: properties.get("cluster.id").cloned(),
             node_id: node_id.transpose()?,
             directory_id: directory_id.transpose()?,
         };
+
         if version == 1 && properties.cluster_id.is_none() {
             return Err("no cluster.id".to_owned());
         }
@@ -129,6 +132,7 @@ impl MetaProperties {
         let mut text = format!("#\nversion={}\n", self.version);
         let node_id = self.node_id.map(|id| id.to_string());
         let directory_id = self.directory_id.map(|id| id.to_string());
+
         let id_key = if self.version == 0 { "broker.id" } else { "node.id" };
         let pairs = [("cluster.id", &self.cluster_id), (id_key, &node_id), ("directory.id", &directory_id)];
         for (key, value) in pairs {
@@ -162,6 +166,7 @@ pub fn check_agreement<'a>(
                 reason,
             });
         }
+
         seen.push((path, properties));
     }
     Ok(())
@@ -170,10 +175,12 @@ pub fn check_agreement<'a>(
 /// Parses a Java properties file. The last value of a repeated key wins. A file with a malformed escape has
 /// no keys, so it is rejected, as by Kafka.
 fn parse_properties(bytes: &[u8]) -> BTreeMap<String, String> {
+    // Java reads a properties file as ISO 8859-1, in which each byte is one character.
     let text: String = bytes.iter().copied().map(char::from).collect();
     ottla_protocol::properties::parse_properties(&text).unwrap_or_default().into_iter().collect_map()
 }
 
+/// Escapes a value as `java.util.Properties` stores it, with `\uXXXX` for all but printable ASCII.
 fn escape(value: &str) -> String {
     let mut escaped = String::with_capacity(value.len());
     for (index, unit) in value.encode_utf16().enumerate() {

@@ -27,6 +27,7 @@ pub struct DirectoryOrigin {
     /// `true` if the tokens for the bucket were written in a directory with another birth time, or their
     /// file was restored. This sign lasts until the bucket confirms the broker.
     has_foreign_tokens: bool,
+    /// See [`Self::confirmed_at`].
     confirmed_at: Option<Offset>,
 }
 

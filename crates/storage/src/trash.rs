@@ -15,8 +15,9 @@ use crate::layout::{LOSS_MARKER, ReplicaDirKind, ReplicaDirName, TRASH_MARKER_PR
 use crate::log::Unlink;
 use crate::proof::CommittedDeletion;
 
-/// The topic name under which an erased directory waits for its removal. With its own name it would make a
-/// start after a crash discard the checkpoints of a live topic of that name.
+/// The topic name under which an erased directory waits for its removal. A start after a crash discards the
+/// checkpoints of every partition that has a `-delete` directory. Under its own name, an erased directory
+/// would therefore cost a live topic of that name its checkpoints.
 pub(crate) const ERASED_TOPIC: &str = "__ottla.trash";
 
 /// The entries that a log had in the checkpoint files.

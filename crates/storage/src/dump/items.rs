@@ -100,19 +100,19 @@ pub struct BatchItem {
 /// A record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordItem {
-    /// Its offset.
+    /// Offset in the log, and not relative to the batch.
     pub offset: Offset,
     /// Timestamp type, or `None` for magic 0.
     pub timestamp_type: Option<TimestampType>,
-    /// Its timestamp.
+    /// Timestamp of the type `timestamp_type`.
     pub timestamp: Timestamp,
-    /// Its sequence, -1 if none.
+    /// The producer's sequence number, or -1 if there is none.
     pub sequence: i32,
-    /// Its key.
+    /// The key, or `None` if it is null.
     pub key: Option<Vec<u8>>,
-    /// Its value.
+    /// The value, or `None` for a tombstone.
     pub value: Option<Vec<u8>>,
-    /// Its headers.
+    /// The key and the nullable value of each header, in their stored order.
     pub headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     /// The decoded content of a control record.
     pub control: Option<ControlItem>,
@@ -166,6 +166,8 @@ fn fmt_producer(producer: &SnapshotEntry, f: &mut fmt::Formatter<'_>) -> fmt::Re
         None => f.write_str("OptionalLong.empty")?,
     }
     write!(f, " lastTimestamp: {}", producer.timestamp)?;
+
+    // The last offset is negative if the producer has no data batch.
     if producer.last_offset >= Offset::ZERO {
         let first =
             ottla_protocol::record::batch::decrement_sequence(producer.last_sequence, producer.offset_delta);
@@ -181,8 +183,10 @@ fn fmt_producer(producer: &SnapshotEntry, f: &mut fmt::Formatter<'_>) -> fmt::Re
 impl fmt::Display for BatchItem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let java = |value: Option<Timestamp>| {
-            value.map_or("OptionalLong.empty".to_owned(), |it| format!("OptionalLong[{it}]"))
+            value.map_or("OptionalLong.empty".to_owned(), |time| format!("OptionalLong[{time}]"))
         };
+
+        // Only a batch of magic 2 has a count. A legacy message has none of these fields but its offset.
         if let Some(count) = self.count {
             write!(
                 f,
@@ -202,6 +206,7 @@ impl fmt::Display for BatchItem {
         } else {
             write!(f, "offset: {}", self.last_offset)?;
         }
+
         write!(
             f,
             " position: {} {}: {} size: {} magic: {} compresscodec: {} crc: {} isvalid: {}",
@@ -232,12 +237,14 @@ impl fmt::Display for RecordItem {
             self.sequence,
             keys.join(",")
         )?;
+
         if let Some(control) = &self.control {
             return match control.coordinator_epoch {
                 Some(epoch) => write!(f, " endTxnMarker: {} coordinatorEpoch: {epoch}", control.kind),
                 None => write!(f, " controlType: {}", control.kind),
             };
         }
+
         for (name, bytes) in [("key", &self.key), ("payload", &self.value)] {
             if let Some(bytes) = bytes {
                 write!(f, " {name}: {}", String::from_utf8_lossy(bytes))?;
@@ -330,6 +337,7 @@ impl RecordItem {
             .control
             .as_ref()
             .map(|control| json!({"type": control.kind, "coordinatorEpoch": control.coordinator_epoch}));
+
         json!({
             "offset": self.offset.0,
             "timestamp": self.timestamp.0,

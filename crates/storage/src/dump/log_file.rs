@@ -52,11 +52,13 @@ impl Dump<'_> {
         let size = self.options.max_bytes.map_or(file.size, |max| file.size.min(max));
         let mut buffer = vec![0; CHUNK_SIZE];
         let mut reader = HeaderReader::new(&file.file, size, Access::Wait, &mut buffer);
+
         let mut position = 0;
         while position < size {
             let header = match reader.at(position).map_err(ReadFault::into_storage)? {
                 Ok(header) => header,
                 Err(error) => {
+                    // If `max_bytes` ends the dump early, the last batch is expected to be incomplete.
                     if size == file.size {
                         let rest = u64::from(size - position);
                         self.problems.push(format!("{rest} bytes at the end are not a batch: {error}"));
@@ -66,6 +68,7 @@ impl Dump<'_> {
                     return Ok(());
                 }
             };
+
             let bytes = read_batch(&file.file, position, header.size_bytes())?;
             if self.batch(position, &header, &bytes).is_break() {
                 return Ok(());
@@ -75,15 +78,19 @@ impl Dump<'_> {
         Ok(())
     }
 
+    /// Emits one batch, and its records if the options select them. Invalid content is noted as a problem,
+    /// and does not end the dump.
     fn batch(&mut self, position: u32, header: &AnyHeader, bytes: &[u8]) -> ControlFlow<()> {
         let item = batch_item(position, header, bytes);
         if !item.is_valid {
             self.problems.push(format!("the crc of the batch at position {position} does not match"));
         }
+
         self.emit(&DumpItem::Batch(Box::new(item)))?;
         if !self.options.records {
             return ControlFlow::Continue(());
         }
+
         self.records(header, bytes).unwrap_or_else(|error| {
             self.problems.push(format!("the records of the batch at position {position}: {error}"));
             ControlFlow::Continue(())
@@ -116,6 +123,8 @@ impl Dump<'_> {
 }
 
 fn batch_item(position: u32, header: &AnyHeader, bytes: &[u8]) -> BatchItem {
+    // Start with the fields that all formats have, and with the values for those that the legacy formats
+    // lack.
     let item = BatchItem {
         position: u64::from(position),
         size: header.size_bytes(),
@@ -137,6 +146,7 @@ fn batch_item(position: u32, header: &AnyHeader, bytes: &[u8]) -> BatchItem {
         crc: 0,
         is_valid: false,
     };
+
     match header {
         AnyHeader::Current(header) => BatchItem {
             count: Some(header.record_count),
@@ -181,7 +191,9 @@ fn record_item(batch: &AnyHeader, record: &StoredRecord<'_>) -> RecordItem {
         AnyHeader::Legacy(batch) => item.timestamp_type = batch.timestamp_type(),
         AnyHeader::Current(batch) => {
             item.timestamp_type = Some(batch.attributes.timestamp_type());
-            item.control = batch.attributes.is_control().then(|| control_item(record.key, record.value));
+            if batch.attributes.is_control() {
+                item.control = Some(control_item(record.key, record.value));
+            }
             if batch.base_sequence != NO_SEQUENCE {
                 let offset_delta = record.offset.0.wrapping_sub(batch.base_offset.0) as i32;
                 item.sequence = increment_sequence(batch.base_sequence, offset_delta);
@@ -199,6 +211,7 @@ fn control_item(key: Option<&[u8]>, value: Option<&[u8]>) -> ControlItem {
         };
         return ControlItem { kind, coordinator_epoch: Some(marker.coordinator_epoch) };
     }
+
     let kind = match ControlRecordType::from_key(key) {
         Ok(Some(ControlRecordType::LeaderChange)) => "LEADER_CHANGE",
         Ok(Some(ControlRecordType::SnapshotHeader)) => "SNAPSHOT_HEADER",
