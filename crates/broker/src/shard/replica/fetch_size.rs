@@ -9,15 +9,17 @@ use std::time::Duration;
 
 use ottla_metadata::config::ReplicationConfig;
 
-/// Maximum time for a response of more than the initial size, in round trips. A size that has stopped growing
-/// takes more than half of that, so the link is idle for less than an eighth of the time.
+/// Maximum time that a response may take, in round trips, before a grown size is halved again. The size
+/// doubles as long as a response takes at most half of this time. So at the final size, a response takes more
+/// than eight round trips, of which the link is idle for one.
 const ROUND_TRIPS_MAX: u32 = 16;
-/// The same maximum as a time. It keeps the responses on a slow link far below the timeouts.
+/// The same maximum as an absolute time. It keeps the responses on a slow link far below the timeouts.
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The fetch size of one fetcher: `replica.fetch.max.bytes`, doubled a number of times.
 #[derive(Debug, Default)]
 pub(super) struct FetchSize {
+    /// Number of times that the size has been doubled.
     doublings: u32,
     /// The shortest response time so far, as an estimate of the round-trip time.
     round_trip: Option<Duration>,
@@ -35,11 +37,15 @@ impl FetchSize {
     pub fn on_response(&mut self, elapsed: Duration, records_size: usize, config: &ReplicationConfig) {
         let round_trip = self.round_trip.map_or(elapsed, |shortest| shortest.min(elapsed));
         self.round_trip = Some(round_trip);
+
         let elapsed_max = (round_trip * ROUND_TRIPS_MAX).min(RESPONSE_TIME_MAX);
         let bytes = self.bytes(config);
+
         // A leader sends whole batches, which seldom fill the size exactly.
         let is_full = i32::try_from(records_size).unwrap_or(i32::MAX) > bytes / 2;
         let may_grow = !config.is_fetch_size_fixed && bytes < grown_bytes_max(config);
+
+        // The size doubles only if a response that takes twice as long would still be within the limit.
         if elapsed > elapsed_max || !is_full {
             self.doublings = self.doublings.saturating_sub(1);
         } else if may_grow && elapsed * 2 <= elapsed_max {

@@ -42,10 +42,10 @@ const REJECTION_BACKOFF_MIN: Duration = Duration::from_millis(2);
 /// followers fetch the same records. It doubles with each request that does not bring new records.
 const WATERMARK_WAIT_MIN: Duration = Duration::from_millis(1);
 
-/// The fetch position of a partition.
+/// The state of a follower's log that a Fetch reports to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Position {
-    /// The log end offset.
+    /// The log end offset, from which the leader returns records.
     pub offset: Offset,
     /// The leader epoch of the last record.
     pub last_epoch: LeaderEpoch,
@@ -64,8 +64,8 @@ pub(crate) enum Readiness {
     Throttled(Monotonic),
     /// The log must be flushed before the leader may count it. The caller then calls [`Fetcher::on_flushed`].
     Flushing,
-    /// A job has the log. That may take long, so the other partitions do not wait. The caller then calls
-    /// [`Fetcher::on_flushed`].
+    /// A job has the log. That may take long, so the request does not wait for this partition. The caller
+    /// calls [`Fetcher::on_flushed`] when the job has ended.
     InJob,
 }
 
@@ -87,8 +87,10 @@ pub(crate) enum Next {
     Forget,
 }
 
+/// The state of one partition in the fetcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
+    /// The partition may be fetched.
     Ready,
     /// Backing off until this time.
     Waiting(Monotonic),
@@ -98,14 +100,31 @@ enum State {
     AwaitsFlush,
 }
 
+/// A partition that the fetcher follows.
 #[derive(Debug)]
 struct Followed {
+    /// The leader epoch in which the partition is followed. Every fetch sends it, for the leader to check.
     leader_epoch: LeaderEpoch,
     state: State,
     /// The position that was last sent to the leader, if the session has the partition.
     sent_position: Option<Position>,
     /// Number of consecutive rejected fetches.
     rejections: u32,
+}
+
+/// A partition whose entry in the session may have to change with the next request.
+struct Change {
+    id: PartitionId,
+    /// `None` if the partition is already waiting, so that its log was not examined.
+    readiness: Option<Readiness>,
+}
+
+/// The part of a response that concerns one partition.
+pub(crate) struct Fetched {
+    pub id: PartitionId,
+    /// The position from which the leader has read.
+    pub position: Position,
+    pub data: PartitionData,
 }
 
 /// The fetcher of one shard from one leader.
@@ -116,6 +135,7 @@ pub(crate) struct Fetcher {
     changed: BTreeSet<PartitionId>,
     /// Partitions that must be removed from the session.
     forgotten: BTreeSet<PartitionId>,
+    /// The id that the leader has given to the fetch session, or 0 if there is none.
     session_id: i32,
     /// Epoch of the next request; 0 begins a session.
     session_epoch: i32,
@@ -123,20 +143,24 @@ pub(crate) struct Fetcher {
     in_flight: Option<u64>,
     /// Set once the request in flight has been interrupted.
     is_interrupted: bool,
+    /// Number of requests so far, which is also the number of the latest one.
     requests: u64,
     /// The time of the latest request.
     sent_at: Monotonic,
     size: FetchSize,
     /// The earliest time of the next request.
     not_before: Monotonic,
+    /// Number of consecutive requests that have failed as a whole.
     failures: u32,
     /// The earliest end of a partition's backoff.
     next_wake: Monotonic,
     /// The next time at which there may be a request to send.
     next_poll: Monotonic,
-    /// Partitions whose flushes the next request waits for, until `flush_deadline` at most. A request without
-    /// them could wait at the leader for `replica.fetch.wait.max.ms`, and their acknowledgements with it.
+    /// Partitions for whose flushes the next request is postponed. If it were sent without them, the leader
+    /// could hold it for `replica.fetch.wait.max.ms`. Until then the leader would not learn that these
+    /// partitions are flushed, and their acknowledgements would be delayed.
     flushing: BTreeSet<PartitionId>,
+    /// The time at which a postponed request is sent in any case.
     flush_deadline: Option<Monotonic>,
     /// Partitions whose consumers wait for records that the log has, but that are above its high watermark.
     awaited: BTreeSet<PartitionId>,
@@ -188,6 +212,7 @@ impl Fetcher {
         self.partitions
             .insert(id, Followed { leader_epoch, state: State::Ready, sent_position: None, rejections: 0 });
         self.changed.insert(id);
+
         // A new epoch shows that the leader is alive, so end the backoff.
         self.not_before = Monotonic(0);
         self.next_poll = Monotonic(0);
@@ -211,6 +236,8 @@ impl Fetcher {
         if followed.state == State::AwaitsFlush {
             followed.state = State::Ready;
         }
+
+        // The next request may have been postponed for this flush and others. It is due after the last one.
         self.changed.insert(id);
         self.flushing.remove(&id);
         if self.flushing.is_empty() {
@@ -220,12 +247,15 @@ impl Fetcher {
 
     /// Records that a consumer waits for a higher high watermark of the partition.
     pub fn await_high_watermark(&mut self, id: PartitionId, now: Monotonic) {
-        if self.partitions.contains_key(&id) && self.awaited.insert(id) {
-            self.watermark_wait = WATERMARK_WAIT_MIN;
-            // Under load, the response arrives first.
-            if self.wait_ends_at > now + 2 * WATERMARK_WAIT_MIN {
-                self.interrupt_at = self.interrupt_at.min(now + WATERMARK_WAIT_MIN);
-            }
+        if !self.partitions.contains_key(&id) || !self.awaited.insert(id) {
+            return;
+        }
+        self.watermark_wait = WATERMARK_WAIT_MIN;
+
+        // The request in flight may be a long poll, which must be interrupted unless it is about to end. The
+        // interruption is delayed a little: under load the response arrives first, and makes it unnecessary.
+        if self.wait_ends_at > now + 2 * WATERMARK_WAIT_MIN {
+            self.interrupt_at = self.interrupt_at.min(now + WATERMARK_WAIT_MIN);
         }
     }
 
@@ -266,14 +296,14 @@ impl Fetcher {
         self.next_poll = now + backoff(config);
     }
 
-    /// Returns the next request and its number, if one is due. `position` returns a partition's fetch
-    /// position; a partition without one backs off.
+    /// Returns the next request and its number, if one is due. `readiness_of` is called for each ready
+    /// partition that has changed. A partition for which it returns no position is left out of the session.
     pub fn poll_request(
         &mut self,
         identity: Identity,
         config: &ReplicationConfig,
         now: Monotonic,
-        mut position: impl FnMut(PartitionId) -> Readiness,
+        mut readiness_of: impl FnMut(PartitionId) -> Readiness,
     ) -> Option<(u64, FetchRequest)> {
         if self.in_flight.is_some() || self.next_poll > now {
             return None;
@@ -282,67 +312,37 @@ impl Fetcher {
             self.next_poll = self.not_before;
             return None;
         }
+
         if self.next_wake <= now {
             self.wake(now);
         }
+
+        // A request that begins a session lists every partition, because the leader knows none of them.
         if self.session_epoch == 0 {
             self.changed.extend(self.partitions.keys());
             self.forgotten.clear();
             self.partitions.values_mut().for_each(|followed| followed.sent_position = None);
         }
-        let is_ready = |id| self.partitions.get(id).is_some_and(|followed| followed.state == State::Ready);
-        let changed: Vec<_> =
-            self.changed.iter().map(|id| (*id, is_ready(id).then(|| position(*id)))).collect();
-        if self.waits_for_flushes(&changed, config, now) {
+
+        let mut changes = Vec::with_capacity(self.changed.len());
+        for &id in &self.changed {
+            let is_ready = self.partitions.get(&id).is_some_and(|followed| followed.state == State::Ready);
+            let readiness = if is_ready { Some(readiness_of(id)) } else { None };
+            changes.push(Change { id, readiness });
+        }
+        if self.waits_for_flushes(&changes, config, now) {
             return None;
         }
+
         self.changed.clear();
-        let mut topics = BTreeMap::<TopicId, Vec<FetchPartition>>::new();
-        for (id, readiness) in changed {
-            let Some(followed) = self.partitions.get_mut(&id) else { continue };
-            let Some(Readiness::At(fetch_position)) = readiness else {
-                if matches!(readiness, Some(Readiness::Flushing | Readiness::InJob)) {
-                    followed.state = State::AwaitsFlush;
-                } else if let Some(reason) = readiness {
-                    let until = match reason {
-                        Readiness::Throttled(until) => until,
-                        _ => now + backoff(config),
-                    };
-                    followed.state = State::Waiting(until);
-                    self.next_wake = self.next_wake.min(until);
-                }
-                // The leader must not send records of a partition that is waiting.
-                if followed.sent_position.take().is_some() {
-                    self.forgotten.insert(id);
-                }
-                continue;
-            };
-            self.forgotten.remove(&id);
-            if followed.sent_position != Some(fetch_position) {
-                followed.sent_position = Some(fetch_position);
-                let fetch_partition =
-                    partition(id, followed.leader_epoch, fetch_position, self.size.bytes(config));
-                topics.entry(id.topic_id).or_default().push(fetch_partition);
-            }
-        }
+        let topics = self.update_session(changes, config, now);
+
+        // With an empty session there is nothing to fetch, until the backoff of a partition ends.
         if !self.partitions.values().any(|followed| followed.sent_position.is_some()) {
             self.next_poll = self.next_wake;
             return None;
         }
-        let mut forgotten = BTreeMap::<TopicId, Vec<i32>>::new();
-        for id in std::mem::take(&mut self.forgotten) {
-            forgotten.entry(id.topic_id).or_default().push(id.partition);
-        }
-        let topics = topics.into_iter().map(|(id, partitions)| FetchTopic {
-            topic_id: id.0,
-            partitions,
-            ..FetchTopic::default()
-        });
-        let forgotten = forgotten.into_iter().map(|(id, partitions)| ForgottenTopic {
-            topic_id: id.0,
-            partitions,
-            ..ForgottenTopic::default()
-        });
+
         let request = FetchRequest {
             replica_id: identity.broker.0,
             replica_state: ReplicaState { replica_id: identity.broker.0, replica_epoch: identity.epoch.0 },
@@ -351,15 +351,81 @@ impl Fetcher {
             max_bytes: config.fetch_response_bytes_max,
             session_id: self.session_id,
             session_epoch: self.session_epoch,
-            topics: topics.collect(),
-            forgotten_topics_data: forgotten.collect(),
+            topics,
+            forgotten_topics_data: self.take_forgotten(),
             ..FetchRequest::default()
         };
+
         self.requests += 1;
         self.sent_at = now;
         self.in_flight = Some(self.requests);
         self.is_interrupted = false;
         Some((self.requests, request))
+    }
+
+    /// Applies `changes` to the session, and returns the partitions whose position the leader does not know
+    /// yet. A partition that cannot be fetched leaves the session.
+    fn update_session(
+        &mut self,
+        changes: Vec<Change>,
+        config: &ReplicationConfig,
+        now: Monotonic,
+    ) -> Vec<FetchTopic> {
+        let mut topics = BTreeMap::<TopicId, Vec<FetchPartition>>::new();
+        for Change { id, readiness } in changes {
+            let Some(followed) = self.partitions.get_mut(&id) else { continue };
+
+            match readiness {
+                Some(Readiness::At(position)) => {
+                    self.forgotten.remove(&id);
+                    if followed.sent_position != Some(position) {
+                        followed.sent_position = Some(position);
+                        let bytes_max = self.size.bytes(config);
+                        let fetch_partition = partition(id, followed.leader_epoch, position, bytes_max);
+                        topics.entry(id.topic_id).or_default().push(fetch_partition);
+                    }
+                    continue;
+                }
+                Some(Readiness::Flushing | Readiness::InJob) => followed.state = State::AwaitsFlush,
+                Some(Readiness::Throttled(until)) => {
+                    followed.state = State::Waiting(until);
+                    self.next_wake = self.next_wake.min(until);
+                }
+                Some(Readiness::Unusable) => {
+                    let until = now + backoff(config);
+                    followed.state = State::Waiting(until);
+                    self.next_wake = self.next_wake.min(until);
+                }
+                None => {}
+            }
+
+            // The leader must not send records of a partition that is waiting.
+            if followed.sent_position.take().is_some() {
+                self.forgotten.insert(id);
+            }
+        }
+
+        let topics = topics.into_iter().map(|(id, partitions)| FetchTopic {
+            topic_id: id.0,
+            partitions,
+            ..FetchTopic::default()
+        });
+        topics.collect()
+    }
+
+    /// Takes the partitions that the next request removes from the session.
+    fn take_forgotten(&mut self) -> Vec<ForgottenTopic> {
+        let mut topics = BTreeMap::<TopicId, Vec<i32>>::new();
+        for id in std::mem::take(&mut self.forgotten) {
+            topics.entry(id.topic_id).or_default().push(id.partition);
+        }
+
+        let topics = topics.into_iter().map(|(id, partitions)| ForgottenTopic {
+            topic_id: id.0,
+            partitions,
+            ..ForgottenTopic::default()
+        });
+        topics.collect()
     }
 
     /// Returns the time for which the leader may hold the request that is sent now, in milliseconds.
@@ -369,30 +435,30 @@ impl Fetcher {
             wait = wait.min(self.watermark_wait);
             self.watermark_wait = 2 * wait;
         }
+
         self.wait_ends_at = now + wait;
         self.interrupt_at = Monotonic::NEVER;
         i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)
     }
 
-    /// Returns `true` if the next request is postponed for flushes. A slow disk delays the other partitions
-    /// only once.
-    fn waits_for_flushes(
-        &mut self,
-        changed: &[(PartitionId, Option<Readiness>)],
-        config: &ReplicationConfig,
-        now: Monotonic,
-    ) -> bool {
-        self.flushing = changed
+    /// Returns `true` if the next request is postponed until some partitions are flushed. It is postponed for
+    /// at most `replica.fetch.wait.max.ms`, and is then sent without them. They wait outside the session from
+    /// then on, so a slow flush delays the other partitions only once.
+    fn waits_for_flushes(&mut self, changes: &[Change], config: &ReplicationConfig, now: Monotonic) -> bool {
+        self.flushing = changes
             .iter()
-            .filter(|(_, readiness)| *readiness == Some(Readiness::Flushing))
-            .map(|(id, _)| *id)
+            .filter(|change| change.readiness == Some(Readiness::Flushing))
+            .map(|change| change.id)
             .collect_set();
+
+        // The deadline counts from the first call that has postponed this request.
         let wait_max = Duration::from_millis(u64::try_from(config.fetch_wait_ms_max).unwrap_or(0));
         let deadline = self.flush_deadline.take().unwrap_or(now + wait_max);
         if self.flushing.is_empty() || deadline <= now {
             self.flushing.clear();
             return false;
         }
+
         self.flush_deadline = Some(deadline);
         self.next_poll = deadline;
         true
@@ -413,20 +479,23 @@ impl Fetcher {
         }
     }
 
-    /// Handles a response; `None` if the request failed. Returns the fetch position and the data of each
-    /// partition that is unchanged since the request. The caller must call [`Self::on_processed`] for each.
+    /// Handles the response to the request with this number; `response` is `None` if the request failed.
+    /// Returns the data of each partition that is unchanged since the request. The caller must call
+    /// [`Self::on_processed`] for each.
     pub fn on_response(
         &mut self,
         request: u64,
         response: Option<FetchResponse>,
         config: &ReplicationConfig,
         now: Monotonic,
-    ) -> Vec<(PartitionId, Position, PartitionData)> {
+    ) -> Vec<Fetched> {
         if self.in_flight != Some(request) {
             return Vec::new();
         }
         self.in_flight = None;
         self.next_poll = Monotonic(0);
+
+        // After a failure, it is unknown which changes the leader has applied, so a new session must begin.
         let response = response.filter(|response| response.error_code == 0 || self.is_session_lost(response));
         let Some(response) = response else {
             self.not_before = now + exponential_backoff(FAILURE_BACKOFF_MIN, self.failures, config);
@@ -436,32 +505,40 @@ impl Fetcher {
             return Vec::new();
         };
         self.failures = 0;
+
+        // The leader has lost the session, but it works. So the new session begins without a backoff.
         if response.error_code != 0 {
             self.session_epoch = 0;
             self.session_id = 0;
             return Vec::new();
         }
-        // Without a session, every request lists all partitions.
+
+        // A leader that has created no session returns the id 0. The epoch then stays 0, so that every
+        // request lists all partitions. Otherwise it wraps around to 1, because 0 would begin a new session.
         self.session_id = response.session_id;
         self.session_epoch = match (response.session_id, self.session_epoch) {
             (0, _) => 0,
             (_, i32::MAX) => 1,
             (_, epoch) => epoch + 1,
         };
+
+        // A partition may have been removed, or followed in a new epoch, while the request was in flight. It
+        // then has no sent position, and its data is dropped.
         let mut fetched = Vec::new();
         for topic in response.responses {
             for data in topic.partitions {
                 let id = PartitionId { topic_id: TopicId(topic.topic_id), partition: data.partition_index };
                 let ready = self.partitions.get(&id).filter(|followed| followed.state == State::Ready);
-                if let Some(fetch_position) = ready.and_then(|followed| followed.sent_position) {
-                    fetched.push((id, fetch_position, data));
+                if let Some(position) = ready.and_then(|followed| followed.sent_position) {
+                    fetched.push(Fetched { id, position, data });
                 }
             }
         }
         fetched
     }
 
-    /// Adapts the fetch size to the latest response, which had at most `records_size` bytes per partition.
+    /// Adapts the fetch size to the latest response, which had at most `records_size` bytes per partition. If
+    /// the request has failed, the size starts over.
     pub fn adapt_size(&mut self, records_size: usize, config: &ReplicationConfig, now: Monotonic) {
         if self.failures == 0 {
             self.size.on_response(now.since(self.sent_at), records_size, config);
@@ -485,23 +562,26 @@ impl Fetcher {
     /// Sets a partition's next action after its fetched data was processed.
     pub fn on_processed(&mut self, id: PartitionId, next: Next, config: &ReplicationConfig, now: Monotonic) {
         let Some(followed) = self.partitions.get_mut(&id) else { return };
+
         let rejections = followed.rejections;
         followed.rejections = if next == Next::Retry { rejections.saturating_add(1) } else { 0 };
+
         followed.state = match next {
             Next::Fetch => State::Ready,
             Next::Wait | Next::Retry => {
-                let until = now
-                    + if next == Next::Retry {
-                        exponential_backoff(REJECTION_BACKOFF_MIN, rejections, config)
-                    } else {
-                        backoff(config)
-                    };
+                let delay = if next == Next::Retry {
+                    exponential_backoff(REJECTION_BACKOFF_MIN, rejections, config)
+                } else {
+                    backoff(config)
+                };
+                let until = now + delay;
                 self.next_wake = self.next_wake.min(until);
                 State::Waiting(until)
             }
             Next::RequestBounds | Next::Pause { .. } => State::AwaitsBounds,
             Next::Forget => return self.forget(id),
         };
+
         self.changed.insert(id);
         self.next_poll = Monotonic(0);
     }
@@ -514,6 +594,7 @@ impl Fetcher {
     }
 }
 
+/// Returns the entry of a partition in a Fetch request.
 fn partition(
     id: PartitionId,
     leader_epoch: LeaderEpoch,
@@ -536,6 +617,7 @@ fn exponential_backoff(first: Duration, failures: u32, config: &ReplicationConfi
     ExponentialBackoff::new(first, backoff(config)).delay(failures)
 }
 
+/// Returns `replica.fetch.backoff.ms`.
 fn backoff(config: &ReplicationConfig) -> Duration {
     Duration::from_millis(u64::try_from(config.fetch_backoff_ms).unwrap_or(0))
 }
@@ -553,7 +635,8 @@ mod tests {
         for (first, expected) in [(Readiness::Flushing, None), (Readiness::InJob, Some(1))] {
             let mut fetcher = Fetcher::new();
             (0..2).for_each(|partition| fetcher.follow(id(partition), LeaderEpoch(0)));
-            let readiness = |it: PartitionId| if it == id(0) { first } else { Readiness::At(start) };
+            let readiness =
+                |partition: PartitionId| if partition == id(0) { first } else { Readiness::At(start) };
             let request = fetcher.poll_request(identity, &CONFIG, Monotonic(0), readiness);
             assert_eq!(request.map(|(_, request)| request.topics[0].partitions[0].partition), expected);
         }

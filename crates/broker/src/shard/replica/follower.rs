@@ -3,6 +3,7 @@
 //! A response is applied in this order: truncation, append, high watermark (KAFKA-9491, KAFKA-14704).
 //! Source: Kafka `ReplicaFetcherThread`, `AbstractFetcherThread`.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_protocol::error::ErrorCode;
@@ -20,7 +21,7 @@ use ottla_storage::append::{AppendError, FollowerContext};
 use ottla_storage::log::Log;
 use ottla_storage::proof::{DeletedPrefix, Divergence, Follower, Superseded};
 
-use super::fetcher::{Fetcher, Identity, Next, Position, Readiness};
+use super::fetcher::{Fetched, Fetcher, Identity, Next, Position, Readiness};
 use super::partition::Partition;
 use super::tiered::PausedFollower;
 use super::{ReplicaEvent, ReplicaManager};
@@ -32,12 +33,20 @@ use crate::shard::rpc::outbound::{BoundsRequest, OutboundRequestKind};
 
 /// First version of Fetch that names topics by id.
 const FETCH_VERSION_MIN: i16 = 13;
-/// Newest version of Fetch between brokers; the next one concerns only the metadata log.
+/// Newest version of Fetch that a follower sends. The next version adds only what the metadata log needs.
 const FETCH_VERSION_MAX: i16 = 17;
 /// The ListOffsets timestamps for the log end offset and the log start offset.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
+/// The limit on the fetches of a throttled replica.
+struct Throttle<'a> {
+    /// The quota that the fetched bytes are charged to.
+    quota: &'a ReplicationQuota,
+    bytes_per_second: i64,
+}
+
+/// Returns the offsets and the latest epoch of `log`, for the decisions of [`follower`].
 fn bounds_of(log: &Log, high_watermark: Offset) -> LogBounds {
     LogBounds {
         log_start: log.log_start_offset(),
@@ -47,8 +56,9 @@ fn bounds_of(log: &Log, high_watermark: Offset) -> LogBounds {
     }
 }
 
-/// Makes the leader respond to the fetcher's request in flight at once, if there is one. Kafka's leaders
-/// respond to both requests after the long poll.
+/// Makes the leader respond at once to the fetcher's request in flight, if there is one. Ottla's leaders end
+/// a follower's long poll when ApiVersions arrives on the same connection. Kafka's leaders ignore the hint,
+/// and respond to both requests after the long poll.
 fn interrupt_long_poll(cx: &mut ShardContext, leader: BrokerId, fetcher: &mut Fetcher) {
     if fetcher.interrupt() {
         // Later versions require the name of the client's software.
@@ -79,15 +89,20 @@ impl ReplicaManager {
         if self.fetchers.is_empty() || cx.is_stopping {
             return;
         }
+
+        // The fetchers are moved out of `self` for the loop, because `fetch_readiness` borrows all of it.
         let mut fetchers = std::mem::take(&mut self.fetchers);
         let config = Arc::clone(&cx.config);
         let node_id = cx.identity.node_id;
         let epoch = cx.image.cluster.broker(node_id).map_or(BrokerEpoch::UNKNOWN, |broker| broker.epoch);
         let identity = Identity { broker: node_id, epoch };
+
         for (&leader, fetcher) in &mut fetchers {
             if fetcher.deadline() > now.mono {
                 continue;
             }
+
+            // A fetcher with a request in flight is due only if that request must be interrupted.
             if fetcher.is_busy() {
                 interrupt_long_poll(cx, leader, fetcher);
                 continue;
@@ -96,9 +111,10 @@ impl ReplicaManager {
                 fetcher.back_off(&config.replication, now.mono);
                 continue;
             }
-            let position = |id| self.fetch_readiness(cx, id, now);
+
+            let readiness_of = |id| self.fetch_readiness(cx, id, now);
             let Some((request, body)) =
-                fetcher.poll_request(identity, &config.replication, now.mono, position)
+                fetcher.poll_request(identity, &config.replication, now.mono, readiness_of)
             else {
                 continue;
             };
@@ -110,31 +126,45 @@ impl ReplicaManager {
                 OutboundRequestKind::Fetch(leader, request),
             );
         }
+
         // A fetcher without partitions would only keep a connection open.
         fetchers.retain(|_, fetcher| !fetcher.is_empty() || fetcher.is_busy());
         self.fetchers = fetchers;
     }
 
+    /// Returns the position from which a partition can be fetched, or the reason why it must wait. May start
+    /// the job that opens, truncates or flushes its log.
     fn fetch_readiness(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) -> Readiness {
         if self.is_fetch_paused(cx, id, now) {
             return Readiness::Unusable;
         }
+
+        // Usually no quota is exhausted, and the partition's throttle then need not be looked up.
         let quotas = &cx.budgets.replication;
-        let exceeded =
-            quotas.follower.exceeded_until(now.mono).or_else(|| quotas.balancer.exceeded_until(now.mono));
-        match exceeded.and_then(|_| self.throttle(cx, id)?.0.exceeded_until(now.mono)) {
-            Some(until) => Readiness::Throttled(until),
-            _ if self.awaits_background_open(id) => Readiness::InJob,
-            _ => match self.fetch_position(cx, id, now) {
-                Some(position) => self.flush_before_fetch(cx, id, position),
-                None if self.awaits_log_job(id) => Readiness::InJob,
-                None => Readiness::Unusable,
-            },
+        let is_any_exhausted = quotas.follower.exceeded_until(now.mono).is_some()
+            || quotas.balancer.exceeded_until(now.mono).is_some();
+        if is_any_exhausted
+            && let Some(throttle) = self.throttle(cx, id)
+            && let Some(until) = throttle.quota.exceeded_until(now.mono)
+        {
+            return Readiness::Throttled(until);
+        }
+
+        // After a start, the first fetch would otherwise begin to open all logs at once.
+        if self.awaits_background_open(id) {
+            return Readiness::InJob;
+        }
+
+        match self.fetch_position(cx, id, now) {
+            Some(position) => self.flush_before_fetch(cx, id, position),
+            None if self.awaits_log_job(id) => Readiness::InJob,
+            None => Readiness::Unusable,
         }
     }
 
-    /// Starts the flush that must precede the fetch, if there is one: the leader takes a fetch position as
-    /// durable.
+    /// Starts the flush that must precede the fetch, if there is one. The leader counts all records below a
+    /// fetch position as replicated. So if the topic's durability requires flushes, the follower must not
+    /// report a position before it has flushed the log up to there.
     fn flush_before_fetch(
         &mut self,
         cx: &mut ShardContext,
@@ -143,11 +173,14 @@ impl ReplicaManager {
     ) -> Readiness {
         let Some(partition) = self.partitions.get_mut(&id) else { return Readiness::Unusable };
         let must_flush = partition.must_flush_before_fetch();
+
+        // The fetcher also waits for the flush of a new log start offset, but fetches meanwhile.
         let is_waiting = partition.await_flush_for_fetcher();
         partition.limit_unflushed();
         if is_waiting && partition.needs_flush() {
             self.logs.flush(cx, &mut self.partitions, id);
         }
+
         if must_flush { Readiness::Flushing } else { Readiness::At(position) }
     }
 
@@ -159,40 +192,45 @@ impl ReplicaManager {
         }
     }
 
-    /// Returns the quota and its rate, if the local replica is not in sync, and is configured as throttled or
-    /// is being added for the balancer. Source: Kafka `ReplicaFetcherThread.shouldFollowerThrottle`.
-    fn throttle<'a>(&self, cx: &'a ShardContext, id: PartitionId) -> Option<(&'a ReplicationQuota, i64)> {
+    /// Returns the throttle of a follower's fetches, if it has one. A replica is throttled only while it is
+    /// not in sync, and only if the topic's config lists it or the balancer is adding it.
+    /// Source: Kafka `ReplicaFetcherThread.shouldFollowerThrottle`.
+    fn throttle<'a>(&self, cx: &'a ShardContext, id: PartitionId) -> Option<Throttle<'a>> {
         let node_id = cx.identity.node_id;
         let quotas = &cx.budgets.replication;
         let config = &cx.config;
         let partition = self.partitions.get(&id)?;
         let topic = &partition.topic_config().topic;
+
         let throttle = if topic.follower_replication_throttled_replicas.contains(id.partition, node_id) {
-            (&quotas.follower, config.replication.throttled_bytes_in_max)
+            Throttle { quota: &quotas.follower, bytes_per_second: config.replication.throttled_bytes_in_max }
         } else if config.balancer.is_enabled
             && cx.image.topics.partition(id)?.adding_replicas.contains(&node_id)
             && !topic.pinned_partitions.contains(id.partition)
         {
-            (&quotas.balancer, config.balancer.bytes_per_second_max)
+            Throttle { quota: &quotas.balancer, bytes_per_second: config.balancer.bytes_per_second_max }
         } else {
             return None;
         };
-        (!cx.is_in_sync(id, node_id)).then_some(throttle)
+
+        if cx.is_in_sync(id, node_id) { None } else { Some(throttle) }
     }
 
     /// Returns `true` if replication to `follower` is throttled. Source: Kafka
     /// `ReplicaManager.shouldLeaderThrottle`.
     pub(crate) fn is_throttled_for(&self, cx: &ShardContext, id: PartitionId, follower: BrokerId) -> bool {
-        let throttled = self.partitions.get(&id).map(|partition| &partition.topic_config().topic);
-        throttled.is_some_and(|topic| {
-            topic.leader_replication_throttled_replicas.contains(id.partition, cx.identity.node_id)
-        }) && !cx.is_in_sync(id, follower)
+        let Some(partition) = self.partitions.get(&id) else { return false };
+        let throttled_replicas = &partition.topic_config().topic.leader_replication_throttled_replicas;
+        throttled_replicas.contains(id.partition, cx.identity.node_id) && !cx.is_in_sync(id, follower)
     }
 
     /// Returns a partition's fetch position, or `None` if its log is unusable or a job has it.
     fn fetch_position(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) -> Option<Position> {
         let partition = self.partitions.get_mut(&id).filter(|partition| !partition.is_leader())?;
         partition.get_or_open_log(cx, now).ok()?;
+
+        // The leader finds a divergence by the leader epochs. A log without any cannot be compared, so it
+        // keeps only the records that are known to be committed.
         let high_watermark = partition.high_watermark();
         let bounds = bounds_of(partition.log_if_open()?, high_watermark);
         if let Some(truncation_offset) = follower::begin(&bounds) {
@@ -200,8 +238,10 @@ impl ReplicaManager {
             self.truncate(cx, id, truncation_offset, now);
             return None;
         }
+
         let last_epoch = bounds.latest_epoch.unwrap_or(LeaderEpoch::UNKNOWN);
-        // The leader acknowledges a DeleteRecords once its followers report the offset.
+        // The leader acknowledges a DeleteRecords once its followers report the new log start offset. So they
+        // report only an offset that would survive a crash.
         let log_start = self.partitions.get_mut(&id)?.log_if_open()?.log_start_checkpoint();
         Some(Position { offset: bounds.log_end, last_epoch, log_start })
     }
@@ -223,32 +263,43 @@ impl ReplicaManager {
                 None
             }
         });
+
         let Some(fetcher) = self.fetchers.get_mut(&leader) else { return };
         let fetched = fetcher.on_response(request, response, &config.replication, now.mono);
-        // Larger responses would only make a throttled replica's traffic come in larger bursts.
-        let unthrottled = fetched.iter().filter(|(id, ..)| self.throttle(cx, *id).is_none());
-        let records_size = unthrottled.filter_map(|(.., data)| Some(data.records.as_ref()?.len())).max();
+
+        // The fetch size ignores throttled replicas. Larger responses would not speed them up, and would only
+        // make their traffic come in larger bursts.
+        let unthrottled = fetched.iter().filter(|part| self.throttle(cx, part.id).is_none());
+        let records_size = unthrottled.filter_map(|part| Some(part.data.records.as_ref()?.len())).max();
         if let Some(fetcher) = self.fetchers.get_mut(&leader) {
             fetcher.adapt_size(records_size.unwrap_or(0), &config.replication, now.mono);
         }
-        for (id, position, data) in fetched {
+
+        for Fetched { id, position, data } in fetched {
             if let Some(records) = &data.records
-                && let Some((quota, rate)) = self.throttle(cx, id)
+                && let Some(throttle) = self.throttle(cx, id)
             {
-                quota.record(records.len() as u64, rate, now.mono);
+                throttle.quota.record(records.len() as u64, throttle.bytes_per_second, now.mono);
             }
+
             let next = self.apply_fetched(cx, id, position, &data, now);
             if let Some(fetcher) = self.fetchers.get_mut(&leader) {
                 fetcher.on_processed(id, next, &config.replication, now.mono);
-                let behind = self.partitions.get(&id).filter(|it| it.has_uncommitted_records());
-                if behind.is_none() || data.records.is_some_and(|records| !records.is_empty()) {
+
+                // While consumers wait for records that the log has but that are not known to be committed,
+                // the fetcher uses short waits. New records start those waits over, from the shortest one.
+                let uncommitted =
+                    self.partitions.get(&id).filter(|partition| partition.has_uncommitted_records());
+                let has_new_records = data.records.is_some_and(|records| !records.is_empty());
+                if uncommitted.is_none() || has_new_records {
                     fetcher.end_watermark_wait(id);
                 }
-                if behind.is_some_and(Partition::has_waiting_consumers) {
+                if uncommitted.is_some_and(Partition::has_waiting_consumers) {
                     fetcher.await_high_watermark(id, now.mono);
                 }
             }
-            let Some(leader_epoch) = self.partitions.get(&id).map(|it| it.leader_epoch()) else { continue };
+
+            let Some(leader_epoch) = self.partitions.get(&id).map(Partition::leader_epoch) else { continue };
             if next == Next::RequestBounds {
                 let bounds_request = BoundsRequest { leader, partition: id, leader_epoch, leader_end: None };
                 self.request_bounds(cx, bounds_request);
@@ -259,7 +310,8 @@ impl ReplicaManager {
         }
     }
 
-    /// Applies the leader's data for a partition that was fetched from `position`.
+    /// Applies the leader's data for a partition that was fetched from `position`: truncates the log if it
+    /// diverges, and otherwise appends the records and adopts the high watermark.
     fn apply_fetched(
         &mut self,
         cx: &mut ShardContext,
@@ -269,7 +321,8 @@ impl ReplicaManager {
         now: Now,
     ) -> Next {
         let records = data.records.as_deref().filter(|records| !records.is_empty());
-        let is_rejected = records.is_some_and(|it| !self.follower_may_append(cx, id, it.len(), now));
+        let lacks_space =
+            records.is_some_and(|records| !self.follower_may_append(cx, id, records.len(), now));
         let Some(partition) = self.partitions.get_mut(&id).filter(|partition| !partition.is_leader()) else {
             return Next::Forget;
         };
@@ -278,9 +331,14 @@ impl ReplicaManager {
         let topic = Arc::clone(partition.topic());
         let index = id.partition;
         let name = || format!("{topic}-{index}");
+
+        // The data is dropped while a job has the log. It is fetched again when the job has ended.
         if partition.has_log_job() {
             return Next::Fetch;
         }
+
+        // An empty tiered log need not copy the records that are in remote storage already, and may restart
+        // after them (KIP-1023). It tries that once in each leader epoch.
         let is_empty = partition.log_if_open().is_some_and(|log| log.is_tiered() && log.size() == 0);
         if is_empty
             && records.is_some()
@@ -291,10 +349,13 @@ impl ReplicaManager {
         {
             return Next::Pause { is_optional: true };
         }
+
+        // If the log has changed since the request, the data no longer continues it.
         let Some(log) = partition.log_if_open() else { return Next::Wait };
         if log.log_end_offset() != position.offset {
             return Next::Fetch;
         }
+
         match ErrorCode::from(data.error_code) {
             ErrorCode::NONE => {}
             ErrorCode::OFFSET_OUT_OF_RANGE => return Next::RequestBounds,
@@ -306,6 +367,9 @@ impl ReplicaManager {
                 return Next::Retry;
             }
         }
+
+        // The leader has found that this log has records that its own lacks. It reports the end of the last
+        // epoch that both may share, and the log is truncated to there.
         if data.diverging_epoch != EpochEndOffset::default() {
             let leader = EpochEnd {
                 epoch: LeaderEpoch(data.diverging_epoch.epoch),
@@ -314,6 +378,7 @@ impl ReplicaManager {
             let own = log.end_offset_for_epoch(leader.epoch);
             let own = own.map(|own| EpochEnd { epoch: own.epoch, end_offset: own.end_offset });
             let truncation_offset = follower::truncation(leader, own, position.offset);
+
             // If only an empty leader epoch diverges, no record is removed.
             if truncation_offset < position.offset {
                 tracing::info!(
@@ -326,17 +391,20 @@ impl ReplicaManager {
             }
             return self.truncate(cx, id, truncation_offset, now);
         }
-        let mut next = if is_rejected { Next::Wait } else { Next::Fetch };
-        if let Some(records) = records.filter(|_| !is_rejected) {
-            let segment = log.active_segment_base_offset();
+
+        let mut next = if lacks_space { Next::Wait } else { Next::Fetch };
+        if !lacks_space && let Some(records) = records {
+            let active_before = log.active_segment_base_offset();
             let appended = log.append_as_follower(records, &FollowerContext { leader_epoch, now });
-            let complete = log.active_segment_base_offset();
-            if complete != segment
+
+            // If the append has rolled the log, flush the completed segments, as the leader does.
+            let active_after = log.active_segment_base_offset();
+            if active_after != active_before
                 && let Some(partition) = self.partitions.get_mut(&id)
             {
-                // Flush completed segments, as the leader does.
-                partition.request_flush(complete);
+                partition.request_flush(active_after);
             }
+
             match appended {
                 Ok(_) => cx.count_replicated_in(id, records.len() as u64),
                 // The remaining records are fetched again after the job.
@@ -345,7 +413,8 @@ impl ReplicaManager {
                     self.append_failed(cx, id, &error);
                     next = Next::Wait;
                 }
-                // A restored cluster has used the leader epoch again, for other batches.
+                // The leader's batch begins below this log's end, although the epochs agree. That happens if
+                // a restored cluster has used the same leader epoch again, for other batches.
                 Err(AppendError::UnexpectedOffset { expected, got })
                     if expected == position.offset && (Offset::ZERO..expected).contains(&got) =>
                 {
@@ -357,6 +426,8 @@ impl ReplicaManager {
                 }
             }
         }
+
+        // The leader has reported no divergence, so consumers may read from this replica from now on.
         if let Some(partition) = self.partitions.get_mut(&id) {
             partition.on_log_validated();
         }
@@ -372,11 +443,13 @@ impl ReplicaManager {
         let Some(log) = partition.log_if_open() else { return };
         let bounds = (log.local_log_start_offset(), log.log_end_offset());
         let high_watermark = follower::high_watermark(high_watermark, bounds);
+
         // Records that the leader has deleted were committed: they are below its high watermark.
         if let Some(deleted) = DeletedPrefix::by_leader(role, log_start.min(high_watermark)) {
             log.delete_prefix(deleted);
             log.inherit_absent_prefix(deleted.end());
         }
+
         partition.follow_high_watermark(high_watermark);
         self.mark_changed(id);
     }
@@ -394,12 +467,14 @@ impl ReplicaManager {
         let Some(log) = partition.log_if_open() else { return Next::Wait };
         let Some(divergence) = Divergence::from_leader(log, offset, follower) else { return Next::Wait };
 
+        // No record is removed, so there is nothing to sync, and the shard can do the work itself.
         if offset >= log.log_end_offset() {
             let Err(error) = log.truncate(divergence, now.wall) else { return Next::Fetch };
             self.fail_directory(cx, id, &error);
             return Next::Wait;
         }
 
+        // If no job could start, for example because the last one has just failed, the partition backs off.
         partition.begin_truncation(cx, Truncation::Tail(divergence), now);
         if partition.has_log_job() { Next::Fetch } else { Next::Wait }
     }
@@ -420,8 +495,9 @@ impl ReplicaManager {
             topics: vec![topic],
             ..ListOffsetsRequest::default()
         };
+
+        // The leader handles the requests of a connection in order, so this one would wait for a long poll.
         let leader = bounds_request.leader;
-        // The leader handles the requests of a connection in order.
         if let Some(fetcher) = self.fetchers.get_mut(&leader) {
             interrupt_long_poll(cx, leader, fetcher);
         }
@@ -445,28 +521,33 @@ impl ReplicaManager {
         if !self.fetchers.get(&leader).is_some_and(|fetcher| fetcher.awaits_bounds(id, leader_epoch)) {
             return;
         }
+
         let response = body.and_then(|body| body.decode::<ListOffsetsRequest>().ok());
         let found =
             response.and_then(|response| response.topics.into_iter().next()?.partitions.into_iter().next());
         let offset = found.filter(|found| found.error_code == 0 && found.offset >= 0);
+
+        // The two bounds take two requests: first the log end offset, and then the log start offset.
         let next = match (offset.map(|found| Offset(found.offset)), leader_end) {
             (None, _) => Next::Wait,
             (Some(end), None) => {
                 return self.request_bounds(cx, BoundsRequest { leader_end: Some(end), ..bounds_request });
             }
-            (Some(start), Some(end)) => self.handle_out_of_range(cx, id, (start, end), now),
+            (Some(start), Some(end)) => self.handle_out_of_range(cx, id, start..end, now),
         };
+
         if let Some(fetcher) = self.fetchers.get_mut(&leader) {
             fetcher.on_processed(id, next, &cx.config.replication, now.mono);
         }
     }
 
-    /// Truncates a log so that its end is within `leader`, the leader's log start and end offsets.
+    /// Truncates a log so that its end is within `leader_offsets`, which reach from the leader's log start
+    /// offset to its log end offset.
     fn handle_out_of_range(
         &mut self,
         cx: &mut ShardContext,
         id: PartitionId,
-        leader: (Offset, Offset),
+        leader_offsets: Range<Offset>,
         now: Now,
     ) -> Next {
         let Some(partition) = self.partitions.get_mut(&id) else { return Next::Forget };
@@ -475,7 +556,7 @@ impl ReplicaManager {
         let Some(log) = partition.log_if_open() else { return Next::Wait };
         let end = log.log_end_offset();
 
-        match follower::out_of_range(end, leader) {
+        match follower::out_of_range(end, (leader_offsets.start, leader_offsets.end)) {
             // The offset is in range again. The cause is unknown, so back off before the next fetch.
             OutOfRange::Continue => Next::Wait,
             OutOfRange::Truncate(to) => {
