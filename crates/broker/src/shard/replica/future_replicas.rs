@@ -38,20 +38,23 @@ use crate::shard::job::replica_copy::{self, Copied, CopyError, CopyLog, CopyTask
 use crate::shard::log_manager::dirs::{self, FoundReplica};
 use crate::shard::rpc::ShardEffect;
 
-/// Bytes that a step copies, if no single batch is larger: some milliseconds of work.
+/// Maximum number of bytes that a step copies, unless a single batch is larger. That is some milliseconds of
+/// work.
 const SLICE_BYTES: u32 = 1 << 20;
 /// Maximum number of unflushed bytes in a copy.
 const UNFLUSHED_BYTES_MAX: u64 = 64 << 20;
-/// Retry delays: a short one while the log's files are in use, and a long one after a full disk, an error or
-/// a request to the controller.
+/// Delay before a step is tried again that had to wait for the log's files or for another job.
 const PAUSE: Duration = Duration::from_millis(100);
+/// Delay before a step is tried again after a full disk or an error, and before a request to the controller
+/// is repeated.
 const LONG_PAUSE: Duration = Duration::from_secs(5);
 
 /// The moves of a shard's replicas.
 #[derive(Debug, Default)]
 pub(super) struct ReplicaMoves {
     moves: BTreeMap<PartitionId, ReplicaMove>,
-    /// The directories of copies that were cancelled while a job was running, by the number of their move.
+    /// The directories of the copies whose move was canceled while its job was running, by the number of the
+    /// move. Each is removed when that job ends.
     abandoned: BTreeMap<u64, PathBuf>,
     /// The replicas that are offline because the start could not tell which of their logs is the newest.
     undecided: BTreeSet<PartitionId>,
@@ -62,6 +65,8 @@ pub(super) struct ReplicaMoves {
 /// One move in progress.
 #[derive(Debug)]
 struct ReplicaMove {
+    /// The number that identifies the move in the results of its jobs. A partition may be moved several
+    /// times.
     number: u64,
     /// The target log directory, by index in [`dirs::LogDirs`].
     log_dir: usize,
@@ -69,13 +74,15 @@ struct ReplicaMove {
     partition_dir: PathBuf,
     /// `None` while a job has the copy, and after it has become the partition's log.
     copy: Option<CopyLog>,
+    /// `true` while a job of the move is in flight.
     is_running: bool,
     phase: Phase,
     /// The latest time of the next step.
     wake_at: Monotonic,
-    /// `true` if no step may run before `wake_at`.
+    /// `true` if no step may run before `wake_at`. Otherwise a change of the partition starts one earlier.
     is_paused: bool,
-    /// The original's generation that the copy follows.
+    /// The generation of the original when the copy was last known to be a prefix of it. A truncation changes
+    /// the generation, and the logs must then be compared again. `None` if they must be compared in any case.
     generation: Option<u32>,
     /// The copy's end offset before a step during which the original was truncated. That step may have read
     /// records from before or after the truncation.
@@ -109,10 +116,13 @@ impl CopyState {
     }
 }
 
+/// The phase of a move; see the diagram at the top of this file.
 #[derive(Debug)]
 enum Phase {
+    /// The copy catches up. Acknowledgements do not wait for it.
     Copying,
-    /// The assignment is requested from the controller once the copy is flushed up to this offset.
+    /// The copy has almost caught up, and acknowledgements wait for it. The assignment is requested from the
+    /// controller once the copy is flushed up to this offset.
     Closing(Offset),
     /// The assignment to the copy's directory has been requested. The request is repeated at this time.
     Assigning(Monotonic),
@@ -206,11 +216,13 @@ impl ReplicaManager {
             Some(_) => self.cancel_move(cx, id, None, now),
             None => {}
         }
+
         let unique_id = cx.random.uuid();
         let Some(partition) = self.partitions.get(&id).filter(|partition| partition.log_dir() != log_dir)
         else {
             return;
         };
+
         let name = TopicPartition::new(Arc::clone(partition.topic()), id.partition);
         let name = ReplicaDirName::suffixed(name, ReplicaDirKind::Future, unique_id);
         let partition_dir = self.logs.dirs().get(log_dir).path.join(name.as_str());
@@ -220,6 +232,7 @@ impl ReplicaManager {
         self.continue_move(cx, id, now);
     }
 
+    /// Returns the arguments for opening a copy. `found` has its checkpoints, if it was found at startup.
     fn copy_context(
         cx: &mut ShardContext,
         id: PartitionId,
@@ -245,14 +258,17 @@ impl ReplicaManager {
         }
     }
 
+    /// Records a new move of a replica to the log directory at `log_dir`. The caller starts its first step.
     fn begin_move(&mut self, id: PartitionId, log_dir: usize, partition_dir: PathBuf, copy: CopyLog) {
         tracing::info!(partition = self.name_of(id), to = %partition_dir.display(), "replica move started");
         let state = match &copy {
             CopyLog::Open(log) => CopyState::of(log),
             CopyLog::Closed { .. } => CopyState::default(),
         };
+
         let number = self.moves.count;
         self.moves.count += 1;
+
         let replica_move = ReplicaMove {
             number,
             log_dir,
@@ -267,6 +283,8 @@ impl ReplicaManager {
             unflushed_bytes: 0,
             state,
         };
+
+        // The copy counts as a replica of its directory, so that new replicas are placed elsewhere.
         self.logs.dirs_mut().adjust_replica_count(log_dir, 1);
         self.moves.moves.insert(id, replica_move);
     }
@@ -313,6 +331,7 @@ impl ReplicaManager {
             partition.restore_log_start(DeletedPrefix::applied_by(&copy), now.mono);
         }
 
+        // The older copies are those of canceled moves.
         for (_, canceled) in copies {
             self.logs.remove_later(Unlink::future_dir(canceled.dir().to_path_buf()), now.mono);
         }
@@ -401,6 +420,7 @@ impl ReplicaManager {
 
         dir_move.is_paused = false;
         dir_move.wake_at = Monotonic::NEVER;
+
         match &dir_move.phase {
             Phase::Copying | Phase::Closing(_) | Phase::Assigning(_) => self.continue_copying(cx, id, now),
             Phase::Retiring(_, until) => {
@@ -424,19 +444,24 @@ impl ReplicaManager {
         }
     }
 
+    /// Runs the next step of a move whose copy does not serve requests yet.
     fn continue_copying(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
         // The copy must leave space for the producers of the target's partitions.
         let target = self.moves.moves.get(&id).map(|dir_move| dir_move.log_dir);
         if target.is_some_and(|target| !self.logs.has_space_for_copy(cx, target, 0)) {
             return self.suspend_move(cx, id, now);
         }
-        // A queued job keeps a file open. One always runs, so that slow readers cannot stop all moves.
+
+        // A queued job keeps a file open. So while file descriptors are scarce, a move that is only copying
+        // waits for the jobs of the others. If none of them runs, it continues, because slow readers could
+        // otherwise hold the descriptors and stop all moves.
         if cx.disk.files().is_scarce()
             && self.moves.moves.get(&id).is_some_and(|dir_move| matches!(dir_move.phase, Phase::Copying))
             && self.moves.moves.values().any(|dir_move| dir_move.is_running)
         {
             return self.pause_move(id, now.mono + PAUSE);
         }
+
         let next = match self.next_step(cx, id, now) {
             Ok(next) => next,
             // The move continues when the job for the deferred work ends.
@@ -446,8 +471,11 @@ impl ReplicaManager {
                 return self.suspend_move(cx, id, now);
             }
         };
-        // The copy may only now be known to be a prefix of the original.
+
+        // `next_step` may have just found that the copy is a prefix of the original, so that its flushed
+        // records count.
         self.maybe_advance_copied_up_to(id);
+
         match next {
             Next::Run(step) => self.run_copy(cx, id, step, now),
             Next::RequestAssignment => {
@@ -463,6 +491,7 @@ impl ReplicaManager {
         }
     }
 
+    /// Requests that the controller assign the replica to the copy's directory.
     fn request_assignment(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
         let Some(dir_move) = self.moves.moves.get_mut(&id) else { return };
         dir_move.phase = Phase::Assigning(now.mono + LONG_PAUSE);
@@ -478,7 +507,8 @@ impl ReplicaManager {
         assigned.is_none_or(|directory| directory == self.logs.dirs().get(dir_move.log_dir).directory_id)
     }
 
-    /// Compares a copy with its original, and returns the next action.
+    /// Compares a copy with its original, and returns the next action. Enters [`Phase::Closing`] when the
+    /// copy has almost caught up.
     fn next_step(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) -> Result<Next, ReadError> {
         let is_assigned = self.is_assigned_to_copy(cx, id);
         let (Some(dir_move), Some(partition)) = (self.moves.moves.get_mut(&id), self.partitions.get_mut(&id))
@@ -489,8 +519,13 @@ impl ReplicaManager {
         let Ok(original) = partition.get_or_open_log(cx, now) else {
             return Ok(Next::Wait(now.mono + LONG_PAUSE));
         };
+
+        // A step without work opens a closed copy.
         let Some(CopyLog::Open(copy)) = &mut dir_move.copy else { return Ok(Next::Run(Step::default())) };
         copy.set_config(Arc::clone(original.config()));
+
+        // If the original has been truncated or reopened since the last comparison, the copy may have records
+        // that the original no longer has. Those must go before anything is appended.
         if dir_move.generation != Some(original.generation())
             && let Some(divergence) = Divergence::from_original(copy, original, dir_move.unverified_from)
         {
@@ -498,9 +533,15 @@ impl ReplicaManager {
         }
         dir_move.generation = Some(original.generation());
         dir_move.unverified_from = None;
+
+        // A tiered original may have deleted the local segments that the copy needs next. The copy then
+        // restarts at the first local record.
         if let Some(superseded) = Superseded::by_original(copy, original)? {
             return Ok(Next::Run(Step { restart: Some(superseded), ..Step::default() }));
         }
+
+        // Find the next slice. If it is not in the page cache, this step only loads it, and the next one
+        // copies it.
         let end = original.log_end_offset();
         let request = ReadRequest {
             offset: copy.log_end_offset().max(original.log_start_offset()),
@@ -513,14 +554,21 @@ impl ReplicaManager {
             CachedRead::Cold(cold) => (None, Some(cold)),
             CachedRead::Empty => (None, None),
         };
+
+        // The copy is near the end if one slice takes it there.
         let rest = region.as_ref().map_or(0, |region| region.size);
         let reaches_end = region.as_ref().is_none_or(|region| region.end_offset >= end);
         let is_near = warm.is_none() && reaches_end && rest < SLICE_BYTES;
         if is_near && matches!(dir_move.phase, Phase::Copying) {
-            // From now on, the copy must have every acknowledged record.
+            // From now on, the copy must have every acknowledged record. After a crash that follows the
+            // assignment, Kafka would use the copy even if the original is longer.
             dir_move.phase = Phase::Closing(end);
             partition.set_copied_up_to(Some(acknowledged));
         }
+
+        // The assignment is requested once the copy has all records that were acknowledged without it. The
+        // copy takes over once the metadata shows the assignment, and the rest is small enough to be copied
+        // on the shard's thread.
         let is_closing = !matches!(dir_move.phase, Phase::Copying);
         let is_flushed = copy.recovery_point() >= copy.log_end_offset();
         let is_complete = is_flushed && region.is_none() && warm.is_none();
@@ -534,36 +582,49 @@ impl ReplicaManager {
             }
             _ => {}
         }
+
+        // Acknowledgements wait for the copy of a closing move, so each of its steps ends with a flush.
         if region.is_some() || warm.is_some() || (is_closing && !is_flushed) {
             let flushes = is_closing || dir_move.unflushed_bytes > UNFLUSHED_BYTES_MAX;
             return Ok(Next::Run(Step { region, warm, flushes, ..Step::default() }));
         }
-        Ok(Next::Wait(if let Phase::Assigning(retry_at) = dir_move.phase {
-            retry_at
-        } else {
-            Monotonic::NEVER
-        }))
+
+        // The copy has caught up. The next append or the next image continues the move.
+        match dir_move.phase {
+            Phase::Assigning(retry_at) => Ok(Next::Wait(retry_at)),
+            _ => Ok(Next::Wait(Monotonic::NEVER)),
+        }
     }
 
+    /// Hands the copy to a job that runs `step`, unless the move is throttled or its target lacks the space.
     fn run_copy(&mut self, cx: &mut ShardContext, id: PartitionId, step: Step, now: Now) {
-        let free_at = cx.budgets.move_io.exceeded_until(now.mono);
+        // Do not throttle the last steps: acknowledgements wait for them.
         let is_far =
             self.moves.moves.get(&id).is_some_and(|dir_move| matches!(dir_move.phase, Phase::Copying));
-        // Do not throttle the last steps: acknowledgements wait for them.
-        if let Some(free_at) = free_at.filter(|_| step.region.is_some() && is_far) {
+        if let Some(free_at) = cx.budgets.move_io.exceeded_until(now.mono)
+            && step.region.is_some()
+            && is_far
+        {
             return self.pause_move(id, free_at);
         }
+
         let size = step.region.as_ref().map_or(0, |region| region.size as usize);
         let target = self.moves.moves.get(&id).map(|dir_move| dir_move.log_dir);
         if target.is_some_and(|target| !self.logs.has_space_for_copy(cx, target, size)) {
             return self.suspend_move(cx, id, now);
         }
+
+        // With each step, the copy also deletes the prefix that the original has deleted.
         let original = self.partitions.get_mut(&id).and_then(Partition::log_if_open);
         let deleted = original.as_deref().map(DeletedPrefix::applied_by);
+
         let Some(dir_move) = self.moves.moves.get_mut(&id) else { return };
         let Some(log) = dir_move.copy.take() else { return };
         dir_move.is_running = true;
-        dir_move.unflushed_bytes = if step.flushes { 0 } else { dir_move.unflushed_bytes };
+        if step.flushes {
+            dir_move.unflushed_bytes = 0;
+        }
+
         let number = dir_move.number;
         let disk = Arc::clone(&cx.disk);
         let task = CopyTask { disk, log, deleted, step, now };
@@ -579,31 +640,40 @@ impl ReplicaManager {
         result: Result<Copied, CopyError>,
         now: Now,
     ) {
+        // The move was canceled during the job. Its copy is closed first, and can then be removed.
         if let Some(partition_dir) = self.moves.abandoned.remove(&number) {
             drop(result);
             self.logs.remove_later(Unlink::future_dir(partition_dir), now.mono);
             return;
         }
+
         let Some(dir_move) = self.moves.moves.get_mut(&id) else { return };
         dir_move.is_running = false;
+
         match result {
             Ok(Copied { log, bytes }) => {
+                // If the original was truncated during the job, the step may have copied records from before
+                // the truncation or from after it. `next_step` must not trust them.
                 let original = self.partitions.get_mut(&id).and_then(Partition::log_if_open);
                 if bytes > 0
                     && original.is_none_or(|original| dir_move.generation != Some(original.generation()))
                 {
                     dir_move.unverified_from.get_or_insert(dir_move.state.end_offset);
                 }
+
                 dir_move.state = CopyState::of(&log);
                 dir_move.unflushed_bytes += bytes;
                 dir_move.copy = Some(CopyLog::Open(log));
                 self.maybe_advance_copied_up_to(id);
+
                 let rate = cx.config.log_manager.move_bytes_per_second_max;
                 cx.budgets.move_io.record(bytes, rate, now.mono);
                 self.continue_move(cx, id, now);
             }
             Err(error) => self.copy_failed(cx, id, &error, now),
         }
+
+        // The shutdown could not close the copy while the job had it.
         if self.has_closed_logs {
             self.close_moving_logs(cx);
         }
@@ -626,6 +696,8 @@ impl ReplicaManager {
     /// Handles a failed step. The copy is closed; if the move continues, it is reopened as after a crash.
     fn copy_failed(&mut self, cx: &mut ShardContext, id: PartitionId, error: &CopyError, now: Now) {
         tracing::warn!(partition = self.name_of(id), %error, "failed to copy replica; retrying");
+
+        // The copy is reopened with the checkpoints from before the failed step.
         let state = self.moves.moves.get(&id).map(|dir_move| dir_move.state).unwrap_or_default();
         let open = OpenContext {
             recovery_point: state.recovery_point,
@@ -640,6 +712,7 @@ impl ReplicaManager {
         let partition_dir = dir_move.partition_dir.clone();
         let config = Arc::clone(&partition.topic_config().log);
         dir_move.copy = Some(CopyLog::Closed { partition_dir, open, config });
+
         match error {
             CopyError::Storage(error) if !error.is_transient() => {
                 self.fail_log_dir(cx, dir_index, error);
@@ -648,7 +721,8 @@ impl ReplicaManager {
         }
     }
 
-    /// Pauses a copy that cannot make progress, and stops acknowledgements from waiting for it.
+    /// Pauses a move that cannot make progress, and returns it to [`Phase::Copying`], so that
+    /// acknowledgements no longer wait for its copy.
     fn suspend_move(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
         self.pause_move(id, now.mono + LONG_PAUSE);
         let is_assigned = self.is_assigned_to_copy(cx, id);
@@ -656,14 +730,17 @@ impl ReplicaManager {
         else {
             return;
         };
+
         let was_assigning = matches!(dir_move.phase, Phase::Assigning(_));
         dir_move.phase = Phase::Copying;
         let source = self.logs.dirs().get(partition.log_dir()).directory_id;
         if partition.set_copied_up_to(None).is_some() {
             self.mark_changed(id);
         }
+
+        // The source will get ahead of the copy. So if the metadata names the copy's directory, or soon may,
+        // it must name the source again.
         if was_assigning || is_assigned {
-            // The source gets ahead of the copy, so the metadata must name it again.
             cx.rpc.push(ShardEffect::ToNode(NodeMessage::ReplicasPlaced { replicas: vec![(id, source)] }));
         }
     }
@@ -682,6 +759,7 @@ impl ReplicaManager {
         }
     }
 
+    /// Keeps a move from taking a step before `until`.
     fn pause_move(&mut self, id: PartitionId, until: Monotonic) {
         if let Some(dir_move) = self.moves.moves.get_mut(&id) {
             dir_move.wake_at = until;
@@ -696,16 +774,21 @@ impl ReplicaManager {
         else {
             return;
         };
+
+        // The result of a flush, a compaction or a lookup in flight refers to the original, and would be
+        // applied to the copy. So the switch waits until there is none.
         let is_flushing = partition.is_flushing();
         let Some(original) = partition.log_if_open() else { return };
         if is_flushing || is_cleaning || original.has_running_lookup() {
             dir_move.wake_at = now.mono + PAUSE;
             return;
         }
+
         let Some(CopyLog::Open(copy)) = &mut dir_move.copy else { return };
         if let Err(error) = replica_copy::finish(copy, original, now) {
             return self.copy_failed(cx, id, &error, now);
         }
+
         self.serve_from_copy(cx, id, now);
         self.continue_move(cx, id, now);
     }
@@ -718,16 +801,20 @@ impl ReplicaManager {
             return;
         };
         let Some(CopyLog::Open(copy)) = dir_move.copy.take() else { return };
+
         let until = copy.log_end_offset();
         let from = partition.log_dir();
         let Some(original) = partition.replace_log(copy, dir_move.log_dir, now.mono) else { return };
         partition.request_flush(until);
         dir_move.phase = Phase::Retiring(original, until);
+
         self.logs.dirs_mut().adjust_replica_count(from, -1);
         self.mark_changed(id);
         self.report_changed_checkpoints(cx, Some(id));
     }
 
+    /// Renames the original for deletion, and starts the sync of that rename. Does nothing until the copy,
+    /// which serves requests, is flushed up to `until`.
     fn retire_original(&mut self, cx: &mut ShardContext, id: PartitionId, until: Offset, now: Now) {
         let unique_id = cx.random.uuid();
         let name = self.name_of(id);
@@ -735,24 +822,29 @@ impl ReplicaManager {
         let delay = partition.topic_config().log.file_delete_delay;
         let Some(copy) = partition.log_if_open() else { return };
         let Some(proof) = CommittedDeletion::by_move(copy, until) else { return };
+
         let Some(dir_move) = self.moves.moves.get_mut(&id) else { return };
         let Phase::Retiring(original, _) = &dir_move.phase else { return };
+
         let path: Option<PathBuf> = original.dir().parent().map(Into::into);
         let unlink = match original.delete(proof, unique_id) {
             Ok(unlink) => unlink,
-            // Two directories of one name would fail the next start, so the copy keeps its name until this
-            // one is deleted.
+            // The copy must keep its `-future` name until this rename succeeds. If two log directories had a
+            // directory with the replica's name, the next start would fail.
             Err(error) if error.is_transient() => {
                 tracing::warn!(partition = name, %error, "failed to delete the source directory of a move; retrying");
                 return self.pause_move(id, now.mono + LONG_PAUSE);
             }
-            // The original's log directory has failed. The replica has just left it, and must not wait for
-            // it.
+            // The original's log directory has failed. The replica has just left that directory, so the move
+            // continues without the deletion.
             Err(error) => {
                 tracing::error!(partition = name, %error, "failed to delete the source directory of a move");
                 Unlink::default()
             }
         };
+
+        // The rename must be durable before the copy gets the replica's name, or a power loss could leave
+        // both.
         dir_move.phase = Phase::Renaming;
         dir_move.is_running = true;
         let number = dir_move.number;
@@ -774,6 +866,8 @@ impl ReplicaManager {
         if let Err(error) = result {
             tracing::error!(partition = self.name_of(id), %error, "failed to sync the deletion of a move's source directory");
         }
+
+        // The move may have been canceled during the sync, and another one may have begun.
         if let Some(dir_move) = self.moves.moves.get_mut(&id).filter(|dir_move| dir_move.number == number) {
             dir_move.is_running = false;
             self.continue_move(cx, id, now);
@@ -791,11 +885,13 @@ impl ReplicaManager {
         let is_flushing = partition.is_flushing();
         let partition_dir = self.logs.dirs().partition_dir(dir_index, partition.topic(), id.partition);
         let Some(log) = partition.log_if_open() else { return };
+
         // Flushes and lookups open files by name.
         if is_flushing || log.has_running_lookup() {
             dir_move.wake_at = now.mono + PAUSE;
             return;
         }
+
         match log.rename_dir(&partition_dir) {
             Ok(()) => {
                 self.moves.moves.remove(&id);
@@ -820,6 +916,9 @@ impl ReplicaManager {
     ) {
         self.moves.undecided.remove(&id);
         let Some(dir_move) = self.end_move(id) else { return };
+
+        // In the last two phases the copy is the partition's log, and stays. Before that it is removed, but
+        // only once no job writes to it.
         let partition_dir = match dir_move.phase {
             Phase::Retiring(original, _) => return self.remove_original(cx, &original, deletion, now),
             Phase::Renaming => return,
@@ -856,12 +955,15 @@ impl ReplicaManager {
         }
     }
 
-    /// Removes the state of a move.
+    /// Removes and returns the state of a move. Acknowledgements no longer wait for its copy.
     fn end_move(&mut self, id: PartitionId) -> Option<ReplicaMove> {
         let dir_move = self.moves.moves.remove(&id)?;
+
+        // A copy that has taken over still counts in its directory, as the replica itself.
         if !matches!(dir_move.phase, Phase::Retiring(..) | Phase::Renaming) {
             self.logs.dirs_mut().adjust_replica_count(dir_move.log_dir, -1);
         }
+
         if let Some(partition) = self.partitions.get_mut(&id) {
             partition.set_copied_up_to(None);
             self.mark_changed(id);
@@ -877,6 +979,7 @@ impl ReplicaManager {
         };
         let ids: Vec<PartitionId> =
             self.moves.moves.iter().filter(|(id, dir_move)| is_of(id, dir_move)).map(|(id, _)| *id).collect();
+
         for id in ids {
             let unique_id = cx.random.uuid();
             if let Some(ReplicaMove { phase: Phase::Retiring(original, _), .. }) = self.end_move(id) {
@@ -892,6 +995,7 @@ impl ReplicaManager {
         let name = TopicPartition::new(Arc::clone(partition.topic()), id.partition);
         let name = ReplicaDirName::suffixed(name, ReplicaDirKind::Stray, unique_id);
         let stray = original.dir().with_file_name(name.as_str());
+
         match original.rename_dir(&stray) {
             Ok(()) => tracing::error!(
                 partition = partition.name(),
@@ -912,6 +1016,8 @@ impl ReplicaManager {
             if let Some(CopyLog::Open(copy)) = dir_move.copy.take() {
                 logs.push((dir_move.log_dir, *copy));
             }
+
+            // The move no longer has an original to retire. The next start finds both logs, and resumes it.
             if let Phase::Retiring(original, _) = std::mem::replace(&mut dir_move.phase, Phase::Renaming) {
                 let from = self.logs.dirs().iter().position(|dir| original.dir().starts_with(&dir.path));
                 logs.push((from.unwrap_or(dir_move.log_dir), *original));
@@ -920,6 +1026,7 @@ impl ReplicaManager {
         logs
     }
 
+    /// Returns the name of a partition for a log message, or its id if the shard no longer has it.
     pub(super) fn name_of(&self, id: PartitionId) -> String {
         self.partitions.get(&id).map_or_else(|| id.to_string(), |partition| partition.name())
     }
