@@ -59,17 +59,18 @@ pub(crate) mod tiered;
 mod trash;
 pub(crate) mod verification;
 
-/// Maximum number of logs that are opened in the background per tick, and at a time.
+/// Maximum number of logs that the background opens in one tick. It also limits the jobs in flight that do
+/// so.
 const OPEN_SLICE: usize = 16;
 
 /// A change of a replica that other components must handle.
 pub(crate) enum ReplicaEvent {
-    /// The partition is deleted, offline or led elsewhere: its delayed requests complete, writes with
-    /// `error`.
+    /// The partition is deleted, offline or led elsewhere, so its delayed requests must complete. The writes
+    /// among them fail with `error`.
     WaitersReleased { id: PartitionId, waiters: PartitionWaiters, error: ErrorCode },
     /// The log is deleted or offline: a coordinator on it must be unloaded.
     LogClosed(PartitionId),
-    /// A job has ended that opened the log or had it: the requests that wait for the log can be retried.
+    /// A log job has ended, so the requests that wait for the log can be retried.
     LogJobEnded(PartitionId),
     /// A job has begun to replace corrupt ranges: a coordinator that is not loaded must start over.
     LogPatching(PartitionId),
@@ -83,10 +84,13 @@ pub(crate) enum ReplicaEvent {
 
 /// The replicas of one shard.
 pub(crate) struct ReplicaManager {
+    /// The replicas that the shard owns, each with its log.
     partitions: Logs<Partition>,
+    /// The log directories, and the background work on the logs.
     logs: LogManager,
     /// Partitions that were appended to, flushed or reconfigured in this round.
     changed_partitions: Vec<PartitionId>,
+    /// The events for the higher components, oldest first.
     events: VecDeque<ReplicaEvent>,
     /// The fetchers of the partitions that other brokers lead, by leader.
     fetchers: BTreeMap<BrokerId, Fetcher>,
@@ -112,6 +116,7 @@ pub(crate) struct ReplicaManager {
     unconfirmed: BTreeSet<PartitionId>,
     /// The [`Partition::flush_deadline`] of every partition that has one.
     flush_deadlines: BTreeSet<(Monotonic, PartitionId)>,
+    /// The time at which the next periodic report of checkpoints begins.
     next_checkpoint: Monotonic,
     checkpoints: CheckpointReports,
     /// The tasks in progress that visit every replica.
@@ -158,18 +163,22 @@ impl ReplicaManager {
         }
     }
 
+    /// Returns the replica of a partition, or `None` if the shard has none.
     pub fn partition(&self, id: PartitionId) -> Option<&Partition> {
         self.partitions.get(&id)
     }
 
+    /// Like [`Self::partition`], but mutable.
     pub fn partition_mut(&mut self, id: PartitionId) -> Option<&mut Partition> {
         self.partitions.get_mut(&id)
     }
 
+    /// Returns all replicas of the shard, in no particular order.
     pub fn partitions(&self) -> impl Iterator<Item = &Partition> {
         self.partitions.values()
     }
 
+    /// Returns the log directories of the broker.
     pub fn log_dirs(&self) -> &LogDirs {
         self.logs.dirs()
     }
@@ -196,7 +205,8 @@ impl ReplicaManager {
         self.deleted_topic_names.contains(topic)
     }
 
-    /// Marks a partition as changed in this round.
+    /// Marks a partition as changed in this round. Only consecutive marks are merged, so
+    /// [`Self::pop_changed`] may return a partition more than once.
     pub fn mark_changed(&mut self, id: PartitionId) {
         if self.changed_partitions.last() != Some(&id) {
             self.changed_partitions.push(id);
@@ -224,16 +234,21 @@ impl ReplicaManager {
                 }
             }
         }
+
         self.events.pop_front()
     }
 
     /// Returns the time of the next call to [`Self::tick`].
     pub fn next_deadline(&self, cx: &ShardContext) -> Monotonic {
+        // These tasks work in small steps, and the next step is due at once.
         if self.may_open_unused_log() || !self.sweeps.is_empty() {
             return Monotonic(0);
         }
-        // A stopping shard continues no move, so a due one would stay due.
+
+        // A stopping shard does not continue its moves. The deadline of a move would therefore stay in the
+        // past, and wake the shard in a busy loop.
         let moves = if cx.is_stopping { Monotonic::NEVER } else { self.moves.next_deadline() };
+
         let replication = self
             .isr_changes
             .deadline()
@@ -242,6 +257,7 @@ impl ReplicaManager {
             .min(self.next_repair(cx))
             .min(self.next_probe(cx));
         let background = self.logs.next_deadline().min(self.next_scrub(cx)).min(self.next_trash_deadline(cx));
+
         replication.min(self.next_checkpoint).min(self.next_flush()).min(background)
     }
 
@@ -250,22 +266,28 @@ impl ReplicaManager {
         self.abort_orphaned_transactions(id, now);
         self.continue_move(cx, id, now);
         self.apply_flush_policy(id, now);
+
+        // Usually the only replica commits its records as it appends them. Here the high watermark may rise
+        // for another reason: a follower has fetched, the ISR has changed, or a flush has ended.
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         if partition.is_leader() && (partition.replicas().is_some() || partition.commits_only_flushed()) {
             partition.advance_high_watermark(now.mono);
         }
+
         if partition.needs_flush() {
             self.logs.flush(cx, &mut self.partitions, id);
         }
         self.maybe_resume_fetching(id);
+
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         partition.maybe_run_deferred_work(cx, now);
         if partition.replicas().is_some_and(|replicas| replicas.wants_change()) {
             self.isr_changes.want(id);
         }
 
-        // Deferred work and the end of a move wait until no flush is in flight. On a slow disk, one
-        // background flush would follow the other, so they come last, and pause while a move ends.
+        // Deferred work and the end of a move can begin only while no flush is in flight. On a slow disk, one
+        // background flush would follow the other and leave no such moment. So a background flush starts only
+        // after that work has had its chance, and not at all while a move is past copying.
         if partition.wants_background_flush() && !self.moves.is_assigned(id) {
             self.logs.maybe_flush_in_background(cx, partition, id);
         }
@@ -285,34 +307,46 @@ impl ReplicaManager {
         self.maybe_report_recovered(cx, now);
         self.logs.run_retention(cx, &mut self.partitions, now);
         self.continue_sweep(cx, now);
+
         let is_checkpoint_due = self.next_checkpoint <= now.mono;
         if is_checkpoint_due {
             self.next_checkpoint = now.mono + checkpoint_interval(&cx.config);
+
             // A stopping shard has sent its last report and closed its logs.
             if !cx.is_stopping {
                 self.start_sweep(cx, Task::Producers, now);
+
+                // A journal keeps the batches of a replica in the trash until that replica's directory is
+                // synced.
                 self.logs.trim_journals(cx, &mut self.partitions, |id| self.trash.is_unmarked(id));
                 self.start_sweep(cx, Task::Checkpoint, now);
             }
         }
+
         if self.logs.is_retention_due(cx, now) {
             self.start_sweep(cx, Task::Retention, now);
         }
         if self.logs.begin_reclaim(cx, is_checkpoint_due, now) {
             self.start_sweep(cx, Task::Reclaim, now);
         }
+
         self.flush_expired(now);
+
+        // A replica is not compacted while it moves to another log directory.
         let moves = &self.moves;
         self.logs.tick_cleaner(cx, &mut self.partitions, &|id| moves.is_moving(id), now);
+
         self.tick_moves(cx, now);
         self.tick_repairs(cx, now);
         self.tick_surplus(cx, now);
         self.tick_trash(cx, now);
         self.tick_scrubber(cx, now);
         self.logs.run_removals(cx, now.mono);
+
         if self.isr_changes.take_due_lag_check(now.mono) {
             self.start_sweep(cx, Task::Lag, now);
         }
+
         is_checkpoint_due
     }
 

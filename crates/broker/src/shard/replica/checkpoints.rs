@@ -14,21 +14,22 @@ use crate::shard::context::{ShardContext, millis};
 use crate::shard::log_manager::dirs;
 use crate::shard::rpc::ShardEffect;
 
-/// Number of times that deletions or moves may outdate a report before it is collected in one step.
+/// Number of times in a row that a deletion or a move may outdate the periodic report during its sweep. After
+/// that, the report is collected in one step, which nothing can interrupt.
 const OUTDATED_REPORTS_MAX: usize = 3;
 
 /// The state of a shard's checkpoint reports.
 ///
-/// Checkpoint entries go by name, so those of a deleted log must not be applied to a later log of the same
-/// name. Their removal rewrites the files, so it waits for the periodic report unless the name is reused
-/// first. After a crash in between, the start drops the entries of every partition that has a `-delete`
-/// directory.
+/// The checkpoint files identify a log by its topic name and partition index. The entry of a deleted log must
+/// therefore be removed before a new log gets the same name. A removal rewrites the files, so it waits for
+/// the periodic report, unless the name is used again before that. If the broker crashes meanwhile, the next
+/// start ignores the entries of every partition that has a `-delete` directory.
 #[derive(Default)]
 pub(super) struct CheckpointReports {
-    /// The logs that were deleted since the last report.
+    /// The topic names and partition indexes of the logs that were deleted since the last report.
     pub deleted: BTreeSet<(Arc<str>, i32)>,
-    /// Whether a `-delete` directory may be gone before the next periodic report, or no such report will
-    /// come.
+    /// `true` if the removal of those entries cannot wait for the periodic report: a `-delete` directory may
+    /// be gone before then, or the shard is stopping.
     pub is_urgent: bool,
     /// Set once the control plane has a complete report.
     has_reported: bool,
@@ -39,10 +40,12 @@ pub(super) struct CheckpointReports {
 }
 
 impl CheckpointReports {
+    /// Begins to collect the entries of a periodic report.
     pub fn begin_report(&mut self) {
         self.collected = Some(Vec::new());
     }
 
+    /// Records the deletion of a log. The report that is being collected may have its entry, and is dropped.
     pub fn on_deleted(&mut self, partition: &Partition) {
         self.deleted.insert((Arc::clone(partition.topic()), partition.id().partition));
         self.collected = None;
@@ -65,6 +68,8 @@ impl ReplicaManager {
             None if self.checkpoints.outdated_count >= OUTDATED_REPORTS_MAX => self.report_checkpoints(cx),
             None => self.checkpoints.outdated_count += 1,
         }
+
+        // Sending a report resets the count.
         self.checkpoints.outdated_count == 0
     }
 
@@ -75,6 +80,7 @@ impl ReplicaManager {
         self.send_report(cx, entries.collect());
     }
 
+    /// Sends a complete report, which replaces all earlier entries of this shard.
     fn send_report(&mut self, cx: &mut ShardContext, mut entries: Vec<PartitionCheckpoint>) {
         entries.extend(self.copy_checkpoints());
         self.checkpoints = CheckpointReports { has_reported: true, ..CheckpointReports::default() };
@@ -84,20 +90,24 @@ impl ReplicaManager {
     /// Removes the entries of the deleted logs, and replaces those of a log that has `moved` between
     /// directories.
     pub(super) fn report_changed_checkpoints(&mut self, cx: &mut ShardContext, moved: Option<PartitionId>) {
+        // A change is relative to the last complete report, so the first message must be such a report.
         if !self.checkpoints.has_reported {
             return self.report_checkpoints(cx);
         }
+
         let mut change =
             CheckpointChange { names: std::mem::take(&mut self.checkpoints.deleted), entries: Vec::new() };
         self.checkpoints.is_urgent = false;
-        // The last report of closed logs stays valid.
-        if let Some(partition) =
-            moved.and_then(|id| self.partitions.get(&id)).filter(|_| !self.has_closed_logs)
+
+        // Once the logs are closed, their last report is final.
+        if !self.has_closed_logs
+            && let Some(partition) = moved.and_then(|id| self.partitions.get(&id))
         {
             change.names.insert((Arc::clone(partition.topic()), partition.id().partition));
             change.entries.extend(checkpoint(self.logs.dirs(), partition));
             self.checkpoints.collected = None;
         }
+
         cx.rpc.push(ShardEffect::ToNode(NodeMessage::CheckpointsChanged { shard: cx.id, change }));
     }
 
@@ -121,19 +131,22 @@ impl ReplicaManager {
     pub(super) fn report_checkpoints_at_end(&mut self, cx: &mut ShardContext) {
         let mut entries: Vec<PartitionCheckpoint> = Vec::new();
         for partition in self.partitions.values() {
-            if let Some(mut entry) = checkpoint(self.logs.dirs(), partition) {
-                if let LogState::Open(log) = partition.log_state() {
-                    entry.recovery_point = log.log_end_offset();
-                    entry.log_start_offset = log.log_start_offset();
-                }
-                entries.push(entry);
+            let Some(mut entry) = checkpoint(self.logs.dirs(), partition) else { continue };
+            if let LogState::Open(log) = partition.log_state() {
+                entry.recovery_point = log.log_end_offset();
+                entry.log_start_offset = log.log_start_offset();
             }
+            entries.push(entry);
         }
+
         self.send_report(cx, entries);
     }
 }
 
+/// Returns the checkpoint entry of a replica. Returns `None` if its log has not been created yet, or is
+/// offline and has kept no checkpoints.
 fn checkpoint(log_dirs: &dirs::LogDirs, partition: &Partition) -> Option<PartitionCheckpoint> {
+    // A log that is not open repeats the offsets that it had before, so that the files do not lose them.
     let (recovery_point, log_start_offset) = match partition.log_state() {
         LogState::Open(log) => (log.recovery_point_checkpoint(), log.log_start_checkpoint()),
         LogState::Closed { open, is_new: false, .. } => (open.recovery_point, open.log_start_offset),
@@ -141,6 +154,7 @@ fn checkpoint(log_dirs: &dirs::LogDirs, partition: &Partition) -> Option<Partiti
         LogState::Closed { .. } | LogState::Offline(None) => return None,
         LogState::Busy { recovery_point, log_start_offset, .. } => (*recovery_point, *log_start_offset),
     };
+
     Some(PartitionCheckpoint {
         log_dir: log_dirs.get(partition.log_dir()).index,
         topic: Arc::clone(partition.topic()),

@@ -22,22 +22,28 @@ impl ReplicaManager {
         if changes.has_broker_configs() {
             self.reload_broker_config(cx, now);
         }
+
         let changed = changes.configs.iter().filter(|resource| resource.kind == ConfigResourceType::Topic);
         for topic in changed.filter_map(|resource| image.topics.by_name(&resource.name)) {
             self.configure(cx, partition_ids(topic), now);
         }
-        // The ELR feature decides which topics need flushes.
+
+        // A broker config may be the default of any topic, and the ELR feature decides which topics need
+        // flushes. So after a change of either, every partition is configured again.
         if changes.has_broker_configs() || changes.features {
-            // Coordinators read their replicas only in the step of the image.
+            // The internal topics cannot wait for the sweep: a coordinator looks at its replicas only in the
+            // step that applies the image.
             for topic in INTERNAL_TOPICS.iter().filter_map(|name| image.topics.by_name(name)) {
                 self.configure(cx, partition_ids(topic), now);
                 self.release_lost_replicas(cx, partition_ids(topic), now);
             }
+
             self.start_sweep(cx, Task::Configs, now);
         }
     }
 
-    /// Resolves the broker's configs again.
+    /// Resolves the broker's configs from the current image, and applies them. Keeps the previous ones if the
+    /// new ones are inconsistent.
     fn reload_broker_config(&mut self, cx: &mut ShardContext, now: Now) {
         let config = match cx.source.broker(&cx.image) {
             Ok(config) => Arc::new(config),
@@ -46,14 +52,16 @@ impl ReplicaManager {
                 return;
             }
         };
+
         self.logs.dirs_mut().cordon(&config.node.cordoned_log_dirs);
         self.logs.cleaner().reconfigure(now.mono, &config.log_manager);
+
         let old = std::mem::replace(&mut cx.config, config);
         Self::reset_raised_throttles(cx, &old);
     }
 
-    /// Resets the quotas whose rate was raised: a low rate can leave a debt of an hour, which must not
-    /// outlast it.
+    /// Resets each quota whose rate is higher than in the `old` config. At a low rate, one large transfer can
+    /// exhaust a quota for an hour. That wait must not continue after the operator has raised the rate.
     fn reset_raised_throttles(cx: &ShardContext, old: &BrokerConfig) {
         let rates = |config: &BrokerConfig| {
             [
@@ -66,6 +74,8 @@ impl ReplicaManager {
                 config.remote_storage.read_bytes_per_second_max,
             ]
         };
+
+        // The quotas are in the same order as their rates above.
         let budgets = &cx.budgets;
         let quotas = [
             &budgets.replication.follower,
@@ -76,8 +86,9 @@ impl ReplicaManager {
             &budgets.remote_copy_io,
             &budgets.remote_read_io,
         ];
-        for ((quota, old), new) in quotas.into_iter().zip(rates(old)).zip(rates(&cx.config)) {
-            if new > old {
+
+        for ((quota, old_rate), new_rate) in quotas.into_iter().zip(rates(old)).zip(rates(&cx.config)) {
+            if new_rate > old_rate {
                 quota.reset();
             }
         }
@@ -90,18 +101,24 @@ impl ReplicaManager {
         ids: impl Iterator<Item = PartitionId>,
         now: Now,
     ) {
+        // The config of a topic is resolved once, and its partitions share it.
         let mut topic_configs = BTreeMap::new();
         for id in ids {
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
             let topic_config = topic_configs.entry(id.topic_id).or_insert_with(|| {
                 Arc::new(EffectiveTopicConfig::of_topic(partition.topic(), &cx.image, &cx.config))
             });
-            self.reconfigured.extend(cx.remote_storage.as_ref().map(|_| id));
+
+            if cx.remote_storage.is_some() {
+                self.reconfigured.push(id);
+            }
             if **partition.topic_config() == **topic_config {
                 continue;
             }
 
-            // A follower may be out of sync because its disk is full, and it deletes only after its leader.
+            // A follower may be out of sync because its disk is full. It deletes records only after its
+            // leader has, so the leader applies a lower retention at once, instead of at the next periodic
+            // check.
             let lacks_follower =
                 cx.image.topics.partition(id).is_some_and(|state| state.isr.len() < state.replicas.len());
             if partition.is_leader() && lacks_follower && retains_less(topic_config, partition.topic_config())
@@ -114,6 +131,7 @@ impl ReplicaManager {
             if partition.lacks_remote_storage() != was_offline {
                 self.on_remote_storage_need_changed(cx, id, now);
             }
+
             // The new config may require a flush, and a lower minimum ISR may complete delayed requests.
             self.mark_changed(id);
         }

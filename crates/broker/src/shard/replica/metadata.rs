@@ -35,7 +35,7 @@ const DELETED_TOPIC_NAMES_MAX: usize = 4096;
 
 /// The directory of a replica that the metadata no longer has.
 enum Removed {
-    /// It waits for this job.
+    /// It is renamed for deletion, and this job removes its files.
     Deleted(Unlink),
     /// It is kept at this path.
     Stray(PathBuf),
@@ -46,54 +46,72 @@ impl ReplicaManager {
     pub(crate) fn start(&mut self, cx: &mut ShardContext, now: Now) {
         let image = Arc::clone(&cx.image);
         self.logs.dirs_mut().cordon(&cx.config.node.cordoned_log_dirs);
+
+        // The trash is loaded first, because the replicas of a restored topic take their directories from it.
         self.load_trash(cx);
         for topic in image.topics.iter() {
             self.apply_partitions(cx, topic, topic.partitions.keys(), MetadataSource::Image, now);
         }
         self.discard_unused_trash(cx);
         self.start_mark_jobs(cx, now);
+
+        // The checks must begin before any log is opened, which each of the next three steps may do.
         self.begin_log_checks();
         self.resume_moves(cx, now);
         self.recover_large_logs(cx, now);
         self.open_coordinator_logs(cx, now);
+
         self.report_replicas(cx, image.topics.iter());
     }
 
     /// Applies a new image: creates new replicas, deletes removed ones, and applies config changes.
     pub(crate) fn apply_metadata(&mut self, cx: &mut ShardContext, changes: &MetadataChanges, now: Now) {
         let image = Arc::clone(&cx.image);
+
+        // An image that was reloaded from a snapshot only lacks a replica, and has no record that deletes it.
+        // The directory of such a replica becomes stray instead of being deleted.
         let source = if changes.is_reloaded { MetadataSource::Image } else { MetadataSource::Records };
+
+        // Deletions come first, because a new topic may have the name of a deleted one.
         for topic in changes.deleted_topics.values() {
             self.drop_topic(cx, topic, source, now);
         }
         self.erase_from_trash(cx, changes, source, now);
+
         self.apply_configs(cx, changes, now);
+
         for (id, changed) in &changes.topics {
             if let Some(topic) = image.topics.by_id(*id) {
                 self.apply_partitions(cx, topic, changed.partitions.iter(), source, now);
                 if changed.is_new && image.trash.restored_epoch(*id).is_some() {
                     self.check_restored_logs(topic);
                 }
+
                 let ids =
                     changed.partitions.iter().map(|index| PartitionId { topic_id: *id, partition: *index });
                 self.release_lost_replicas(cx, ids, now);
             }
         }
         self.start_mark_jobs(cx, now);
+
         if !changes.brokers.is_empty() {
             self.start_sweep(cx, Task::Brokers, now);
         }
+
         if changes.features {
             // The new metadata version may support directory assignments.
             self.start_sweep(cx, Task::Reports, now);
         } else {
             self.report_changed(cx, changes);
         }
+
+        // A move may wait for the metadata to assign its replica to the target directory.
         for (topic_id, changed) in &changes.topics {
             for index in &changed.partitions {
                 self.continue_move(cx, PartitionId { topic_id: *topic_id, partition: *index }, now);
             }
         }
+
         if self.checkpoints.is_urgent {
             self.report_changed_checkpoints(cx, None);
         }
@@ -116,7 +134,8 @@ impl ReplicaManager {
         }
     }
 
-    /// Applies the metadata of these partitions of a topic.
+    /// Applies the metadata of these partitions of a topic: creates or removes the local replica, and makes
+    /// it a leader or a follower. Ignores the partitions of other shards.
     fn apply_partitions<'a>(
         &mut self,
         cx: &mut ShardContext,
@@ -132,23 +151,30 @@ impl ReplicaManager {
             if !cx.is_owner(id) {
                 continue;
             }
+
             if !registration.replicas.contains(&cx.identity.node_id) {
                 let deletion =
                     CommittedDeletion::by_record(source, &registration.replicas, cx.identity.node_id);
                 self.drop_partition(cx, id, deletion, now);
+
                 // The same records may have restored the topic, and then have moved the replica away.
                 self.erase_replica_from_trash(cx, id, deletion, now);
                 continue;
             }
+
             if !self.partitions.contains_key(&id) {
+                // A deleted log of the same name may still have checkpoint entries. They must be removed
+                // before the new log exists, or a restart would apply them to it.
                 if self.checkpoints.deleted.contains(&(Arc::clone(&topic.name), *index)) {
                     self.report_changed_checkpoints(cx, None);
                 }
+
                 let topic_config = topic_config.get_or_insert_with(|| {
                     Arc::new(EffectiveTopicConfig::of_topic(&topic.name, &cx.image, &cx.config))
                 });
                 let mut partition =
                     self.create_partition(cx, id, topic, registration, Arc::clone(topic_config), now);
+
                 if let Some(epoch) = cx.image.trash.restored_epoch_of(id) {
                     let is_missing = matches!(partition.log_state(), LogState::Closed { is_new: true, .. });
                     partition.set_restored(Restored { epoch, is_missing }, self.job_from_trash(id));
@@ -156,10 +182,12 @@ impl ReplicaManager {
                 if partition.lacks_remote_storage() {
                     report_missing_remote_storage(&partition);
                 }
+
                 self.logs.dirs_mut().adjust_replica_count(partition.log_dir(), 1);
                 self.partitions.insert(id, partition);
                 self.unopened.push_back(id);
             }
+
             self.apply_registration(cx, id, registration, now);
         }
     }
@@ -176,17 +204,23 @@ impl ReplicaManager {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         let resigns = partition.is_leader() && !leads;
         let is_new_epoch = registration.leader_epoch > partition.leader_epoch();
+
         let replicas = Replicas::of(registration, &cx.image, partition.topic_config(), &cx.config);
         let had_followers = partition.replicas().is_some();
         let has_followers = replicas.is_some();
         partition.set_replicas(replicas, now.mono);
+
         let was_quarantined = partition.standing().is_quarantined();
         partition.set_role(role_of(registration, cx.identity.node_id));
         let is_restored = partition.is_restored();
         let is_flush_needed = partition.flush_if_exposed();
+
+        // A quarantined log is closed. It is opened again if the new role allows that, or makes it the
+        // leader.
         if was_quarantined && (leads || !partition.standing().is_quarantined()) {
             self.unopened.push_back(id);
         }
+
         if leads && is_new_epoch {
             let led_before = partition.is_leader();
             partition.become_leader(registration.leader_epoch, now.mono);
@@ -196,6 +230,8 @@ impl ReplicaManager {
                 self.events.push_back(ReplicaEvent::LeadershipEnded(id));
             }
         } else if leads {
+            // The leader epoch is the same, but the leader state is missing if the partition has just got its
+            // second replica.
             partition.restore_leadership(now.mono);
         } else if is_new_epoch || resigns {
             partition.become_follower(registration.leader_epoch);
@@ -205,12 +241,17 @@ impl ReplicaManager {
                 self.unfollow(id);
             }
         }
+
         if resigns {
             self.release_resigned(id);
         }
+
+        // The end of the round starts the flush. It also aborts the old transactions of a restored topic, and
+        // completes the writes that have waited for the followers that are gone.
         if is_flush_needed || (is_restored && leads) || (had_followers && !has_followers && leads) {
             self.mark_changed(id);
         }
+
         if has_followers && leads {
             let interval = Self::lag_check_interval(cx);
             self.isr_changes.check_lag_at(now.mono + interval);
@@ -228,6 +269,8 @@ impl ReplicaManager {
         self.events.push_back(ReplicaEvent::LeadershipEnded(id));
     }
 
+    /// Creates the partition of a new local replica, without opening its log. Its directory is the one that
+    /// the start has found, else the one in the trash, else a new one.
     fn create_partition(
         &mut self,
         cx: &mut ShardContext,
@@ -243,15 +286,19 @@ impl ReplicaManager {
         {
             return partition;
         }
+
         let placement = match &found {
             Some(found) => Placement::Online(found.log_dir),
             None => self.choose_log_dir(cx, topic, id, registration),
         };
         let (Placement::Online(log_dir) | Placement::Offline(log_dir)) = placement;
+
         let first_offset = match found {
             None => self.first_offset_of_new_log(topic, id, registration, &topic_config),
             Some(_) => Offset::ZERO,
         };
+
+        // A log that was found is opened with its checkpoints, and a new one is empty.
         let open = OpenContext {
             topic_id: dirs::known_topic_id(topic.id),
             recovery_point: found.as_ref().map_or(Offset::ZERO, |found| found.recovery_point),
@@ -270,6 +317,9 @@ impl ReplicaManager {
         };
         let partition_dir = self.logs.dirs().partition_dir(log_dir, &topic.name, id.partition);
         let high_watermark = found.as_ref().map_or(Offset::ZERO, |found| found.high_watermark);
+
+        // If the replica's disk is missing, an empty log must not take its place while the partition depends
+        // on it.
         let is_held = found.is_none() && self.awaits_lost_directory(cx, registration);
         if is_held {
             tracing::error!(
@@ -279,6 +329,7 @@ impl ReplicaManager {
                  broker, or give its records up by adding the id to the broker config ottla.lost.log.dir.ids"
             );
         }
+
         let state = match placement {
             _ if is_held => LogState::Offline(None),
             Placement::Online(_) => LogState::Closed { partition_dir, open, is_new: found.is_none() },
@@ -289,6 +340,7 @@ impl ReplicaManager {
         if is_held {
             partition.set_evidence(Evidence::Inaccessible(Reason::DiskMissing));
         }
+
         match found {
             Some(found) => partition.restore_cleaner_checkpoint(found.cleaned_up_to),
             None if self.logs.dirs().has_lost(registration.directory(cx.identity.node_id)) => {
@@ -335,17 +387,23 @@ impl ReplicaManager {
         Some(partition)
     }
 
-    /// Returns `true` if the partition depends on this replica, which is in a log directory that the broker
-    /// lacks and that no operator has given up. An empty log would take the place of that one. A node that is
-    /// replaced as a whole has no disk that could return, and holds only the partitions that have no other
-    /// replica.
+    /// Returns `true` if the replica must stay offline until its missing log directory returns, because an
+    /// empty log would replace records that no other replica has. An operator ends the wait by listing the
+    /// directory in `ottla.lost.log.dir.ids`.
+    ///
+    /// If none of the broker's log directories was used before, the node has been replaced as a whole, and
+    /// has no disk that could return. It then waits only for the partitions that have no other replica.
     fn awaits_lost_directory(&self, cx: &ShardContext, registration: &PartitionRegistration) -> bool {
         let dirs = self.logs.dirs();
         let node_id = cx.identity.node_id;
         let assigned = registration.directory(node_id);
-        dirs.has_lost(assigned)
-            && (registration.replicas.len() == 1 || (dirs.was_used() && registration.depends_on(node_id)))
-            && !assigned.is_some_and(|id| cx.config.node.lost_log_dir_ids.contains(&id.to_string()))
+        if !dirs.has_lost(assigned) {
+            return false;
+        }
+
+        let is_needed =
+            registration.replicas.len() == 1 || (dirs.was_used() && registration.depends_on(node_id));
+        is_needed && !assigned.is_some_and(|id| cx.config.node.lost_log_dir_ids.contains(&id.to_string()))
     }
 
     /// Creates empty logs for the replicas of lost directories that an operator has given up, or whose
@@ -358,12 +416,16 @@ impl ReplicaManager {
     ) {
         let image = Arc::clone(&cx.image);
         for id in ids {
-            if self.partitions.get(&id).is_some_and(|it| it.has_lost_log() && !it.is_online())
+            if self
+                .partitions
+                .get(&id)
+                .is_some_and(|partition| partition.has_lost_log() && !partition.is_online())
                 && let Some(topic) = image.topics.by_id(id.topic_id)
                 && let Some(registration) = topic.partition(id.partition)
                 && self.logs.dirs().has_lost(registration.directory(cx.identity.node_id))
                 && !self.awaits_lost_directory(cx, registration)
             {
+                // The replica is created again, and this time gets an empty log.
                 self.drop_partition(cx, id, None, now);
                 self.apply_partitions(cx, topic, [id.partition].iter(), MetadataSource::Image, now);
                 self.report_partitions(cx, [id]);
@@ -381,10 +443,13 @@ impl ReplicaManager {
         topic_config: &EffectiveTopicConfig,
     ) -> Offset {
         let end = self.logs.dirs().previous_recovery_point(&topic.name, id.partition);
+
         // A tiered log continues after its remote segments instead.
         if end == Offset::ZERO || registration.replicas.len() > 1 || topic_config.log.tiering.is_some() {
             return Offset::ZERO;
         }
+
+        // The records are lost, which the diagnosis must report.
         let cause = "the directory of the only replica was removed".to_owned();
         let lost =
             FailedRead { topic: topic.name.to_string(), partition: id.partition, offset: Some(end), cause };
@@ -407,30 +472,33 @@ impl ReplicaManager {
         registration: &PartitionRegistration,
     ) -> Placement {
         let assigned = registration.directory(cx.identity.node_id);
-        let preferred = self.logs.dirs_mut().take_preferred(&topic.name, id.partition);
-        let is_adding = registration.adding_replicas.contains(&cx.identity.node_id);
-        let preferred = match preferred {
-            None if is_adding => self.logs.dirs().roomiest(&cx.disk),
-            other => other,
-        };
-        match preferred.filter(|_| assigned.is_none_or(|id| id == DirectoryId::UNASSIGNED)) {
-            Some(dir_index) => Placement::Online(dir_index),
-            None => self.logs.dirs().choose(assigned, cx.id),
+        let mut preferred = self.logs.dirs_mut().take_preferred(&topic.name, id.partition);
+        if preferred.is_none() && registration.adding_replicas.contains(&cx.identity.node_id) {
+            preferred = self.logs.dirs().roomiest(&cx.disk);
+        }
+
+        let is_unassigned = assigned.is_none_or(|directory| directory == DirectoryId::UNASSIGNED);
+        match preferred {
+            Some(dir_index) if is_unassigned => Placement::Online(dir_index),
+            _ => self.logs.dirs().choose(assigned, cx.id),
         }
     }
 
+    /// Removes the replicas of a deleted topic, or moves them to the trash.
     fn drop_topic(&mut self, cx: &mut ShardContext, topic: &TopicImage, source: MetadataSource, now: Now) {
         let deletion = CommittedDeletion::by_record(source, &[], cx.identity.node_id);
         for index in topic.partitions.keys() {
             let id = PartitionId { topic_id: topic.id, partition: *index };
 
-            // The topic may have come back already. Its replicas then take their directories from the trash.
+            // The image keeps a topic that is in the trash, and also one that has been restored already. In
+            // that case the new replicas take their directories back from the trash.
             if !cx.image.keeps_topic(topic.id) {
                 self.drop_partition(cx, id, deletion, now);
             } else if let Some(partition) = self.detach_partition(cx, id, None, now) {
                 self.move_to_trash(cx, partition, now);
             }
         }
+
         self.logs.dirs_mut().forget_topic(&topic.name);
         if self.deleted_topic_names.len() == DELETED_TOPIC_NAMES_MAX {
             self.deleted_topic_names.pop_front();
@@ -461,10 +529,12 @@ impl ReplicaManager {
     ) -> Option<Partition> {
         self.cancel_move(cx, id, deletion, now);
         let mut partition = self.partitions.remove(&id)?;
+
         // A reassignment can bring the same partition back, with a new log, before these jobs have ended.
         if partition.is_flushing() {
             self.logs.orphan_flush(id);
         }
+
         self.logs.cleaner().cancel(id);
         self.unfollow(id);
         self.unconfirmed.remove(&id);
@@ -472,18 +542,25 @@ impl ReplicaManager {
             self.flush_deadlines.remove(&(deadline, id));
         }
         self.logs.dirs_mut().adjust_replica_count(partition.log_dir(), -1);
+
         self.events.push_back(ReplicaEvent::LogClosed(id));
         self.events.push_back(ReplicaEvent::LeadershipEnded(id));
         let waiters = partition.take_waiters();
         let error = cx.missing_partition_error(id);
         self.events.push_back(ReplicaEvent::WaitersReleased { id, waiters, error });
+
         self.producer_entries.forget(id);
         self.checkpoints.on_deleted(&partition);
+
+        // After a crash, only the `-delete` directory shows that the old checkpoint entries are void. So if
+        // it may be removed before the periodic report is written, the entries must be reported at once.
         self.checkpoints.is_urgent |= cx.is_stopping
             || partition.topic_config().log.file_delete_delay < 2 * checkpoint_interval(&cx.config);
         Some(partition)
     }
 
+    /// Renames the directory of a detached replica: for deletion if there is a `deletion`, and otherwise as
+    /// stray.
     fn remove_partition_dir(
         &mut self,
         cx: &mut ShardContext,
@@ -495,10 +572,13 @@ impl ReplicaManager {
         if self.logs.dirs().get(partition.log_dir()).is_offline {
             return;
         }
+
         let delay = partition.topic_config().log.file_delete_delay;
         let unique_id = cx.random.uuid();
         partition.fence_log_job();
 
+        // A surplus replica may be the last intact copy. It stays stray until another one is known to be
+        // intact.
         let immediate_deletion = if is_surplus(cx, &partition) { None } else { deletion };
         let remove = |dir: &Path| match immediate_deletion {
             Some(proof) => delete_replica(&*cx.disk, dir, proof, unique_id).map(Removed::Deleted),

@@ -50,16 +50,23 @@ impl ReplicaManager {
         let mut replicas = Vec::new();
         let mut partitions = Vec::new();
         for id in ids {
+            // A partition stays unconfirmed for as long as the metadata differs from what is reported.
             self.unconfirmed.remove(&id);
             let Some(registration) = cx.image.topics.partition(id) else { continue };
             let directory = self.changed_directory(cx, id, registration);
             let has_recovered = self.has_recovered(cx, id, registration);
-            replicas.extend(directory.map(|directory| (id, directory)));
-            partitions.extend(has_recovered.then_some(id));
+
+            if let Some(directory) = directory {
+                replicas.push((id, directory));
+            }
+            if has_recovered {
+                partitions.push(id);
+            }
             if directory.is_some() || has_recovered {
                 self.unconfirmed.insert(id);
             }
         }
+
         if !replicas.is_empty() {
             cx.rpc.push(ShardEffect::ToNode(NodeMessage::ReplicasPlaced { replicas }));
         }
@@ -68,20 +75,25 @@ impl ReplicaManager {
         }
     }
 
-    /// Reports the replicas in a failing directory that the metadata assigns to another one, or soon will: a
-    /// moving replica is still in its source directory.
+    /// Reports that these replicas are in the failing directory at `dir_index`: those that the metadata
+    /// assigns to another directory, and those that are moving, whose assignment to the target may be on its
+    /// way.
     pub(super) fn report_lost_replicas(&mut self, cx: &mut ShardContext, dir_index: usize) {
-        let affected = self
-            .partitions
-            .values()
-            .filter(|partition| partition.log_dir() == dir_index && partition.is_online());
         let directory = self.logs.dirs().get(dir_index).directory_id;
-        let to_report = affected.filter_map(|partition| {
-            let known = cx.image.topics.partition(partition.id())?.directory(cx.identity.node_id)?;
-            (known != directory || self.moves.is_moving(partition.id()))
-                .then_some((partition.id(), directory))
-        });
-        let replicas: Vec<_> = to_report.collect();
+        let mut replicas = Vec::new();
+        for partition in self.partitions.values() {
+            if partition.log_dir() != dir_index || !partition.is_online() {
+                continue;
+            }
+
+            let id = partition.id();
+            let Some(registration) = cx.image.topics.partition(id) else { continue };
+            let Some(known) = registration.directory(cx.identity.node_id) else { continue };
+            if known != directory || self.moves.is_moving(id) {
+                replicas.push((id, directory));
+            }
+        }
+
         if !replicas.is_empty() {
             cx.rpc.push(ShardEffect::ToNode(NodeMessage::ReplicasPlaced { replicas }));
         }
@@ -90,16 +102,17 @@ impl ReplicaManager {
     /// Reports those of the partitions whose logs are quarantined, unless the controller knows of them.
     pub(super) fn report_quarantined_replicas(&mut self, cx: &mut ShardContext, ids: &[PartitionId]) {
         let mut replicas = Vec::new();
-        for partition in ids
-            .iter()
-            .filter_map(|id| self.partitions.get(id))
-            .filter(|partition| partition.standing().is_quarantined())
-        {
-            let Some(registration) = cx.image.topics.partition(partition.id()) else { continue };
-            replicas.extend(
-                self.changed_directory(cx, partition.id(), registration)
-                    .map(|directory| (partition.id(), directory)),
-            );
+        for &id in ids {
+            let Some(partition) = self.partitions.get(&id) else { continue };
+            if !partition.standing().is_quarantined() {
+                continue;
+            }
+
+            let Some(registration) = cx.image.topics.partition(id) else { continue };
+            if let Some(directory) = self.changed_directory(cx, id, registration) {
+                replicas.push((id, directory));
+            }
+
             if partition.role().is_replaceable() {
                 tracing::info!(
                     partition = partition.name(),
@@ -113,13 +126,15 @@ impl ReplicaManager {
                 );
             }
         }
+
         if !replicas.is_empty() {
             cx.rpc.push(ShardEffect::ToNode(NodeMessage::ReplicasPlaced { replicas }));
         }
     }
 
-    /// Returns the directory to report for a replica, if the metadata has another. A replica that has lost
-    /// records is first reported as lost, because other replicas may have them.
+    /// Returns the directory to report for a replica, if the metadata has another one. That is usually its
+    /// log directory. But a replica that must not be relied on is reported as `LOST` or `UNASSIGNED`, which
+    /// makes the controller prefer the other replicas.
     fn changed_directory(
         &self,
         cx: &ShardContext,
@@ -132,9 +147,9 @@ impl ReplicaManager {
         let if_changed = |directory: DirectoryId| (known != directory).then_some(directory);
 
         if !partition.is_online() && !partition.is_unreadable() {
-            // A leader cannot resign, but the controller replaces one whose directory is lost. The last
-            // in-sync replica stays the leader: it must remain electable for the time after tiered storage is
-            // disabled.
+            // A leader without the remote storage that its topic needs cannot resign, but the controller
+            // replaces a leader whose directory is lost. The last in-sync replica stays the leader: it must
+            // still be electable when tiered storage has been disabled again.
             let must_hand_over =
                 partition.lacks_remote_storage() && partition.is_leader() && registration.isr.len() > 1;
             return if must_hand_over { if_changed(DirectoryId::LOST) } else { None };
@@ -150,14 +165,19 @@ impl ReplicaManager {
             Standing::AwaitOperator(_) | Standing::Unchecked | Standing::Serve => {}
         }
 
+        // The replica began with an empty log, because its former directory is gone. It is first reported as
+        // lost, because the other replicas may have the records.
         if partition.has_lost_log()
             && registration.replicas.len() > 1
             && self.logs.dirs().has_lost(Some(known))
         {
             return Some(DirectoryId::LOST);
         }
+
+        // At the end of a move, the metadata names the target before the replica is there. That must not be
+        // undone.
         let actual = self.logs.dirs().get(partition.log_dir()).directory_id;
-        (known != actual && !self.moves.is_assigned(id)).then_some(actual)
+        if self.moves.is_assigned(id) { None } else { if_changed(actual) }
     }
 
     /// Returns `true` if this broker leads a partition after an unclean election, and has recovered its log.
@@ -169,7 +189,9 @@ impl ReplicaManager {
     ) -> bool {
         let is_recovering = registration.leader == cx.identity.node_id
             && registration.leader_recovery_state == LeaderRecoveryState::Recovering;
-        let partition = self.partitions.get(&id).filter(|_| is_recovering);
-        partition.is_some_and(|partition| partition.is_online() && !partition.needs_recovery())
+        if !is_recovering {
+            return false;
+        }
+        self.partitions.get(&id).is_some_and(|partition| partition.is_online() && !partition.needs_recovery())
     }
 }

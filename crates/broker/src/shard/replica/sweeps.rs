@@ -7,6 +7,7 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::PartitionId;
 
 use super::ReplicaManager;
+use super::partition::Partition;
 use crate::shard::context::ShardContext;
 use crate::shard::log_manager::Cursor;
 
@@ -17,12 +18,13 @@ pub(super) enum Task {
     Checkpoint,
     /// Count the producers.
     Producers,
+    /// Apply retention, and expire the verification state of producers.
     Retention,
     /// Free space in full log directories.
     Reclaim,
     /// Find lagging followers.
     Lag,
-    /// Tell the leaders that connections of followers have closed.
+    /// Notify the leaders that connections of followers have closed.
     Disconnections,
     /// Apply the registrations of brokers.
     Brokers,
@@ -42,7 +44,8 @@ pub(super) struct Sweep {
 }
 
 impl ReplicaManager {
-    /// Makes `task` visit every replica from now on.
+    /// Makes `task` visit every replica after this call. If a sweep for it has already passed some replicas,
+    /// another one follows it.
     pub(super) fn start_sweep(&mut self, cx: &mut ShardContext, task: Task, now: Now) {
         match self.sweeps.iter_mut().find(|sweep| sweep.task == task) {
             Some(sweep) => sweep.repeats = sweep.cursor.is_some(),
@@ -57,11 +60,13 @@ impl ReplicaManager {
         }
     }
 
+    /// Visits the next replicas of a sweep that is not in the queue. Puts it back unless it is complete.
     fn step(&mut self, cx: &mut ShardContext, Sweep { task, cursor, repeats }: Sweep, now: Now) {
         // The last checkpoints of a stopping shard are final.
         if cx.is_stopping && task == Task::Checkpoint {
             return;
         }
+
         let mut cursor = cursor.unwrap_or_else(|| {
             self.begin(task);
             self.partitions.cursor()
@@ -71,6 +76,9 @@ impl ReplicaManager {
         if !cursor.is_at_end() {
             return self.sweeps.push_back(Sweep { task, cursor: Some(cursor), repeats });
         }
+
+        // A task that could not finish starts over in this step. One that has only become due again waits for
+        // its turn.
         let again = Sweep { task, cursor: None, repeats: false };
         if !self.finish(cx, task) {
             self.step(cx, again, now);
@@ -79,6 +87,7 @@ impl ReplicaManager {
         }
     }
 
+    /// Prepares the state that a task collects during its sweep.
     fn begin(&mut self, task: Task) {
         match task {
             Task::Checkpoint => self.checkpoints.begin_report(),
@@ -88,6 +97,7 @@ impl ReplicaManager {
         }
     }
 
+    /// Does the work of `task` for these replicas.
     fn visit(&mut self, cx: &mut ShardContext, task: Task, ids: &[PartitionId], now: Now) {
         match task {
             Task::Checkpoint => {
@@ -97,14 +107,19 @@ impl ReplicaManager {
                     self.retry_flush(id);
                     self.collect_checkpoint(id);
                 }
-                // The first report may not have arrived.
+
+                // A quarantined replica is reported when its log is opened, but that report may have been
+                // lost.
                 self.report_quarantined_replicas(cx, ids);
             }
             Task::Producers => ids.iter().for_each(|id| self.count_producers(*id)),
             Task::Retention => {
                 for id in ids {
-                    self.partitions.get_mut(id).into_iter().for_each(|it| it.expire_verifications(now.wall));
+                    if let Some(partition) = self.partitions.get_mut(id) {
+                        partition.expire_verifications(now.wall);
+                    }
                 }
+
                 self.logs.schedule_retention(ids);
                 self.logs.run_retention(cx, &mut self.partitions, now);
             }
@@ -116,25 +131,30 @@ impl ReplicaManager {
             Task::Disconnections => ids.iter().for_each(|id| self.disconnect_followers(*id, now.mono)),
             Task::Brokers => {
                 for id in ids {
-                    let replicas = self.partitions.get_mut(id).and_then(|it| it.replicas_mut());
-                    replicas.into_iter().for_each(|replicas| replicas.brokers_changed(&cx.image));
+                    if let Some(replicas) = self.partitions.get_mut(id).and_then(Partition::replicas_mut) {
+                        replicas.brokers_changed(&cx.image);
+                    }
                 }
             }
             Task::Configs => {
                 self.configure(cx, ids.iter().copied(), now);
+
+                // A follower that has just been listed as slow may have to leave the ISR.
                 for id in ids {
-                    let replicas = self.partitions.get_mut(id).and_then(|it| it.replicas_mut());
+                    let replicas = self.partitions.get_mut(id).and_then(Partition::replicas_mut);
                     if replicas.is_some_and(|replicas| replicas.update_slow_followers(&cx.config)) {
                         self.check_lag(cx, *id, now);
                     }
                 }
+
+                // The operator may have given up a lost log directory.
                 self.release_lost_replicas(cx, ids.iter().copied(), now);
             }
             Task::Reports => self.report_partitions(cx, ids.iter().copied()),
         }
     }
 
-    /// Returns `false` if the sweep must be repeated.
+    /// Completes a task whose sweep has visited all replicas. Returns `false` if the sweep must be repeated.
     fn finish(&mut self, cx: &mut ShardContext, task: Task) -> bool {
         match task {
             Task::Checkpoint => self.finish_report(cx),
