@@ -8,7 +8,7 @@ use std::time::Duration;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::StorageError;
-use ottla_storage::log::{Flushed, Log};
+use ottla_storage::log::Flushed;
 
 use super::ReplicaManager;
 use crate::shard::context::ShardContext;
@@ -26,14 +26,18 @@ impl ReplicaManager {
     pub(super) fn apply_flush_policy(&mut self, id: PartitionId, now: Now) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         partition.limit_unflushed();
-        if let Some(deadline) = partition.required_flush(now.mono)
-            && partition.flush_deadline().is_none_or(|scheduled| deadline < scheduled)
-        {
-            if let Some(scheduled) = partition.set_flush_deadline(Some(deadline)) {
-                self.flush_deadlines.remove(&(scheduled, id));
-            }
-            self.flush_deadlines.insert((deadline, id));
+
+        // `flush.ms` counts from the oldest record that is not flushed, so a later append must not postpone
+        // the flush.
+        let Some(deadline) = partition.required_flush(now.mono) else { return };
+        if partition.flush_deadline().is_some_and(|scheduled| scheduled <= deadline) {
+            return;
         }
+
+        if let Some(scheduled) = partition.set_flush_deadline(Some(deadline)) {
+            self.flush_deadlines.remove(&(scheduled, id));
+        }
+        self.flush_deadlines.insert((deadline, id));
     }
 
     /// Returns the earliest `flush.ms` deadline.
@@ -48,6 +52,8 @@ impl ReplicaManager {
         {
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
             partition.set_flush_deadline(None);
+
+            // A follower may read up to the log end offset.
             let end = partition.readable_end(ReaderKind::Follower);
             self.request_flush(id, end);
         }
@@ -74,21 +80,27 @@ impl ReplicaManager {
             self.mark_changed(id);
             return;
         }
+
         match result {
             Ok(flushed) => {
-                if let Some(partition) = self.partitions.get_mut(&id) {
-                    if partition.end_flush(&flushed) {
-                        self.next_checkpoint = self.next_checkpoint.min(now.mono + CHECKPOINT_AFTER_RECOVERY);
-                    }
-                    self.mark_changed(id);
-                    self.continue_repair_after_flush(cx, id, now);
+                let Some(partition) = self.partitions.get_mut(&id) else { return };
+
+                // Until the new recovery point is in the checkpoint, another crash would repeat the recovery.
+                let has_flushed_recovery = partition.end_flush(&flushed);
+                if has_flushed_recovery {
+                    self.next_checkpoint = self.next_checkpoint.min(now.mono + CHECKPOINT_AFTER_RECOVERY);
                 }
+
+                self.mark_changed(id);
+                self.continue_repair_after_flush(cx, id, now);
             }
             Err(error) => {
+                // The sweep of the next checkpoint retries the flush. That should happen soon, because file
+                // descriptors are released quickly, and acknowledgements wait for the flush.
                 if error.is_out_of_files() {
-                    // File descriptors are released quickly, and acknowledgements wait for the retry.
                     self.next_checkpoint = self.next_checkpoint.min(now.mono + FLUSH_RETRY_BACKOFF);
                 }
+
                 self.fail_directory(cx, id, &error);
                 if let Some(partition) = self.partitions.get_mut(&id) {
                     partition.abandon_flush();
@@ -97,7 +109,8 @@ impl ReplicaManager {
         }
     }
 
-    /// Handles the result of a commit to the journal of the directory at `dir_index`.
+    /// Handles the result of a commit to the journal of the directory at `dir_index`. On success, `result`
+    /// has one entry for each of the `partitions`, which is `None` if the journal has declined its batches.
     pub(crate) fn on_committed(
         &mut self,
         cx: &mut ShardContext,
@@ -106,21 +119,33 @@ impl ReplicaManager {
         result: Result<Vec<Option<Flushed>>, StorageError>,
         now: Now,
     ) {
-        let results = result.inspect_err(|error| self.fail_log_dir(cx, dir_index, error));
-        let mut results = results.unwrap_or_default().into_iter();
+        let mut results = match result {
+            Ok(results) => results.into_iter(),
+            Err(error) => {
+                self.fail_log_dir(cx, dir_index, &error);
+                Vec::new().into_iter()
+            }
+        };
+
         for &id in partitions {
             if let Some(flushed) = results.next().flatten() {
                 self.on_flushed(cx, id, Ok(flushed), now);
                 continue;
             }
+
+            // The commit has failed, or has left this log out. Its next flush therefore syncs the log's own
+            // files, instead of trying the journal again.
             if self.logs.end_flush(id) == FlushOwner::CurrentLog
                 && let Some(partition) = self.partitions.get_mut(&id)
             {
                 partition.abandon_flush();
-                partition.log_if_open().map(Log::bypass_journal);
+                if let Some(log) = partition.log_if_open() {
+                    log.bypass_journal();
+                }
             }
             self.mark_changed(id);
         }
+
         self.logs.end_commit(cx, dir_index);
     }
 

@@ -18,6 +18,7 @@ use ottla_replication::partition::IsrChange;
 use ottla_replication::partition::leader::RECONNECT_TIMEOUT;
 
 use super::ReplicaManager;
+use super::fetcher::Identity;
 use super::resignation::Resignations;
 use super::sweeps::Task;
 use crate::request::ConnectionId;
@@ -33,20 +34,33 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// The pending ISR changes of a shard's leaders.
 #[derive(Debug)]
 pub(super) struct IsrChanges {
+    /// The partitions whose leader may have a change to send.
     pending: BTreeSet<PartitionId>,
     pub resignations: Resignations,
-    /// The request in flight: its sequence number, partitions and deadline.
-    in_flight: Option<(u64, Vec<PartitionId>, Monotonic)>,
+    in_flight: Option<InFlight>,
+    /// The earliest time of the next request, which a rejection postpones.
     not_before: Monotonic,
     /// Time of the next check for lagging followers. Never, if no leader has followers.
     next_lag_check: Monotonic,
     /// Connections on which followers fetch.
     followers: BTreeSet<ConnectionId>,
-    /// The closed connections of followers on any shard: those for the next sweep, and for the current one.
+    /// The connections of followers, on any shard, that have closed since the current sweep began.
     closed: BTreeSet<ConnectionId>,
+    /// The closed connections that the current sweep passes to the leaders.
     swept: BTreeSet<ConnectionId>,
     /// Number of changes that have failed.
     failed_count: u64,
+}
+
+/// The AlterPartition request in flight.
+#[derive(Debug)]
+struct InFlight {
+    /// The sequence number of the outbound request.
+    sequence: u64,
+    /// The partitions whose leader waits for the result. Those that only resign are not among them.
+    partitions: Vec<PartitionId>,
+    /// The time at which the request counts as failed.
+    deadline: Monotonic,
 }
 
 impl IsrChanges {
@@ -67,7 +81,7 @@ impl IsrChanges {
     /// Returns the time of the next request, timeout or lag check.
     pub fn deadline(&self) -> Monotonic {
         let next = match &self.in_flight {
-            Some((.., deadline)) => *deadline,
+            Some(request) => request.deadline,
             None if self.pending.is_empty() => self.resignations.deadline().max(self.not_before),
             None => self.not_before,
         };
@@ -106,7 +120,8 @@ impl ReplicaManager {
         Duration::from_millis((lag_max / 2).max(1))
     }
 
-    /// Proposes to shrink the ISR of a partition with a lagging follower.
+    /// Proposes to shrink the ISR of a partition with a lagging follower, and schedules the next check. Does
+    /// nothing unless this replica leads a partition with several replicas.
     pub(super) fn check_lag(&mut self, cx: &ShardContext, id: PartitionId, now: Now) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         if let Some(leader) = partition.replicas_mut().and_then(|replicas| replicas.leading_mut()) {
@@ -153,7 +168,8 @@ impl ReplicaManager {
         self.start_sweep(cx, Task::Disconnections, now);
     }
 
-    /// Tells a partition's leader of the closed connections of the current sweep.
+    /// Notifies a partition's leader of the closed connections of the current sweep. A follower that used one
+    /// leaves the ISR unless it fetches again within [`RECONNECT_TIMEOUT`], so a lag check is due then.
     pub(super) fn disconnect_followers(&mut self, id: PartitionId, now: Monotonic) {
         let replicas = self.partitions.get_mut(&id).and_then(|partition| partition.replicas_mut());
         if replicas.is_some_and(|replicas| replicas.disconnected(&self.isr_changes.swept, now)) {
@@ -163,22 +179,22 @@ impl ReplicaManager {
 
     /// Sends the pending ISR changes to the controller, unless a request is in flight.
     pub(super) fn send_isr_changes(&mut self, cx: &mut ShardContext, now: Now) {
-        if let Some((sequence, _, deadline)) = self.isr_changes.in_flight
-            && deadline <= now.mono
+        if let Some(request) = &self.isr_changes.in_flight
+            && request.deadline <= now.mono
         {
-            cx.rpc.cancel(sequence);
+            cx.rpc.cancel(request.sequence);
             self.on_alter_partition_response(None, now);
         }
+
         let changes = &self.isr_changes;
         let is_due = !changes.pending.is_empty() || changes.resignations.deadline() <= now.mono;
         if !is_due || changes.in_flight.is_some() || changes.not_before > now.mono {
             return;
         }
-        let node_id = cx.identity.node_id;
-        let own_epoch = cx.image.cluster.broker(node_id).map_or(BrokerEpoch::UNKNOWN, |broker| broker.epoch);
-        // The response to a resignation is not needed: the metadata log brings the new leader.
+
+        // A resignation is not added to `sent`, because its response is not needed: the metadata log brings
+        // the new leader. If the same partition also has an ordinary change, that one is sent instead.
         let mut changes = self.take_resignations(cx, now.mono).into_iter().collect_map();
-        let mut topics = Vec::<TopicData>::new();
         let mut sent = Vec::new();
         for id in std::mem::take(&mut self.isr_changes.pending) {
             let replicas = self.partitions.get_mut(&id).and_then(|partition| partition.replicas_mut());
@@ -186,8 +202,14 @@ impl ReplicaManager {
             sent.push(id);
             changes.insert(id, change);
         }
+
+        // The changes are sorted by partition id, so those of one topic are adjacent.
+        let node_id = cx.identity.node_id;
+        let own_epoch = cx.image.cluster.broker(node_id).map_or(BrokerEpoch::UNKNOWN, |broker| broker.epoch);
+        let identity = Identity { broker: node_id, epoch: own_epoch };
+        let mut topics = Vec::<TopicData>::new();
         for (id, change) in changes {
-            let data = partition_data(id.partition, &change, (node_id, own_epoch));
+            let data = partition_data(id.partition, &change, identity);
             match topics.last_mut().filter(|topic| topic.topic_id == id.topic_id.0) {
                 Some(topic) => topic.partitions.push(data),
                 None => topics.push(TopicData { topic_id: id.topic_id.0, partitions: vec![data] }),
@@ -196,14 +218,16 @@ impl ReplicaManager {
         if topics.is_empty() {
             return;
         }
+
         let request = AlterPartitionRequest { broker_id: node_id.0, broker_epoch: own_epoch.0, topics };
         let sequence = cx.rpc.send_to_controller(&request, OutboundRequestKind::AlterPartition);
-        self.isr_changes.in_flight = Some((sequence, sent, now.mono + REQUEST_TIMEOUT));
+        let deadline = now.mono + REQUEST_TIMEOUT;
+        self.isr_changes.in_flight = Some(InFlight { sequence, partitions: sent, deadline });
     }
 
     /// Handles the AlterPartition response; `None` if the request failed.
     pub(crate) fn on_alter_partition_response(&mut self, response: Option<AlterPartitionResponse>, now: Now) {
-        let Some((_, sent, _)) = self.isr_changes.in_flight.take() else { return };
+        let Some(request) = self.isr_changes.in_flight.take() else { return };
 
         let error = match &response {
             None => ErrorCode::REQUEST_TIMED_OUT,
@@ -212,17 +236,21 @@ impl ReplicaManager {
         if error != ErrorCode::NONE {
             tracing::warn!(%error, "AlterPartition failed; retrying");
         }
+
         let mut results = BTreeMap::new();
         for topic in response.into_iter().flat_map(|response| response.topics) {
             let id = |partition| PartitionId { topic_id: TopicId(topic.topic_id), partition };
             results.extend(topic.partitions.into_iter().map(|result| (id(result.partition_index), result)));
         }
+
         let mut is_rejected = false;
-        for id in sent {
+        for id in request.partitions {
+            // The partition may have been deleted, or have got another leader, since the request.
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
             let leader_epoch = partition.leader_epoch();
             let leading = partition.replicas_mut().and_then(|replicas| replicas.leading_mut());
             let Some(leader) = leading else { continue };
+
             match accepted_change(results.get(&id), error, leader_epoch) {
                 Ok(result) => {
                     let isr = result.isr.iter().map(|id| BrokerId(*id)).collect();
@@ -232,13 +260,17 @@ impl ReplicaManager {
                     is_rejected = true;
                     self.isr_changes.failed_count += 1;
                     leader.on_alter_partition_error(error, now.mono);
-                    // The proposal has lost a race, or the failure of the whole request is logged above.
+                    // This is no warning: either the proposal has lost a race with a change by the
+                    // controller, or the whole request has failed, which is logged above.
                     tracing::debug!(partition = partition.name(), %error, "AlterPartition rejected; ISR unchanged");
                 }
             }
+
+            // With either result, the set of replicas that the high watermark waits for may have shrunk.
             partition.advance_high_watermark(now.mono);
             self.mark_changed(id);
         }
+
         if is_rejected {
             self.isr_changes.not_before = now.mono + RETRY_BACKOFF;
         }
@@ -246,6 +278,9 @@ impl ReplicaManager {
 }
 
 /// Returns the controller's result for a partition, if it has accepted the change in `leader_epoch`.
+///
+/// Errors: the partition's own error; `NEW_LEADER_ELECTED` if the result has another leader epoch; or, if the
+/// response has no result for the partition, `error`, which is that of the whole request.
 fn accepted_change(
     result: Option<&alter_partition_response::PartitionData>,
     error: ErrorCode,
@@ -261,12 +296,15 @@ fn accepted_change(
     }
 }
 
-fn partition_data(index: i32, change: &IsrChange, own: (BrokerId, BrokerEpoch)) -> PartitionData {
-    let epoch_of = |id: BrokerId, epoch: BrokerEpoch| if id == own.0 { own.1 } else { epoch };
+/// Returns the entry of a partition in an AlterPartition request. The member that is this broker gets the
+/// broker epoch in `local`.
+fn partition_data(index: i32, change: &IsrChange, local: Identity) -> PartitionData {
+    let epoch_of = |id: BrokerId, epoch: BrokerEpoch| if id == local.broker { local.epoch } else { epoch };
     let members = change
         .isr
         .iter()
         .map(|(id, epoch)| BrokerState { broker_id: id.0, broker_epoch: epoch_of(*id, *epoch).0 });
+
     PartitionData {
         partition_index: index,
         leader_epoch: change.leader_epoch.0,

@@ -35,23 +35,33 @@ impl ReplicaManager {
         now: Now,
     ) {
         self.opening.remove(&id);
+
+        // The result is dropped if the log has been deleted or taken offline since the job began.
         if self.is_job_of_trash(id, &done) {
             self.on_trash_job_done(cx, id, done, now);
         } else if self.partitions.get_mut(&id).is_some_and(|partition| partition.end_log_job(&done.fence)) {
             self.apply_log_outcome(cx, id, done.outcome, now);
+
+            // A restored leader serves nothing until it has aborted the transactions from before the
+            // deletion.
             if self.partitions.get(&id).is_some_and(Partition::has_orphaned_transactions) {
                 self.abort_orphaned_transactions(id, now);
                 self.mark_changed(id);
             }
+
+            // Continue the work that has waited for the log: requests, the fetcher, a move and a repair.
             self.events.push_back(ReplicaEvent::LogJobEnded(id));
             self.fetchers.values_mut().for_each(|fetcher| fetcher.on_flushed(id));
             self.continue_move(cx, id, now);
             self.track_corruption(id, now.mono);
         }
+
+        // This may have been the last job that the recovery or the shutdown has waited for.
         self.maybe_report_recovered(cx, now);
         self.maybe_close_logs(cx);
     }
 
+    /// Gives the log back to its partition, and handles the job's result.
     fn apply_log_outcome(&mut self, cx: &mut ShardContext, id: PartitionId, outcome: LogOutcome, now: Now) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         let result = match outcome {
@@ -63,6 +73,7 @@ impl ReplicaManager {
                 } else if must_reopen(partition) {
                     self.unopened.push_back(id);
                 }
+
                 self.moves.on_original_opened(id);
                 self.on_log_opened(cx, id);
                 self.report_quarantined_replicas(cx, &[id]);
@@ -71,6 +82,8 @@ impl ReplicaManager {
             LogOutcome::Marked(_) => unreachable!("only a replica in the trash is marked"),
             LogOutcome::Truncated(log, result) => {
                 partition.on_log_returned(log, now.mono);
+
+                // The files of the removed segments are unlinked after `file.delete.delay.ms`.
                 let due_at = now.mono + partition.topic_config().log.file_delete_delay;
                 self.changed_partitions.push(id);
                 result.map(|unlink| self.logs.remove_later(unlink, due_at))
@@ -78,12 +91,15 @@ impl ReplicaManager {
             LogOutcome::RanDeferredWork(log, result) => {
                 partition.on_log_returned(log, now.mono);
                 self.changed_partitions.push(id);
-                // As after a failed read, a directory goes offline only if another replica can take over.
+
+                // As after a failed read, a read error takes the directory offline only if another replica
+                // can take over. The only usable replica keeps serving the records that it can read.
                 let leader = partition.replicas().and_then(|replicas| replicas.leading());
                 let has_successor = leader.is_some_and(|leader| leader.electable_replicas().next().is_some());
                 let keeps_serving = partition.is_leader() && !has_successor;
+
                 match result {
-                    // Only the records of one segment are unreadable.
+                    // These errors leave only the records of one segment unreadable, so the log stays online.
                     Err(error)
                         if error.is_corruption()
                             || error.is_not_found()
@@ -97,12 +113,15 @@ impl ReplicaManager {
                 }
             }
         };
+
+        // Retention may have skipped the log while the job had it.
         match result {
             Ok(()) => self.logs.resume_retention(cx, &mut self.partitions, id, now),
             Err(error) => self.on_log_job_failed(cx, id, &error, now),
         }
     }
 
+    /// Delays the next job of a log, and handles the storage error of the one that has failed.
     fn on_log_job_failed(&mut self, cx: &mut ShardContext, id: PartitionId, error: &StorageError, now: Now) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         partition.back_off_log_jobs(now.mono);
@@ -110,8 +129,8 @@ impl ReplicaManager {
     }
 }
 
-/// Returns `true` if a job has left the log closed for a reason that ended while the job ran: the log had to
-/// be quarantined.
+/// Returns `true` if a job has left the log closed, but the replica is not quarantined. The job has then
+/// closed it for a role that changed while the job ran, and the log must be opened again.
 fn must_reopen(partition: &Partition) -> bool {
     matches!(partition.log_state(), LogState::Closed { .. }) && !partition.standing().is_quarantined()
 }

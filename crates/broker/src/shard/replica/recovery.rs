@@ -25,6 +25,7 @@ impl ReplicaManager {
         let unclean = self.partitions.values().filter(|partition| partition.needs_recovery());
         let unclean: Vec<PartitionId> = unclean.map(|partition| partition.id()).collect();
         self.is_recovering = !unclean.is_empty();
+
         for id in unclean {
             if let Some(partition) = self.partitions.get_mut(&id)
                 && partition.unsynced_size(&*cx.disk) > LAZY_RECOVERY_BYTES_MAX
@@ -37,8 +38,9 @@ impl ReplicaManager {
 
     /// Starts to open the existing logs of this broker's coordinators, so that no other log delays them.
     pub(super) fn open_coordinator_logs(&mut self, cx: &mut ShardContext, now: Now) {
-        for partition in self.partitions.values_mut().filter(|it| it.is_leader() && is_internal(it.topic())) {
-            if matches!(partition.log_state(), LogState::Closed { is_new: false, .. }) {
+        for partition in self.partitions.values_mut() {
+            let has_coordinator = partition.is_leader() && is_internal(partition.topic());
+            if has_coordinator && matches!(partition.log_state(), LogState::Closed { is_new: false, .. }) {
                 // The coordinator waits for the job.
                 let _ = partition.get_or_open_log(cx, now);
             }
@@ -85,9 +87,12 @@ impl ReplicaManager {
     /// Opens some of the logs that are still unused, so that every partition soon has its directory.
     pub(super) fn open_unused_logs(&mut self, cx: &mut ShardContext, now: Now) {
         let mut unusable = Vec::new();
+
+        // A log that needs no job also counts against the slice, which bounds the work of one tick.
         for _ in self.opening.len()..OPEN_SLICE {
             let Some(id) = self.unopened.pop_front() else { break };
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
+
             // `get_or_open_log` logs a failure, and takes the partition offline.
             if partition.get_or_open_log(cx, now).is_ok() {
                 self.on_log_opened(cx, id);
@@ -97,6 +102,8 @@ impl ReplicaManager {
                 unusable.push(id);
             }
         }
+
+        // A log may stay closed because it is quarantined, which the controller must learn.
         self.report_quarantined_replicas(cx, &unusable);
     }
 
@@ -106,6 +113,7 @@ impl ReplicaManager {
         if let Some(lookup) = partition.log_if_open().and_then(Log::read_timestamps_ahead) {
             cx.rpc.push(ShardEffect::Run(Job::ReadTimestamps(lookup)));
         }
+
         // A leader may need a flush before it commits the recovered records.
         if partition.replicas().is_some() && partition.needs_flush() {
             self.mark_changed(id);

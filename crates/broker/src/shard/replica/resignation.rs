@@ -15,13 +15,15 @@ use ottla_replication::partition::IsrChange;
 use super::ReplicaManager;
 use crate::shard::context::{ShardContext, millis};
 
-/// Minimum time between two requests with resignations. Every rejected append causes one.
+/// Minimum time between two requests with resignations. Every rejected append causes a resignation, so they
+/// would otherwise be sent without pause.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Resignations that have not been sent. A failed one is not retried here: its cause triggers it again.
 #[derive(Debug, Default)]
 pub(super) struct Resignations {
     pending: BTreeSet<PartitionId>,
+    /// The earliest time of the next request with resignations.
     not_before: Monotonic,
 }
 
@@ -51,14 +53,18 @@ impl ReplicaManager {
             return Vec::new();
         }
         resignations.not_before = now + INTERVAL;
+
         let mut changes = Vec::new();
         for id in std::mem::take(&mut resignations.pending) {
+            // The metadata may have changed since the resignation was requested.
             let Some(change) = Self::isr_without_leader(cx, id) else { continue };
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
             tracing::warn!(
                 partition = partition.name(),
                 "leader resigns: its log directory is full or stalled, or its log is corrupt"
             );
+
+            // As a follower, the replica would at once catch up, rejoin the ISR, and block it again.
             partition.pause_fetching_until(now + millis(cx.config.replication.lag_ms_max));
             changes.push((id, change));
         }
@@ -73,6 +79,7 @@ impl ReplicaManager {
         is_stalled: bool,
         now: Now,
     ) {
+        // Every shard gets this input, and only the first one logs it.
         let dir = self.logs.dirs().get(dir_index);
         if dir.is_stalled != is_stalled && cx.id.0 == 0 {
             let path = dir.path.display();
@@ -82,10 +89,14 @@ impl ReplicaManager {
                 tracing::info!(%path, "log directory is no longer stalled");
             }
         }
+
         self.logs.dirs_mut().set_stalled(dir_index, is_stalled);
         if !is_stalled {
             return;
         }
+
+        // Nothing may keep waiting for the directory: neither the producers of its leaders, nor the
+        // acknowledgements that need the copy of a move, nor the shutdown.
         let affected = self.partitions.values().filter(|partition| partition.log_dir() == dir_index);
         for id in affected.map(|partition| partition.id()).collect::<Vec<_>>() {
             self.resign(cx, id);
@@ -101,12 +112,19 @@ impl ReplicaManager {
     /// fetching.
     pub(super) fn is_fetch_paused(&mut self, cx: &ShardContext, id: PartitionId, now: Now) -> bool {
         let Some(partition) = self.partitions.get(&id) else { return false };
-        (self.logs.dirs().get(partition.log_dir()).is_stalled || partition.is_fetch_paused(now.mono))
-            && !self.follower_may_append(cx, id, 0, now)
+        let is_stalled = self.logs.dirs().get(partition.log_dir()).is_stalled;
+        if !is_stalled && !partition.is_fetch_paused(now.mono) {
+            return false;
+        }
+
+        // The pause after a resignation ends early if the replica can append again.
+        !self.follower_may_append(cx, id, 0, now)
     }
 
-    /// Returns `true` if a follower may append `size` bytes. Only one in the ISR may use a disk's reserve:
-    /// producers wait for it. One that is being added stops before the disk rejects their records.
+    /// Returns `true` if a follower may append `size` bytes. A follower in the ISR may use the disk's
+    /// reserve, because producers wait for it. Any other follower stops when the disk counts as full. A
+    /// replica that a reassignment is adding stops earlier still, so that it leaves space for the producers
+    /// of other partitions.
     pub(super) fn follower_may_append(
         &mut self,
         cx: &ShardContext,
@@ -123,17 +141,24 @@ impl ReplicaManager {
         self.logs.has_free_space(cx, partition.log_dir(), 0, now.mono) || cx.is_in_sync(id, local)
     }
 
-    /// The change that removes this broker from the ISR; `None` unless it leads and has a successor.
+    /// Returns the change that removes this broker from the ISR, or `None` unless it leads and has a
+    /// successor.
     fn isr_without_leader(cx: &ShardContext, id: PartitionId) -> Option<IsrChange> {
         let local = cx.identity.node_id;
         let registration =
             cx.image.topics.partition(id).filter(|registration| registration.leader == local)?;
+
         let others = registration.isr.iter().filter(|member| **member != local);
+
         // A member that restarts leaves the ISR, which changes the partition epoch: no broker epoch is
         // needed.
         let isr: Vec<_> = others.map(|member| (*member, BrokerEpoch::UNKNOWN)).collect();
+        if isr.is_empty() {
+            return None;
+        }
+
         let leader_epoch = registration.leader_epoch;
         let partition_epoch = registration.partition_epoch;
-        (!isr.is_empty()).then_some(IsrChange { leader_epoch, partition_epoch, isr })
+        Some(IsrChange { leader_epoch, partition_epoch, isr })
     }
 }

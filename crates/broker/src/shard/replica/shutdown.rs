@@ -16,7 +16,8 @@ impl ReplicaManager {
     pub(crate) fn stop(&mut self, cx: &mut ShardContext, now: Now) {
         self.logs.stop_cleaning(cx, &mut self.partitions, now);
         self.start_mark_jobs(cx, now);
-        // No job of a partition starts from now on.
+
+        // No log job starts from now on, so the shutdown waits only for those that are in flight.
         let has_job = self.partitions.values().filter(|partition| partition.has_log_job());
         self.awaited_at_stop = has_job.map(|partition| partition.id()).collect();
         self.maybe_close_logs(cx);
@@ -29,11 +30,15 @@ impl ReplicaManager {
         while self.awaited_at_stop.last().is_some_and(|id| !self.awaits_log_job(*id)) {
             self.awaited_at_stop.pop();
         }
+
         if !cx.is_stopping || self.has_closed_logs || !self.awaited_at_stop.is_empty() {
             return;
         }
+
         self.has_closed_logs = true;
         self.report_checkpoints_at_end(cx);
+
+        // The logs of one directory are closed together.
         let mut by_dir = BTreeMap::<usize, Vec<Log>>::new();
         for partition in self.partitions.values_mut() {
             if partition.has_log_job() {
@@ -41,6 +46,7 @@ impl ReplicaManager {
                 partition.take_offline();
                 self.stop_outcome = StopOutcome::Failed;
             }
+
             match partition.take_log() {
                 LogState::Open(log) => by_dir.entry(partition.log_dir()).or_default().push(*log),
                 // A log that has not been recovered since a crash must be recovered at the next start.
@@ -58,6 +64,7 @@ impl ReplicaManager {
                 LogState::Closed { .. } | LogState::Offline(_) => {}
             }
         }
+
         for (dir_index, logs) in by_dir {
             self.logs.close_logs(cx, dir_index, logs);
         }
@@ -71,6 +78,7 @@ impl ReplicaManager {
         }
     }
 
+    /// Handles the result of a job that has closed and flushed some logs.
     pub(crate) fn on_logs_closed(&mut self, result: Result<(), StorageError>) {
         if let Err(error) = result {
             tracing::error!(%error, "failed to close logs; the next start will recover them");
@@ -91,7 +99,8 @@ impl ReplicaManager {
             return None;
         }
 
-        // A clean stop removes the journal.
+        // A clean stop removes the journal, which may still have the only durable copy of batches in the
+        // trash.
         let of_trash = if self.has_unmarked_trash() { StopOutcome::Unrecovered } else { StopOutcome::Clean };
         Some(self.stop_outcome.max(of_trash))
     }
