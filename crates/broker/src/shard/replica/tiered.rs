@@ -47,13 +47,16 @@ impl ReplicaManager {
         start: Option<Superseded>,
         now: Now,
     ) {
-        if self.is_paused(follower) {
-            let is_restarting =
-                start.is_some_and(|start| self.restart_log(cx, follower.partition, start, now));
-            let next = if is_restarting || follower.is_optional { Next::Fetch } else { Next::Wait };
-            if let Some(fetcher) = self.fetchers.get_mut(&follower.leader) {
-                fetcher.on_processed(follower.partition, next, &cx.config.replication, now.mono);
-            }
+        if !self.is_paused(follower) {
+            return;
+        }
+
+        // If the leader no longer has the next records, a fetch without a restart would fail again. So the
+        // follower backs off first.
+        let is_restarting = start.is_some_and(|start| self.restart_log(cx, follower.partition, start, now));
+        let next = if is_restarting || follower.is_optional { Next::Fetch } else { Next::Wait };
+        if let Some(fetcher) = self.fetchers.get_mut(&follower.leader) {
+            fetcher.on_processed(follower.partition, next, &cx.config.replication, now.mono);
         }
     }
 
@@ -68,8 +71,10 @@ impl ReplicaManager {
         let Some(partition) = self.partitions.get_mut(&id) else { return false };
         let offset = start.offset();
         partition.begin_truncation(cx, Truncation::Restart(start), now);
+
         if partition.has_log_job() {
             tracing::info!(partition = partition.name(), %offset, "restarting the log after a remote segment");
+
             // A leader's state is rebuilt from the new offsets when the log returns.
             if let Some(replicas) = partition.replicas_mut() {
                 replicas.resign();
@@ -124,18 +129,23 @@ impl ReplicaManager {
         RemoteReadDone { partition: id, offset, result, .. }: RemoteReadDone,
         now: Now,
     ) -> Result<RemoteRecords, ErrorCode> {
+        // The bytes count even if the partition is gone by now.
         let region = result.as_ref().ok().and_then(|(records, _)| records.region.as_ref());
         let size = region.map_or(0, |region| region.size.into());
         let mut counts = TopicCounters::default();
         counts.remote.fetch.count(size, result.is_ok());
         cx.count_traffic(id.topic_id, &counts);
         cx.budgets.remote_read_io.record(size, cx.config.remote_storage.read_bytes_per_second_max, now.mono);
+
         let partition = self.partitions.get_mut(&id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         partition.on_remote_read_ended(offset);
         let (records, ahead) =
             result.map_err(|error| partition.on_remote_read_failed(offset, &error, now))?;
-        for read in ahead.into_iter().filter(|_| !cx.is_stopping) {
-            cx.rpc.push(ShardEffect::Run(Job::ReadAhead(read)));
+
+        if !cx.is_stopping {
+            for read in ahead {
+                cx.rpc.push(ShardEffect::Run(Job::ReadAhead(read)));
+            }
         }
         Ok(records)
     }
@@ -154,6 +164,7 @@ impl ReplicaManager {
                 // The followers' fetches are rejected; they must not leave the ISR for that.
                 replicas.resign();
             }
+
             let waiters = partition.take_waiters();
             let error = ErrorCode::KAFKA_STORAGE_ERROR;
             self.events.push_back(ReplicaEvent::WaitersReleased { id, waiters, error });
@@ -161,11 +172,14 @@ impl ReplicaManager {
             self.events.push_back(ReplicaEvent::LogClosed(id));
             self.events.push_back(ReplicaEvent::LeadershipEnded(id));
         } else {
+            // The log may never have been opened, and a leader must watch its followers again.
             partition.restore_leadership(now.mono);
             self.unopened.push_back(id);
             let interval = Self::lag_check_interval(cx);
             self.isr_changes.check_lag_at(now.mono + interval);
         }
+
+        // The controller replaces a leader that is offline, or learns the replica's real directory again.
         self.report_partitions(cx, [id]);
     }
 }

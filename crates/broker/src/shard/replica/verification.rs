@@ -18,7 +18,9 @@ pub(crate) struct VerificationGuard(u64);
 /// A producer's request to begin a transaction on the partition.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct VerificationRequest {
+    /// The producer id in the batch.
     pub producer_id: ProducerId,
+    /// The producer epoch in the batch.
     pub producer_epoch: ProducerEpoch,
     /// First sequence of its batch; [`i32::MIN`] if it has none.
     pub sequence: i32,
@@ -26,14 +28,18 @@ pub(crate) struct VerificationRequest {
     pub adds: bool,
 }
 
+/// The verification in progress of one producer.
 #[derive(Debug)]
 struct Entry {
     guard: VerificationGuard,
+    /// The highest epoch seen.
     producer_epoch: ProducerEpoch,
     /// The lowest sequence seen. A later batch must not be appended before an earlier one that is still
     /// pending.
     sequence_min: i32,
+    /// [`VerificationRequest::adds`] of the request that began the verification.
     adds: bool,
+    /// The time of that request, from which the entry expires.
     since: Timestamp,
 }
 
@@ -41,6 +47,7 @@ struct Entry {
 #[derive(Debug, Default)]
 pub(crate) struct Verifications {
     entries: BTreeMap<ProducerId, Entry>,
+    /// Number of guards so far, which makes each one unique.
     guard_count: u64,
 }
 
@@ -59,6 +66,8 @@ impl Verifications {
                 since: now,
             }
         });
+
+        // Sequence numbers start over in a new epoch, and those of an older epoch no longer matter.
         if producer_epoch == entry.producer_epoch {
             entry.sequence_min = entry.sequence_min.min(sequence);
         } else if producer_epoch > entry.producer_epoch {
@@ -95,9 +104,12 @@ impl Verifications {
         if !header.attributes.is_transactional() {
             return;
         }
+
         let producer_id = header.producer_id;
-        // The previous transaction's marker carries the epoch of the next one, whose verification may have
-        // started.
+
+        // With transaction version 2, a marker has the producer epoch of the next transaction. So an entry
+        // with that same epoch belongs to the next transaction, whose verification has overtaken the marker,
+        // and must stay.
         let is_next = self.entries.get(&producer_id).is_some_and(|entry| {
             entry.adds && header.attributes.is_control() && entry.producer_epoch == header.producer_epoch
         });

@@ -50,6 +50,8 @@ impl Partition {
             LogState::Closed { .. } => self.begin_opening(cx, now),
             LogState::Busy { .. } | LogState::Offline(_) => {}
         }
+
+        // In these states the log is open, but a leader must neither append to it nor serve it yet.
         if self.awaits_remote_start() || self.has_orphaned_transactions() {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
@@ -107,7 +109,9 @@ impl Partition {
         assert!(self.may_begin_patching(cx, now), "the log is free for a job");
         let on_corruption = self.on_corruption();
         let Some(log) = self.log_if_open() else { return };
-        // If the job fails, the log is recovered as after a crash.
+
+        // The job closes the log and opens it again. The partition is closed meanwhile, with the arguments
+        // for a recovery as after a crash, which apply if the job fails.
         let open = OpenContext {
             topic_id: log.topic_id(),
             recovery_point: log.recovery_point_checkpoint(),
@@ -122,6 +126,7 @@ impl Partition {
             now,
             seed: cx.random.next_u64(),
         };
+
         let partition_dir = log.dir().to_path_buf();
         let config = Arc::clone(log.config());
         self.cleaned_up_to = log.cleaner_checkpoint();
@@ -132,6 +137,7 @@ impl Partition {
             closes_incomplete: false,
             end_min: None,
         };
+
         let closed = LogState::Closed { partition_dir, open, is_new: false };
         if let LogState::Open(log) = std::mem::replace(&mut self.log, closed) {
             self.start_log_job(cx, log.fence(), LogTask::Patch(log, replacement, task), now);
@@ -168,6 +174,8 @@ impl Partition {
     /// other failure takes it offline.
     pub fn on_opened(&mut self, disk: &Arc<dyn Disk>, result: Result<Opened, OpenError>, now: Now) {
         let LogState::Closed { open, is_new, .. } = &self.log else { return };
+
+        // A directory with another topic id, in the place of a new log, is a leftover of a deleted topic.
         let error = match result {
             Ok(opened) => return self.accept_log(&open.clone(), opened, now.mono),
             Err(OpenError::InconsistentTopicId { found, .. }) if *is_new => {
@@ -178,13 +186,18 @@ impl Partition {
             }
             Err(error) => error,
         };
+
         tracing::error!(partition = self.name(), %error, "failed to open log; the partition is offline");
+
+        // Corruption and a name that is too long concern only this log. Any other storage error is a failure
+        // of the disk, for which the `ReplicaManager` takes the whole directory offline.
         if let OpenError::Storage(error) = error
             && !error.is_corruption()
             && !error.is_name_too_long()
         {
             self.disk_failure = Some(error);
         }
+
         self.mark_unreadable();
     }
 
@@ -198,10 +211,13 @@ impl Partition {
             may_be_torn: open.may_have_lost_writes,
         };
         let reason = if *is_new { Reason::CreationFailed } else { Reason::Unreadable };
+
         self.log = LogState::Offline((!is_new).then_some(kept));
         self.set_evidence(Evidence::Inaccessible(reason));
     }
 
+    /// Returns `true` if the replica's standing allows its log to be opened, and no job is opening it
+    /// already.
     fn may_open_log(&self) -> bool {
         match self.standing() {
             Standing::Unchecked | Standing::Serve => !self.has_log_job() && !self.lacks_remote_storage(),
@@ -209,6 +225,8 @@ impl Partition {
         }
     }
 
+    /// Returns the way in which recovery treats invalid batches. The only replica keeps everything, because
+    /// it could not fetch any record again.
     fn on_corruption(&self) -> OnCorruption {
         match self.replicas {
             Some(_) => OnCorruption::Keep { redundant: Redundant::check(self.role()) },
@@ -222,6 +240,7 @@ impl Partition {
         if !self.may_open_log() {
             return None;
         }
+
         let on_corruption = self.on_corruption();
         let leader_epoch_max = (self.leader_epoch.0 >= 0).then_some(self.leader_epoch);
         Some(OpenTask {
@@ -233,10 +252,17 @@ impl Partition {
         })
     }
 
+    /// Creates the log if it is new, and otherwise starts the job that opens it.
     fn begin_opening(&mut self, cx: &mut ShardContext, now: Now) {
         // A stopping shard may have flushed its logs already, and a clean stop removes the journal.
-        let Some(task) = self.open_task(now).filter(|_| !cx.is_stopping) else { return };
-        // A failed creation leaves a directory behind, and so does a deletion on a full disk.
+        if cx.is_stopping {
+            return;
+        }
+        let Some(task) = self.open_task(now) else { return };
+
+        // Creating a log needs no sync, so the shard does it itself. But a new log may find a directory in
+        // its place: a failed creation leaves one behind, and so does a deletion on a full disk. Only a job
+        // may open that.
         if matches!(self.log, LogState::Closed { is_new: true, .. })
             && matches!(cx.disk.exists(&task.partition_dir), Ok(false))
         {
@@ -252,6 +278,7 @@ impl Partition {
         let name = TopicPartition::new(&*self.topic, self.id.partition);
         let stray = ReplicaDirName::suffixed(name, ReplicaDirKind::Stray, found.0);
         tracing::warn!(partition = self.name(), %stray, "renaming a directory that belongs to another topic id");
+
         let renamed = disk.rename(&task.partition_dir, &task.partition_dir.with_file_name(stray.as_str()));
         let created = renamed.map_err(OpenError::Storage).and_then(|()| task.create(Arc::clone(disk)));
         self.on_opened(disk, created, now);
@@ -260,15 +287,23 @@ impl Partition {
     /// Begins to use a log that was opened with the checkpoints in `open`, unless it must be quarantined.
     fn accept_log(&mut self, open: &OpenContext, opened: Opened, now: Monotonic) {
         let Opened { log, end_offset, report } = opened;
+
         // Scanned segments are normal after a crash; log only truncations and rebuilt files.
         if (RecoveryReport { segments_scanned: 0, ..report.clone() }) != RecoveryReport::default() {
             tracing::info!(partition = self.name(), %report, "log recovered after an unclean shutdown");
         }
+
+        // If there are other replicas, they may have the records. So only the sole replica reports them as
+        // lost.
         if report.lacks_synced_records {
             let partition = self.name();
             let recovery_point = open.recovery_point;
-            let lost = || self.failed_read(Some(end_offset), &"the only replica has lost synced records");
-            let event = self.replicas.is_none().then(|| LogEvent::LostRecords(lost()));
+            let event = if self.replicas.is_none() {
+                let cause = "the only replica has lost synced records";
+                Some(LogEvent::LostRecords(self.failed_read(Some(end_offset), &cause)))
+            } else {
+                None
+            };
             let event = event.as_ref().map(LogEvent::as_field);
             tracing::error!(event, partition, %end_offset, %recovery_point, "log has lost synced records");
         }
@@ -287,40 +322,51 @@ impl Partition {
         if let Some(offset) = self.cleaned_up_to {
             log.restore_cleaned_up_to(offset);
         }
+
+        // Without a flush and a new checkpoint, another crash would make recovery scan these segments again.
         if report.segments_scanned > 1 {
             self.has_unflushed_recovery = true;
             self.request_flush(end_offset);
         }
+
         self.install_log(log, now);
     }
 
+    /// Makes `log` the partition's open log, and brings the partition's offsets into its range.
     fn install_log(&mut self, mut log: Box<Log>, now: Monotonic) {
         log.set_nonblocking(true);
         log.set_config(Arc::clone(&self.topic_config.log));
+
         // After a failed truncation, the first segment may begin beyond the log's end.
         self.high_watermark = self.high_watermark.max(log.local_log_start_offset()).min(log.log_end_offset());
         // After a truncation, the copy of a move lacks the records that will get the removed offsets.
         self.copied_up_to = self.copied_up_to.map(|copied| copied.min(log.log_end_offset()));
+
         self.log = LogState::Open(log);
         self.restore_leadership(now);
     }
 
+    /// Starts the job that `task` builds around the open log. Does nothing if no job may start.
     fn hand_over_log(&mut self, cx: &mut ShardContext, task: impl FnOnce(Box<Log>) -> LogTask, now: Now) {
         let LogState::Open(log) = &self.log else { return };
         if self.lacks_remote_storage() || !self.may_start_log_job(cx, now) {
             return;
         }
+
+        // The checkpoint reports continue while the job has the log, so the partition keeps its offsets.
         self.cleaned_up_to = log.cleaner_checkpoint();
         let busy = LogState::Busy {
             partition_dir: log.dir().to_path_buf(),
             recovery_point: log.recovery_point_checkpoint(),
             log_start_offset: log.log_start_checkpoint(),
         };
+
         if let LogState::Open(log) = std::mem::replace(&mut self.log, busy) {
             self.start_log_job(cx, log.fence(), task(log), now);
         }
     }
 
+    /// Returns `false` while the shard stops, and during the backoff after a failed job.
     fn may_start_log_job(&self, cx: &ShardContext, now: Now) -> bool {
         !cx.is_stopping && self.next_log_job <= now.mono
     }
@@ -332,7 +378,8 @@ impl Partition {
     }
 
     fn new_log_job(&self, fence: LogFence, task: LogTask, now: Now) -> LogJob {
-        // The append of a coordinator cannot wait for a job.
+        // The job for a coordinator's log syncs a truncation itself. Otherwise the next roll could need
+        // another job for that sync, and the append of a coordinator cannot wait for a job.
         LogJob { fence, task, syncs_truncation: is_internal(&self.topic), now: now.wall }
     }
 }

@@ -41,20 +41,36 @@ pub(crate) struct RemoteReplica {
     pub skip_tried_in: Option<LeaderEpoch>,
     /// The leader's progress at its last check.
     pub copy_status: CopyStatus,
+    /// The verification of the remote copies, which local retention waits for.
     pub verification: CopyVerification,
-    /// The offsets of the reads in flight, with the times at which they are overdue.
-    reads: Vec<(Offset, Monotonic)>,
-    /// The offset and the error of the last failed read, and the time until which it is repeated.
-    failure: Option<(Offset, ErrorCode, Monotonic)>,
+    /// The reads in flight.
+    reads: Vec<ReadInFlight>,
+    last_failure: Option<ReadFailure>,
+    /// The limit on the log messages about failed reads.
     failure_log: LogThrottle,
     /// The error and the time of the last read that failed, other than for a missing or corrupt object.
     pub read_error: Option<(Arc<str>, Monotonic)>,
 }
 
+/// A read of remote records whose job has not ended.
+struct ReadInFlight {
+    offset: Offset,
+    /// The time after which its request no longer waits for it, so that the read is overdue.
+    deadline: Monotonic,
+}
+
+/// A failed read of remote records. Further readers of its offset get the same error, without a new read.
+struct ReadFailure {
+    offset: Offset,
+    error: ErrorCode,
+    /// The time from which the offset may be read again.
+    expires_at: Monotonic,
+}
+
 impl RemoteReplica {
     /// Returns the earliest deadline of the reads in flight.
     pub fn read_deadline(&self) -> Option<Monotonic> {
-        self.reads.iter().map(|(_, deadline)| *deadline).min()
+        self.reads.iter().map(|read| read.deadline).min()
     }
 }
 
@@ -88,19 +104,23 @@ pub(crate) struct CopyStatus {
 /// The properties of a log that decide which remote segments belong to it.
 #[derive(PartialEq)]
 struct Lineage {
+    /// The log's counter of truncations and renames.
     generation: u32,
     first_and_last_epoch: (Option<EpochEntry>, Option<EpochEntry>),
+    /// The log end offset, but at most the end of the finished segments, so that appends do not change it.
     end: Offset,
 }
 
 /// The way in which a read of remote records continues.
 pub(crate) enum RemoteAccess {
+    /// The read may start.
     Read(PermittedRead),
     /// No read can start before this time: a quota is exhausted, or the store is slow.
     Held(Monotonic),
 }
 
 impl RemoteReplica {
+    /// Returns the partition's finished segments, of any lineage.
     pub fn finished(&self) -> &[Arc<RemoteSegment>] {
         &self.finished
     }
@@ -115,7 +135,8 @@ impl RemoteReplica {
         if Arc::ptr_eq(&self.finished, &finished) {
             return;
         }
-        self.finished_end = finished.iter().map(|it| it.end_offset).max().unwrap_or(Offset::ZERO);
+
+        self.finished_end = finished.iter().map(|segment| segment.end_offset).max().unwrap_or(Offset::ZERO);
         self.verification.corrupt.retain(|id| finished.iter().any(|segment| segment.id == *id));
         self.finished = finished;
         self.log = None;
@@ -140,12 +161,14 @@ impl Partition {
 
     /// Returns `true` if this replica leads a tiered partition, and knows all that earlier leaders copied.
     pub fn is_remote_loaded(&self) -> bool {
-        self.is_leader && self.remote.as_ref().is_some_and(|it| it.loaded_in == Some(self.leader_epoch))
+        self.is_leader
+            && self.remote.as_ref().is_some_and(|remote| remote.loaded_in == Some(self.leader_epoch))
     }
 
-    /// Returns `true` if this leader has an empty log, and may have to continue after remote segments: it was
-    /// restored, or elected uncleanly. As a follower it may have moved to its leader's log start offset. It
-    /// serves nothing meanwhile.
+    /// Returns `true` if this leader has an empty log, and does not know the remote segments yet. Its log may
+    /// have to continue after them, so it serves nothing meanwhile. That happens after a restore or an
+    /// unclean election. The log counts as empty at any offset, because as a follower it may have moved to
+    /// its leader's log start offset. In the first leader epoch, no earlier leader can have copied anything.
     pub fn awaits_remote_start(&self) -> bool {
         self.remote.is_some()
             && self.is_leader
@@ -154,10 +177,13 @@ impl Partition {
             && matches!(&self.log, LogState::Open(log) if log.log_end_offset() == log.log_start_offset())
     }
 
-    /// Returns `true` for the only replica of a partition of `__remote_log_metadata` or of a delay topic.
-    /// Their readers delete local segments or release records, so they must see no record that a power loss
-    /// could remove. The same holds for the copy of a delay topic's target, whose end lets a checkpoint
-    /// follow.
+    /// Returns `true` if the high watermark must not pass the recovery point, although the partition has only
+    /// one replica. Its readers act on what they read, and could not undo that if a power loss removed the
+    /// record. This applies to:
+    ///
+    /// * `__remote_log_metadata`, whose records let brokers delete local segments;
+    /// * a delay topic, whose records are released to its target;
+    /// * the mirror of a delay topic's target, whose end offset lets the mirror copy a checkpoint.
     pub fn commits_only_flushed(&self) -> bool {
         let is_copied_target = self.is_mirror() && !self.topic_config.topic.delay_source.is_empty();
         self.replicas.is_none()
@@ -173,6 +199,8 @@ impl Partition {
             first_and_last_epoch: (epochs.first().copied(), epochs.last().copied()),
             end: log.log_end_offset().min(remote.finished_end),
         };
+
+        // The result is cached. It is built again only if the segments or the log's lineage have changed.
         if remote.log.as_ref().is_none_or(|(built_for, _)| *built_for != lineage) {
             let remote_log = RemoteLog::new(&remote.finished, epochs, lineage.end);
             remote.log = Some((lineage, Arc::new(remote_log)));
@@ -239,17 +267,23 @@ impl Partition {
     ) -> Result<RemoteAccess, ErrorCode> {
         let held = Ok(RemoteAccess::Held(now.mono + READ_BACKOFF));
         let is_loaded = self.is_remote_loaded();
+
         let (Some(remote_log), Some(storage)) = (self.remote_log(), cx.remote_storage.clone()) else {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         };
         let (Some(remote), LogState::Open(log)) = (&mut self.remote, &mut self.log) else { return held };
+
         let offset = request.offset;
+
+        // If no known segment has the offset, a follower sends the client to the leader, and a new leader
+        // waits until it has loaded all segments. After that, the records are lost.
         if remote_log.index_of(offset).is_none() {
             if !self.is_leader {
                 return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             } else if !is_loaded {
                 return held;
             }
+
             if let Some(suppressed) = remote.failure_log.allow(now.mono) {
                 let cause = "no remote segment has the offset";
                 let event = LogEvent::CorruptRemoteLog(self.failed_read(Some(offset), &cause));
@@ -257,35 +291,51 @@ impl Partition {
             }
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
-        if let Some((_, error, _)) =
-            remote.failure.filter(|(at, _, until)| *at == offset && *until > now.mono)
+
+        if let Some(failure) = &remote.last_failure
+            && failure.offset == offset
+            && failure.expires_at > now.mono
         {
-            return Err(error);
+            return Err(failure.error);
         }
         if let Some(until) = cx.budgets.remote_read_io.exceeded_until(now.mono) {
             return Ok(RemoteAccess::Held(until));
         }
-        // The overdue read fills the cache. Another one would only occupy a thread, and delay the request.
-        let is_overdue = remote.reads.iter().any(|(at, due)| *at == offset && *due <= now.mono);
+
         let permit =
             cx.budgets.remote_reads.of(tenant).try_reserve(1, cx.config.remote_storage.pending_reads_max);
-        let Some(permit) = permit.filter(|_| !is_overdue) else { return held };
+        let Some(permit) = permit else { return held };
+
+        // An overdue read of the same offset will fill the cache. Another one would only occupy a thread,
+        // and delay the request.
+        if remote.reads.iter().any(|read| read.offset == offset && read.deadline <= now.mono) {
+            return held;
+        }
+
+        // A transaction may have its records in remote storage, and its abort marker in the local log. The
+        // job has no access to that log, so it gets those transactions with its arguments.
         let local_start = log.local_log_start_offset();
-        let aborted = is_committed.then(|| log.aborted_transactions(local_start, local_start)).transpose();
-        let locally_aborted = aborted.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
+        let mut locally_aborted = None;
+        if is_committed {
+            let aborted = log.aborted_transactions(local_start, local_start);
+            locally_aborted = Some(aborted.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?);
+        }
+
         let read = RemoteRead { storage, log: remote_log, request, local_start, locally_aborted };
         Ok(RemoteAccess::Read(PermittedRead { read, _permit: permit }))
     }
 
     /// Records the start of a job that reads `offset`, for which its request waits until `deadline`.
     pub fn on_remote_read_started(&mut self, offset: Offset, deadline: Monotonic) {
-        self.remote.iter_mut().for_each(|remote| remote.reads.push((offset, deadline)));
+        if let Some(remote) = &mut self.remote {
+            remote.reads.push(ReadInFlight { offset, deadline });
+        }
     }
 
     /// Records the end of that job.
     pub fn on_remote_read_ended(&mut self, offset: Offset) {
         if let Some(remote) = &mut self.remote
-            && let Some(index) = remote.reads.iter().position(|(at, _)| *at == offset)
+            && let Some(index) = remote.reads.iter().position(|read| read.offset == offset)
         {
             remote.reads.remove(index);
         }
@@ -300,27 +350,34 @@ impl Partition {
             (true, false) => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             (false, _) => ErrorCode::KAFKA_STORAGE_ERROR,
         };
-        let is_deleted = !self.log_if_open().is_some_and(|log| log.is_remote(offset));
-        if let Some(remote) = self.remote.as_mut().filter(|_| !is_deleted) {
-            remote.failure = Some((offset, code, now.mono + FAILURE_TTL));
-            if !error.is_data_loss() {
-                remote.read_error = Some((error.to_string().into(), now.mono));
-            }
 
-            if let Some(suppressed) = remote.failure_log.allow(now.mono) {
-                let is_corrupt = code == ErrorCode::CORRUPT_MESSAGE;
-                let event =
-                    is_corrupt.then(|| LogEvent::CorruptRemoteLog(self.failed_read(Some(offset), error)));
-                tracing::error!(
-                    event = event.as_ref().map(LogEvent::as_field),
-                    partition = self.name(),
-                    %offset,
-                    %error,
-                    is_corrupt,
-                    suppressed,
-                    "remote read failed"
-                );
-            }
+        // If retention has deleted the offset during the read, the failure is expected.
+        if !self.log_if_open().is_some_and(|log| log.is_remote(offset)) {
+            return code;
+        }
+        let Some(remote) = &mut self.remote else { return code };
+
+        remote.last_failure = Some(ReadFailure { offset, error: code, expires_at: now.mono + FAILURE_TTL });
+        if !error.is_data_loss() {
+            remote.read_error = Some((error.to_string().into(), now.mono));
+        }
+
+        if let Some(suppressed) = remote.failure_log.allow(now.mono) {
+            let is_corrupt = code == ErrorCode::CORRUPT_MESSAGE;
+            let event = if is_corrupt {
+                Some(LogEvent::CorruptRemoteLog(self.failed_read(Some(offset), error)))
+            } else {
+                None
+            };
+            tracing::error!(
+                event = event.as_ref().map(LogEvent::as_field),
+                partition = self.name(),
+                %offset,
+                %error,
+                is_corrupt,
+                suppressed,
+                "remote read failed"
+            );
         }
         code
     }

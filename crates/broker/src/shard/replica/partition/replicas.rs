@@ -21,7 +21,9 @@ use crate::shard::purgatory::DelayedOperationId;
 /// The offsets of the leader's own log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaderLog {
+    /// The offset below which the partition's records are deleted.
     pub start: Offset,
+    /// The log end offset.
     pub end: Offset,
     /// The recovery point, if only synced records may be committed.
     pub synced_end: Option<Offset>,
@@ -39,7 +41,7 @@ impl LeaderLog {
 struct LastFetch {
     follower: BrokerId,
     connection: ConnectionId,
-    /// The time at which the leader handled it. It may have waited in the socket for any time before.
+    /// The time at which the leader handled the fetch. It may have waited in the socket for any time before.
     handled_at: Monotonic,
     /// A time after which the follower is known to have sent this fetch or an earlier one.
     sent_after: Option<Monotonic>,
@@ -48,15 +50,18 @@ struct LastFetch {
 /// The assignment and the leader state of a replicated partition. A partition with one replica has none.
 #[derive(Debug)]
 pub(crate) struct Replicas {
+    /// The id of this broker.
     local: BrokerId,
     assignment: Assignment,
+    /// The topic's `min.insync.replicas`.
     isr_size_min: usize,
+    /// `replica.lag.time.max.ms`.
     lag_max: Duration,
-    /// Registrations of the brokers that may be in sync.
+    /// The other replicas whose brokers are active, and so may be in sync, each with its broker epoch.
     active: Vec<(BrokerId, BrokerEpoch)>,
     /// The target of the reassignment in progress, or empty.
     target: Vec<BrokerId>,
-    /// The replicas that it adds.
+    /// The replicas that the reassignment adds.
     adding: Vec<BrokerId>,
     /// The followers that stay out of the ISR unless it needs them.
     slow: Vec<BrokerId>,
@@ -98,8 +103,12 @@ impl Replicas {
         if registration.replicas.len() < 2 {
             return None;
         }
+
         let is_target =
             |id: &BrokerId| registration.is_reassigning() && !registration.removing_replicas.contains(id);
+
+        // The reassignment begins with the replicas that it does not add, and ends with those that it does
+        // not remove. `has_sole_replica` is set if fewer than two are left in either case.
         let changing_count = registration.adding_replicas.len().max(registration.removing_replicas.len());
         let mut replicas = Self {
             local: config.node.id,
@@ -122,6 +131,7 @@ impl Replicas {
             waiters_seen: Offset::ZERO,
             has_sole_replica: registration.replicas.len() < changing_count + 2,
         };
+
         replicas.active = replicas.find_active(image);
         replicas.slow = replicas.find_slow(config);
         Some(Box::new(replicas))
@@ -132,6 +142,7 @@ impl Replicas {
         self.assignment.replicas.contains(&id) && !self.adding.contains(&id)
     }
 
+    /// Returns the followers that `ottla.maintenance.slow.brokers` lists.
     fn find_slow(&self, config: &BrokerConfig) -> Vec<BrokerId> {
         let listed = NumberSet::parse(&config.balancer.slow_brokers);
         let others = self.assignment.replicas.iter().copied().filter(|id| *id != self.local);
@@ -148,6 +159,7 @@ impl Replicas {
         has_changed
     }
 
+    /// Returns the other replicas whose brokers are active in `image`, each with its broker epoch.
     fn find_active(&self, image: &MetadataImage) -> Vec<(BrokerId, BrokerEpoch)> {
         let others = self.assignment.replicas.iter().filter(|id| **id != self.local);
         let registered = others.filter_map(|id| image.cluster.broker(*id));
@@ -164,6 +176,7 @@ impl Replicas {
         let Some(before) = before else { return };
         self.waiters = before.waiters;
         self.waiters_seen = before.waiters_seen;
+
         if before.assignment.leader_epoch == self.assignment.leader_epoch {
             self.leader = before.leader;
             self.last_fetches = before.last_fetches;
@@ -174,6 +187,7 @@ impl Replicas {
         }
     }
 
+    /// Passes the slow followers, and the broker epochs of the active ones, to the leader state.
     fn update_followers(&mut self) {
         let Some(leader) = &mut self.leader else { return };
         leader.set_slow_followers(self.slow.clone());
@@ -218,6 +232,7 @@ impl Replicas {
             self.leader.insert(Leader::new(setup, now)).set_log_start(log.start);
             self.update_followers();
         }
+
         self.leader.as_ref().map_or(high_watermark, Leader::high_watermark)
     }
 
@@ -260,8 +275,10 @@ impl Replicas {
             return Ok(());
         };
 
-        // On one connection, a follower sends a fetch only after the response to the previous one. After a
-        // timeout it uses a new connection, so several fetches may have waited for a paused leader.
+        // On one connection, a follower sends a fetch only after the response to the previous one. So this
+        // fetch was sent after the leader had handled that one. A fetch on a new connection proves nothing: a
+        // follower reconnects after each timeout, so several of its fetches may have waited for a paused
+        // leader.
         if last.connection == connection {
             last.sent_after = Some(last.handled_at);
         }
@@ -279,11 +296,13 @@ impl Replicas {
     /// Handles connections that are `closed`. Returns `true` if a follower's last fetch used one.
     pub fn disconnected(&mut self, closed: &BTreeSet<ConnectionId>, now: Monotonic) -> bool {
         let Some(leader) = &mut self.leader else { return false };
+
         let mut is_any = false;
         for last in self.last_fetches.iter().filter(|last| closed.contains(&last.connection)) {
             leader.on_follower_disconnected(last.follower, now);
             is_any = true;
         }
+
         is_any
     }
 

@@ -42,6 +42,7 @@ impl Partition {
         if !self.is_leader || self.is_mirror() || self.awaits_remote_start() {
             return false;
         }
+
         let oldest = log.oldest_open_transaction().and_then(|producer| producer.transaction_first_offset);
         let Some(first_offset) = oldest else { return false };
 
@@ -56,6 +57,9 @@ impl Partition {
     pub(super) fn report_incomplete_restore(&mut self, log: &Log, report: &RecoveryReport) {
         let Some(restored) = &mut self.restored else { return };
         let was_missing = std::mem::take(&mut restored.is_missing);
+
+        // A log with records from after the restore has been in use before, so this is not the time of its
+        // loss.
         let has_later_records = log.leader_epochs().iter().any(|entry| entry.epoch >= restored.epoch);
         if !(was_missing || report.may_lack_records) || has_later_records || self.role().is_replaceable() {
             return;

@@ -75,14 +75,16 @@ impl Partition {
 
         self.decision.recovery_point_at_stop = recovery_point;
 
-        // A restore puts a replica in the ISR of a partition with a leader, although the partition is not
-        // new.
+        // `Standing::at_start` would take a restored partition for a new one, which has no log to check,
+        // because the restore puts the replica in the ISR of a partition that has a leader. But this log has
+        // records from before the deletion.
         let role = self.decision.role;
         self.decision.standing = if self.is_restored() && role.is_trusted() {
             Standing::Unchecked
         } else {
             Standing::at_start(role)
         };
+
         if is_new {
             self.set_evidence(Evidence::DirectoryMissing { was_synced: recovery_point > Offset::ZERO });
         }

@@ -12,6 +12,7 @@ use crate::shard::rpc::fetch::ReaderKind;
 pub(crate) struct PartitionWaiters {
     /// Produce requests that wait for durability, and DeleteRecords requests that wait for followers.
     pub produces: VecDeque<(Offset, DelayedOperationId)>,
+    /// The fetches of consumers and followers that wait for records.
     pub fetches: Vec<DelayedOperationId>,
 }
 
@@ -82,10 +83,14 @@ impl Partition {
     ) {
         let end = self.readable_end(reader);
         let (waiters, seen) = self.fetch_waiters_of(reader);
+
         // Existing waiters may not have been notified of the latest records yet.
         if waiters.is_empty() {
             *seen = end;
         }
+
+        // Fetches that have timed out are removed only when the vector is full. It then gets room for as many
+        // again as remain, so the scans cost a constant time per waiter.
         if waiters.len() == waiters.capacity() {
             waiters.retain(|waiter| still_waits(*waiter));
             waiters.reserve(waiters.len().max(8));
@@ -96,10 +101,12 @@ impl Partition {
     /// Takes the first acks=all write that waits, if it may be acknowledged.
     pub fn pop_acknowledgeable(&mut self) -> Option<DelayedOperationId> {
         let (needed, waiter) = *self.produce_waiters.front()?;
-        (needed <= self.acknowledgeable()).then(|| {
-            self.produce_waiters.pop_front();
-            waiter
-        })
+        if needed > self.acknowledgeable() {
+            return None;
+        }
+
+        self.produce_waiters.pop_front();
+        Some(waiter)
     }
 
     /// Takes the delayed fetches of this kind of reader, if it has more to read than at their last check.
@@ -107,11 +114,13 @@ impl Partition {
         if reader == ReaderKind::Follower && self.replicas.is_none() {
             return Vec::new();
         }
+
         let end = self.readable_end(reader);
         let (waiters, seen) = self.fetch_waiters_of(reader);
         if waiters.is_empty() || *seen == end {
             return Vec::new();
         }
+
         *seen = end;
         std::mem::take(waiters)
     }
@@ -156,7 +165,9 @@ impl Partition {
         let LogState::Open(log) = &self.log else { return Offset::UNKNOWN };
         let durable = log.log_start_checkpoint();
         let Some(replicas) = &self.replicas else { return durable };
-        // Below `min.insync.replicas`, a replica that is down stays eligible to lead.
+
+        // The leader's low watermark ignores replicas that are down. But below `min.insync.replicas`, such a
+        // replica stays eligible to lead, and would bring the records back.
         let leader = replicas.leading().filter(|leader| leader.has_enough_replicas());
         leader.map_or(Offset::ZERO, |leader| leader.low_watermark(durable))
     }
