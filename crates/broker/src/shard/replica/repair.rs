@@ -39,19 +39,21 @@ mod sources;
 const RECOPY_BACKOFF: Duration = Duration::from_secs(2);
 /// Maximum time between two recopies.
 const RECOPY_BACKOFF_MAX: Duration = Duration::from_secs(600);
-/// Time between two rounds, during [`REPAIR_TIME`] and after it.
-const INTERVALS: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(3)];
+/// Time between two rounds while the log has been corrupt for less than [`REPAIR_TIME`].
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+/// Time between two rounds after that.
+const LATE_ROUND_INTERVAL: Duration = Duration::from_secs(3);
 /// Time after which a round continues that had to wait for a job.
 const BUSY_BACKOFF: Duration = Duration::from_millis(20);
-/// Time after which a leader resigns whose followers cannot get past a range.
+/// Time after which a leader resigns if its followers cannot fetch past a corrupt range.
 const RESIGNATION_DELAY: Duration = Duration::from_secs(5);
 /// Maximum number of incomplete patches that a log keeps for later rounds.
 const SUSPENDED_MAX: usize = 4;
-/// Size in bytes of the patches from which a round takes no further one.
+/// Total size in bytes of a round's patches from which it requests no further range.
 const ROUND_SIZE_MAX: u64 = 64 << 20;
 /// The errors of a replica whose copy of the offset is corrupt too.
 const UNREADABLE: [ErrorCode; 2] = [ErrorCode::KAFKA_STORAGE_ERROR, ErrorCode::CORRUPT_MESSAGE];
-/// Number of patches after which a range that comes back is not fetched again.
+/// Number of patches after which a range that is still corrupt is not fetched again.
 const PATCHES_MAX: usize = 2;
 /// Minimum time before a suspected hole is dismissed. A follower must first learn the log start offset.
 const SUSPICION_TIME_MIN: Duration = Duration::from_secs(2);
@@ -63,12 +65,13 @@ pub(super) struct Repair {
     next_step: Monotonic,
     /// The time at which the repair began, or last applied patches.
     progressed_at: Monotonic,
-    /// The ranges that this round has yet to request, the last one first.
+    /// The ranges that this round has yet to request. They are taken from the end, lowest offsets first.
     pending: Vec<KeptRange>,
     /// The patch that is being fetched.
     current: Option<Patch>,
     /// Large patches that earlier rounds could not complete.
     suspended: Vec<Patch>,
+    /// The sources that have been tried for the current patch.
     sources: Sources,
     /// The results of this round.
     patches: Vec<Patch>,
@@ -87,7 +90,8 @@ pub(super) struct Repair {
 }
 
 impl ReplicaManager {
-    /// Starts the verification of a log that background work has requested, or its repair if no job has.
+    /// Starts the job that verifies a log, if background work has suspected a corruption. Starts the repair
+    /// if the log already has corrupt ranges.
     pub(super) fn find_corruption(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         partition.maybe_run_deferred_work(cx, now);
@@ -104,6 +108,7 @@ impl ReplicaManager {
             // Requests may have waited for the job that has patched the log.
             return self.changed_partitions.push(id);
         };
+
         if let Some(range) = log.corrupt_ranges().first() {
             let path = range.bytes.path.display();
             let count = log.corrupt_ranges().len();
@@ -117,13 +122,21 @@ impl ReplicaManager {
         }
     }
 
+    /// Returns the time of the next step of any repair. A stopping shard takes none.
     pub(super) fn next_repair(&self, cx: &ShardContext) -> Monotonic {
-        let steps = self.repairs.values().map(|repair| repair.next_step);
-        steps.min().filter(|_| !cx.is_stopping).unwrap_or(Monotonic::NEVER)
+        if cx.is_stopping {
+            return Monotonic::NEVER;
+        }
+        self.repairs.values().map(|repair| repair.next_step).min().unwrap_or(Monotonic::NEVER)
     }
 
+    /// Continues the repairs that are due.
     pub(super) fn tick_repairs(&mut self, cx: &mut ShardContext, now: Now) {
-        let due = self.repairs.iter().filter(|(_, repair)| repair.next_step <= now.mono && !cx.is_stopping);
+        if cx.is_stopping {
+            return;
+        }
+
+        let due = self.repairs.iter().filter(|(_, repair)| repair.next_step <= now.mono);
         for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.continue_repair(cx, id, now);
         }
@@ -140,6 +153,8 @@ impl ReplicaManager {
         let Some(repair) = self.repairs.get_mut(&id) else { return };
         let data = decode_response::<FetchRequest>(body)
             .and_then(|response| response.responses.into_iter().next()?.partitions.into_iter().next());
+
+        // The failure applies only if the response turns out not to advance the patch.
         let failure = data.as_ref().map_or(Failure::Absent, failure_of);
         let records =
             data.filter(|data| data.error_code == 0).and_then(|data| data.records).unwrap_or_default();
@@ -147,13 +162,14 @@ impl ReplicaManager {
         if let Some(recopying) = &mut repair.recopying {
             if records.is_empty() {
                 // The source may be busy, or may not have committed the end of this log yet.
-                repair.next_step = now.mono + INTERVALS[0];
+                repair.next_step = now.mono + ROUND_INTERVAL;
                 return;
             }
             recopying.on_fetched(records);
         } else if let Some(log) = self.partitions.get_mut(&id).and_then(Partition::log_if_open) {
             repair.extend_patch(failure, |patch| _ = log.extend_patch(patch, &records));
         }
+
         self.continue_repair(cx, id, now);
     }
 
@@ -190,6 +206,8 @@ impl ReplicaManager {
         let (Some(partition), Some(recopying)) = (self.partitions.get_mut(&id), &mut repair.recopying) else {
             return;
         };
+
+        // A compaction would replace the same segments. The step is tried again when it has ended.
         if self.logs.cleaner().is_cleaning(id) {
             return self.logs.cleaner().cancel(id);
         }
@@ -199,7 +217,8 @@ impl ReplicaManager {
             Step::Failed => {
                 repair.end_recopy(now);
 
-                // A follower has the range intact, or no recopy would have begun.
+                // The leader cannot repair its log. A follower has the range intact, or no recopy would have
+                // begun, so that follower should lead.
                 self.resign(cx, id);
             }
             Step::Complete if partition.may_begin_patching(cx, now) && !self.moves.is_assigned(id) => {
@@ -226,9 +245,16 @@ impl ReplicaManager {
         }
     }
 
+    /// Takes the next step of a repair: sends a request, applies the round's patches, or waits for the next
+    /// round. Ends the repair if the log has no corrupt range left, or is gone.
     fn continue_repair(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
+        // The repair is taken out of the table for this step. It ends wherever it is not put back.
         let Some(mut repair) = self.repairs.remove(&id) else { return };
-        let Some(partition) = self.partitions.get_mut(&id).filter(|it| it.is_online()) else { return };
+        let Some(partition) = self.partitions.get_mut(&id).filter(|partition| partition.is_online()) else {
+            return;
+        };
+
+        // Unless a step below sets another time, the repair is tried again soon.
         repair.next_step = now.mono + BUSY_BACKOFF;
         repair.awaits_log = false;
         let is_stalled = self.logs.dirs().get(partition.log_dir()).is_stalled;
@@ -247,26 +273,36 @@ impl ReplicaManager {
             self.logs.cleaner().retry(id);
             return partition.mark_intact();
         };
+
+        // Followers cannot fetch past a corrupt range, so an uncommitted one keeps the high watermark from
+        // rising.
         let corrupt_for = partition.corrupt_for(now.mono);
         let blocks_followers =
             last.offsets.end > partition.high_watermark() && corrupt_for >= RESIGNATION_DELAY;
         let is_irreparable = ranges.iter().any(|range| repair.has_come_back(range));
+
+        // Without a patch in progress or one to apply, a new round begins.
         if repair.current.is_none() && repair.patches.is_empty() {
             repair.suspended.retain(|patch| ranges.contains(patch.range()));
             repair.pending = ranges.into_iter().rev().collect();
             repair.needs_recopy = false;
         }
 
-        let next_round = now.mono + INTERVALS[usize::from(corrupt_for >= REPAIR_TIME)];
+        let interval = if corrupt_for < REPAIR_TIME { ROUND_INTERVAL } else { LATE_ROUND_INTERVAL };
+        let next_round = now.mono + interval;
         if repair.fetch_next(cx, &self.logs, partition, now.mono) {
+            // The response continues the round.
             repair.next_step = Monotonic::NEVER;
         } else if repair.patches.is_empty() {
+            // The round has ended without a patch. A recopy takes committed batches, so it needs a log that
+            // the leader has validated.
             if repair.needs_recopy && repair.next_recopy <= now.mono && partition.serves_consumers() {
                 repair.recopying = Some(Recopying::new(cx, id));
             } else {
                 repair.next_step = next_round;
             }
         } else if self.logs.cleaner().is_cleaning(id) {
+            // A compaction may be rewriting the segments that the patches are for.
             self.logs.cleaner().cancel(id);
         } else if partition.may_begin_patching(cx, now) {
             repair.apply_patches(cx, partition, now);
@@ -276,7 +312,9 @@ impl ReplicaManager {
             repair.awaits_log = true;
         }
         self.repairs.insert(id, repair);
-        // The next leader may discard records that are not committed, and has an irreparable range intact.
+
+        // Another leader helps in both cases. It may discard the records that are not committed, and it has
+        // an intact copy of a range that patches have not made readable here.
         if blocks_followers || is_irreparable {
             self.resign(cx, id);
         }
@@ -284,9 +322,9 @@ impl ReplicaManager {
 }
 
 impl Repair {
-    /// Returns `true` if the batches of other replicas have not made the range readable.
+    /// Returns `true` if the range is still corrupt after [`PATCHES_MAX`] patches.
     fn has_come_back(&self, range: &KeptRange) -> bool {
-        self.patched.iter().filter(|it| **it == range.offsets.start).count() >= PATCHES_MAX
+        self.patched.iter().filter(|start| **start == range.offsets.start).count() >= PATCHES_MAX
     }
 
     /// Lets `extend` add a source's batches to the current patch, and records `failure` if there are none.
@@ -302,6 +340,7 @@ impl Repair {
         }
     }
 
+    /// Adds the batches of a remote segment to the current patch, or records why there are none.
     fn on_downloaded(&mut self, log: &Log, result: Result<Vec<u8>, RemoteError>) {
         match (result, self.sources.remote_end()) {
             // Compaction before the topic was tiered may have removed the last batches of the segment.
@@ -319,6 +358,7 @@ impl Repair {
         }
     }
 
+    /// Ends the recopy in progress and returns it. The next one may begin only after a backoff.
     fn end_recopy(&mut self, now: Now) -> Option<Recopying> {
         let backoff = ExponentialBackoff::new(RECOPY_BACKOFF, RECOPY_BACKOFF_MAX);
         self.next_recopy = now.mono + backoff.delay(self.recopy_count);
@@ -326,20 +366,24 @@ impl Repair {
         self.recopying.take()
     }
 
-    /// Returns the batches of other copies that may replace `range`, if any may.
+    /// Returns the kind of batches that may replace `range`, or `None` if it must not be requested now.
     fn scope(&self, partition: &Partition, log: &Log, range: &KeptRange) -> Option<RepairScope> {
         if self.has_come_back(range) {
             return None;
         }
+
+        // A batch with the right offset and leader epoch is the right batch, even if it is not committed.
         if log.knows_epochs_of(range) {
             return Some(RepairScope::Written);
         }
 
+        // Otherwise only committed batches are certain to be the same on every validated replica.
         let is_committed = range.offsets.end <= partition.high_watermark() && partition.serves_consumers();
-        is_committed.then_some(RepairScope::Committed)
+        if is_committed { Some(RepairScope::Committed) } else { None }
     }
 
-    /// Returns `true` if the operator has given up what no source has of `range`, and nothing else can help.
+    /// Returns `true` if the operator has ordered a skip of `range`, and no other way to its records is left:
+    /// the remote segments are known and reachable, and a recopy has been tried if one may help.
     fn may_skip(&self, cx: &ShardContext, partition: &Partition, range: &KeptRange) -> bool {
         let leader_epoch = partition.leader_epoch();
         let knows_remote = partition.remote().is_none_or(|remote| remote.loaded_in == Some(leader_epoch));
@@ -362,12 +406,14 @@ impl Repair {
 
         match suspicion {
             Suspicion::Gap => is_nowhere,
-            // The log start offset would rise, and make the source of the batches delete them.
+            // A dismissal raises the log start offset past the hole. If a source has provided some of its
+            // batches, that source would then delete them too.
             Suspicion::LateStart => is_nowhere && has_no_batch,
         }
     }
 
-    /// Sends the next request of this round. Returns `false` if the round is over.
+    /// Sends the next request of this round. Returns `false` if the round is over. Each pass of the loop
+    /// takes the current patch, and either puts it back, or is done with it for this round.
     fn fetch_next(
         &mut self,
         cx: &mut ShardContext,
@@ -377,15 +423,19 @@ impl Repair {
     ) -> bool {
         let LogState::Open(log) = partition.log_state() else { return false };
         loop {
+            // Without a patch in progress, begin or resume that of the next range.
             let Some(mut patch) = self.current.take() else {
                 let size: u64 = self.patches.iter().map(Patch::size).sum();
-                let Some(range) = self.pending.pop().filter(|_| size < ROUND_SIZE_MAX) else {
+                if size >= ROUND_SIZE_MAX {
                     self.pending.clear();
-                    return false;
-                };
+                }
+                let Some(range) = self.pending.pop() else { return false };
+
+                // A later gap may have had the tombstones for the keys in this one, and is filled first.
                 if log.awaits_later_gap(&range) {
                     continue;
                 }
+
                 self.sources = Sources::default();
                 let resumed = self.suspended.extract_if(.., |patch| *patch.range() == range).next();
                 self.current = Some(resumed.unwrap_or_else(|| log.new_patch(range)));
@@ -396,14 +446,19 @@ impl Repair {
                 self.on_patch_complete(cx, partition, log, patch);
                 continue;
             };
+
+            // The batches of a hole of unknown size may not fit one segment, so the hole is split first.
             if patch.needs_split() {
                 self.patches.push(patch.into_split());
                 continue;
             }
+
+            // A large patch keeps its batches in a file, and cannot continue if that fails.
             if patch.needs_staging() && !stage(cx, logs, partition, &mut patch) {
                 self.suspend(patch);
                 continue;
             }
+
             if let Some(scope) = self.scope(partition, log, patch.range())
                 && self.sources.request(cx, partition, offset.max(log.log_start_offset()), scope)
             {
@@ -411,6 +466,8 @@ impl Repair {
                 return true;
             }
 
+            // No source is left for the patch's next offset. The range is dismissed, skipped, or left for a
+            // later round.
             if self.may_dismiss(cx, partition.id(), &patch, now) {
                 let offsets = &patch.range().offsets;
                 tracing::warn!(
@@ -427,6 +484,9 @@ impl Repair {
                 self.suspend(patch);
                 continue;
             }
+
+            // The operator has ordered a skip, but it should lose as little as possible. A source whose own
+            // copy is corrupt here may have the later offsets, so give up only those before them.
             if let Some(end) = self.sources.unreadable_end(offset) {
                 patch.give_up_before(end);
                 self.current = Some(patch);
@@ -446,8 +506,9 @@ impl Repair {
 
     /// Keeps a patch for the end of the round, unless it may bring back deleted records.
     fn on_patch_complete(&mut self, cx: &ShardContext, partition: &Partition, log: &Log, patch: Patch) {
-        // The operator accepts that risk with a skip, but a compacted log tries a recopy first. In any other
-        // log, the source has most likely skipped the range already.
+        // A skip means that the operator accepts the risk of bringing back deleted records. A compacted log
+        // still tries one recopy first, which has no such risk. In any other log, the source has most likely
+        // skipped the range already.
         let awaits_recopy = self.recopy_count == 0 && log.shows_compaction_of(patch.range());
         let is_accepted = patch.is_skip() || (!awaits_recopy && is_skipped(cx, partition, patch.range()));
         if is_accepted || !log.may_undo_deletion(&patch) {
@@ -461,7 +522,8 @@ impl Repair {
         }
     }
 
-    /// Starts the job that applies the patches.
+    /// Reports the round's patches, and starts the job that applies them. A skip that is no longer ordered is
+    /// dropped.
     fn apply_patches(&mut self, cx: &mut ShardContext, partition: &mut Partition, now: Now) {
         let name = partition.name();
         let approve = |patch| ApprovedPatch::check(patch, &name, &cx.config.node.skipped_corrupt_ranges);
@@ -508,9 +570,12 @@ fn stage(cx: &ShardContext, logs: &LogManager, partition: &Partition, patch: &mu
     staged.is_ok()
 }
 
-/// Returns the reason why a replica's response has no records for a patch.
+/// Returns the meaning of a replica's response, for the case that it does not advance the patch.
 fn failure_of(data: &PartitionData) -> Failure {
     let has_records = data.records.as_ref().is_some_and(|records| !records.is_empty());
+
+    // Records that do not advance the patch are other batches than the lost ones. A replica with a hole at
+    // the offset returns the end of that hole in `last_stable_offset`.
     if has_records || ErrorCode(data.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE {
         Failure::Lacking
     } else if !UNREADABLE.contains(&ErrorCode(data.error_code)) {
@@ -522,6 +587,7 @@ fn failure_of(data: &PartitionData) -> Failure {
     }
 }
 
+/// Logs and counts the repair of a range.
 fn report_repair(cx: &mut ShardContext, partition: &Partition, range: &KeptRange) {
     let event = LogEvent::RepairedLog(partition.failed_read(Some(range.offsets.start), &range.bytes.reason));
     tracing::warn!(
@@ -533,6 +599,7 @@ fn report_repair(cx: &mut ShardContext, partition: &Partition, range: &KeptRange
     cx.metrics.repaired_ranges += 1;
 }
 
+/// Returns `true` if `ottla.skip.corrupt.ranges` names the range.
 fn is_skipped(cx: &ShardContext, partition: &Partition, range: &KeptRange) -> bool {
     is_skip_ordered(range, &partition.name(), &cx.config.node.skipped_corrupt_ranges)
 }

@@ -37,7 +37,7 @@ const STEP_COST_MIN: u64 = 64 << 10;
 const STORE_INTERVAL: Duration = Duration::from_secs(5);
 /// Time after which the scrubber continues if a log or all disks were unavailable.
 const BACKOFF: Duration = Duration::from_millis(200);
-/// Time between two slices of the search for a log with records.
+/// Pause after a step that has visited its maximum number of partitions without finding records to read.
 const SEARCH_PAUSE: Duration = Duration::from_millis(10);
 
 /// The scrubber of one shard.
@@ -50,6 +50,7 @@ pub(super) struct Scrubber {
     job_started_at: Option<Monotonic>,
     /// The earliest time of the next job.
     ready_at: Monotonic,
+    /// The time from which a pass in progress writes its position again.
     next_store: Monotonic,
 }
 
@@ -77,6 +78,7 @@ impl Scrubber {
         }
     }
 
+    /// Returns the passes, or `None` if the scrubber is off or has not loaded its stored progress yet.
     pub fn schedule(&self) -> Option<&ScrubSchedule> {
         self.schedule.as_ref()
     }
@@ -93,11 +95,14 @@ impl ReplicaManager {
     pub(super) fn next_scrub(&self, cx: &ShardContext) -> Monotonic {
         let scrubber = &self.scrubber;
         let config = &cx.config.scrubber;
+
+        // The extra shard that serves the controller listeners has no logs.
         let is_data_shard = cx.id.0 < cx.shard_count;
         if !is_data_shard || cx.is_stopping || scrubber.job_started_at.is_some() {
             return Monotonic::NEVER;
         }
 
+        // A scrubber that was just turned on or off has work too: it loads its progress, or forgets it.
         match (&scrubber.schedule, config.is_enabled) {
             (None, false) => Monotonic::NEVER,
             (None, true) | (Some(_), false) => scrubber.ready_at,
@@ -105,6 +110,7 @@ impl ReplicaManager {
         }
     }
 
+    /// Starts the scrubber's next job, if one is due: it loads the progress, stores it, or verifies records.
     pub(super) fn tick_scrubber(&mut self, cx: &mut ShardContext, now: Now) {
         if now.mono < self.next_scrub(cx) {
             return;
@@ -117,6 +123,7 @@ impl ReplicaManager {
             return;
         }
 
+        // The progress is kept in the first usable log directory.
         let Some(dir) = self.logs.dirs().iter().find(|dir| !dir.is_offline && !dir.is_stalled) else {
             self.scrubber.ready_at = now.mono + BACKOFF;
             return;
@@ -126,6 +133,7 @@ impl ReplicaManager {
             return self.scrubber.start_job(cx, ScrubJob::Load(file), now.mono);
         };
 
+        // There is only one job at a time, so a write of the progress takes the place of a step.
         let is_store_due = self.scrubber.next_store <= now.mono;
         let has_pass_ended = !is_store_due && self.continue_pass(cx, &mut schedule, now);
         if is_store_due || has_pass_ended {
@@ -143,6 +151,7 @@ impl ReplicaManager {
             }
             ScrubJobDone::Stored => self.scrubber.next_store = now.mono + STORE_INTERVAL,
             ScrubJobDone::Verified(read) => {
+                // The shards share one rate, which decides when this one may take its next step.
                 let cost = read.size().max(STEP_COST_MIN);
                 let rate = cx.config.scrubber.bytes_per_second_max;
                 self.scrubber.ready_at = cx.budgets.scrubber_io.charge(cost, rate, started_at);
@@ -177,6 +186,9 @@ impl ReplicaManager {
     /// Starts the next step in a partition's log. The first one begins with the segment of `offset`.
     fn scrub_partition(&mut self, cx: &mut ShardContext, id: PartitionId, offset: Offset, now: Now) -> Visit {
         let Some(partition) = self.partitions.get_mut(&id) else { return Visit::Complete };
+
+        // The scrubber opens no log. It waits for one that is about to be open, and skips one that is
+        // unusable.
         if !partition.is_online() || self.logs.dirs().get(partition.log_dir()).is_stalled {
             return Visit::Skipped;
         }
@@ -218,6 +230,9 @@ impl ReplicaManager {
             ScrubOutcome::Corrupt(error) => {
                 tracing::warn!(partition = partition.name(), %error, "the scrubber has found a corrupt segment; verifying it");
                 cx.metrics.scrubber_corrupt_segments += 1;
+
+                // The step only raises a suspicion. A log job verifies the segment, and finds its corrupt
+                // ranges.
                 partition.maybe_run_deferred_work(cx, now);
             }
             ScrubOutcome::Failed(error) => {

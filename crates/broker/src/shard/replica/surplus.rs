@@ -27,16 +27,21 @@ use crate::shard::rpc::outbound::{OutboundRequestKind, decode_response};
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// Time after which the directory is left to the operator.
 const TIMEOUT: Duration = Duration::from_secs(20);
+/// The reason that is reported for a directory that is left to the operator.
 const UNCONFIRMED: &str = "it was reassigned, but no remaining replica is known to be intact";
 
 /// The stray directory of a surplus replica.
 #[derive(Debug)]
 pub(super) struct Surplus {
     path: PathBuf,
+    /// Index of its log directory.
     log_dir: usize,
+    /// The proof that a committed record has removed the replica.
     deletion: CommittedDeletion,
+    /// The topic's `file.delete.delay.ms`.
     file_delete_delay: Duration,
     next_probe: Monotonic,
+    /// The time at which the directory is left to the operator.
     deadline: Monotonic,
 }
 
@@ -45,6 +50,7 @@ pub(super) fn is_surplus(cx: &ShardContext, partition: &Partition) -> bool {
     let Some(before) = partition.replicas() else { return false };
     let Some(after) = cx.image.topics.partition(partition.id()) else { return false };
 
+    // A replica is a new copy if the reassignment has added it, and has completed that.
     let is_new_copy = |id: &BrokerId| !before.is_established(*id) && !after.adding_replicas.contains(id);
     before.is_established(before.local()) && !after.replicas.iter().any(is_new_copy)
 }
@@ -67,11 +73,13 @@ impl ReplicaManager {
             deadline: now + TIMEOUT,
         };
 
+        // The same replica may have been added and removed again, before its first directory was deleted.
         if let Some(earlier) = self.surplus.insert(partition.id(), surplus) {
             report_stray(&earlier.path, &UNCONFIRMED);
         }
     }
 
+    /// Returns the time of the next probe. A stopping shard sends none.
     pub(super) fn next_probe(&self, cx: &ShardContext) -> Monotonic {
         if cx.is_stopping {
             return Monotonic::NEVER;
@@ -79,13 +87,14 @@ impl ReplicaManager {
         self.surplus.values().map(|surplus| surplus.next_probe).min().unwrap_or(Monotonic::NEVER)
     }
 
-    /// Sends the probes that are due.
+    /// Sends the probes that are due, and ends the waits that have timed out.
     pub(super) fn tick_surplus(&mut self, cx: &mut ShardContext, now: Now) {
         if self.next_probe(cx) > now.mono {
             return;
         }
 
         for (id, mut surplus) in std::mem::take(&mut self.surplus) {
+            // If the topic has been deleted, no copy is needed any more.
             let Some(registration) = cx.image.topics.partition(id) else {
                 self.delete_surplus(cx, &surplus, now);
                 continue;
@@ -115,6 +124,9 @@ impl ReplicaManager {
     ) {
         let data = decode_response::<FetchRequest>(body)
             .and_then(|response| response.responses.into_iter().next()?.partitions.into_iter().next());
+
+        // A replica without corrupt ranges rejects the offset of the probe like any other that is out of
+        // range.
         let is_intact = data.is_some_and(|data| ErrorCode(data.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE);
 
         if is_intact && let Some(surplus) = self.surplus.remove(&id) {
@@ -122,6 +134,7 @@ impl ReplicaManager {
         }
     }
 
+    /// Renames the stray directory for deletion, and schedules its removal.
     fn delete_surplus(&mut self, cx: &mut ShardContext, surplus: &Surplus, now: Now) {
         // A failed disk may hang.
         if self.logs.dirs().get(surplus.log_dir).is_offline {
@@ -137,6 +150,7 @@ impl ReplicaManager {
     }
 }
 
+/// Sends the Fetch whose error code shows whether `replica` knows of a corrupt range in its log.
 fn send_probe(cx: &mut ShardContext, id: PartitionId, replica: BrokerId) {
     let partitions = vec![FetchPartition {
         partition: id.partition,

@@ -56,8 +56,9 @@ pub(super) struct Trash {
     due: BTreeSet<PartitionId>,
     /// The job in flight of each replica that is in the trash, or has just left it.
     jobs: BTreeMap<PartitionId, LogFence>,
-    /// The replicas whose marking, or whose abort of transactions, has failed, until `retry_at`.
+    /// The replicas whose marking, or whose abort of transactions, has failed.
     failed: BTreeSet<PartitionId>,
+    /// The time at which the work for all of `failed` is tried again.
     retry_at: Monotonic,
     space_check: SpaceCheck,
 }
@@ -67,6 +68,7 @@ pub(super) struct TrashedReplica {
     /// Index of its log directory.
     pub(super) log_dir: usize,
     path: PathBuf,
+    /// The checkpoints of the log. They leave the checkpoint files, because a new topic may take its name.
     pub(super) checkpoints: LogCheckpoints,
     /// `None` once the directory is synced and has its marker.
     unmarked: Option<Unmarked>,
@@ -129,6 +131,7 @@ impl ReplicaManager {
     pub(super) fn load_trash(&mut self, cx: &mut ShardContext) {
         let image = Arc::clone(&cx.image);
         for (log_dir, dir) in self.logs.dirs_mut().take_trashed() {
+            // The topic may have been restored while the broker was down, and is then a live topic.
             let in_trash = image.trash.get(dir.id.topic_id).map(|entry| &entry.topic);
             let Some(topic) = in_trash.or_else(|| image.topics.by_id(dir.id.topic_id)) else { continue };
             if owner_of(&topic.name, dir.id.partition, cx.shard_count) == cx.id {
@@ -164,11 +167,17 @@ impl ReplicaManager {
         if let Some(fence) = partition.fence_log_job() {
             self.trash.jobs.insert(id, fence);
         }
-        let Some((from, checkpoints, unmarked)) = take_directory(&mut partition, own_dir) else { return };
+        let Some(ClosedDir { path: from, checkpoints, unmarked }) = take_directory(&mut partition, own_dir)
+        else {
+            return;
+        };
 
+        // An earlier time of the same topic in the trash may have left a directory there.
         if matches!(cx.disk.exists(&path), Ok(true)) {
             set_aside(cx, path.clone());
         }
+
+        // A log that was never used has no directory to rename. The job that marks the replica creates it.
         if !unmarked.is_new {
             let delay = partition.topic_config().log.file_delete_delay;
             match trash::move_in(&*cx.disk, &from, &path, cx.random.uuid()) {
@@ -203,15 +212,17 @@ impl ReplicaManager {
             set_aside(cx, own_dir.clone());
         }
 
+        // The loss marker makes the replica give way to another one, so it must exist before the rename.
         let unmarked = replica.unmarked.clone().unwrap_or_default();
         let marked =
             if unmarked.may_lack_records { trash::add_loss_marker(&*cx.disk, &replica.path) } else { Ok(()) };
         match marked.and_then(|()| cx.disk.rename(&replica.path, &own_dir)) {
             Ok(()) => Some(Taken { replica, is_renamed: true }),
             // Opening a log that was never used creates it.
-            Err(error) if error.is_not_found() => {
-                unmarked.is_new.then_some(Taken { replica, is_renamed: true })
+            Err(error) if error.is_not_found() && unmarked.is_new => {
+                Some(Taken { replica, is_renamed: true })
             }
+            Err(error) if error.is_not_found() => None,
             Err(error) => {
                 tracing::error!(%error, "failed to take a replica from the trash; it is offline until a restart");
                 self.fail_log_dir(cx, replica.log_dir, &error);
@@ -225,7 +236,8 @@ impl ReplicaManager {
         self.trash.jobs.get(&id).cloned()
     }
 
-    /// Removes the directories of the topics that are gone for good, if records have said so.
+    /// Removes the directories of the topics that have left the trash for good. If `source` is a snapshot, no
+    /// record proves that, and the directories are only reported as stray.
     pub(super) fn erase_from_trash(
         &mut self,
         cx: &mut ShardContext,
@@ -247,6 +259,8 @@ impl ReplicaManager {
     pub(super) fn tick_trash(&mut self, cx: &mut ShardContext, now: Now) {
         if self.trash.retry_at <= now.mono && !cx.is_stopping {
             for id in std::mem::take(&mut self.trash.failed) {
+                // Either the marking has failed, or the abort of a restored replica's transactions, which the
+                // end of the round repeats for a changed partition.
                 if self.trash.is_unmarked(id) {
                     self.trash.due.insert(id);
                 } else {
@@ -254,6 +268,7 @@ impl ReplicaManager {
                 }
             }
         }
+
         self.start_mark_jobs(cx, now);
         self.check_space_of_trash(cx, now);
     }
@@ -272,7 +287,7 @@ impl ReplicaManager {
         while self.trash.jobs.len() < MARK_JOBS_MAX {
             let Some(id) = self.trash.due.pop_first() else { return };
 
-            // The end of that job makes the replica due again.
+            // An earlier job may still write to the directory. Its end makes the replica due again.
             if self.trash.jobs.contains_key(&id) {
                 continue;
             }
@@ -291,7 +306,7 @@ impl ReplicaManager {
         self.trash.jobs.get(&id) == Some(&done.fence)
     }
 
-    /// Handles the result of such a job.
+    /// Handles the result of a job for which [`Self::is_job_of_trash`] is `true`.
     pub(super) fn on_trash_job_done(
         &mut self,
         cx: &mut ShardContext,
@@ -301,7 +316,9 @@ impl ReplicaManager {
     ) {
         self.trash.jobs.remove(&id);
 
-        // The result of a job whose fence was closed says nothing about the directory's present state.
+        // The result of a job whose fence was closed says nothing about the directory's present state. Such a
+        // job has only kept others waiting: the marking, if the replica is in the trash, or the opening of
+        // its log, if it has been restored.
         if let LogOutcome::Marked(result) = done.outcome
             && !done.fence.is_closed()
         {
@@ -340,9 +357,11 @@ impl ReplicaManager {
         let first_offset =
             log.oldest_open_transaction().and_then(|producer| producer.transaction_first_offset);
         let count = log.open_transaction_count();
+
         let markers = log.fencing_abort_markers(leader_epoch, now.wall);
         let appended = log.append_as_follower(&markers, &FollowerContext { leader_epoch, now });
         let end = log.log_end_offset();
+
         partition.advance_high_watermark(now.mono);
         partition.request_flush_if_required(end);
 
@@ -351,6 +370,7 @@ impl ReplicaManager {
             self.retry_later(id, now);
             return;
         }
+
         let noun = if count == 1 { "transaction" } else { "transactions" };
         let cause = format!("the restore from the trash has aborted {count} open {noun}");
         tracing::warn!(
@@ -362,6 +382,7 @@ impl ReplicaManager {
         );
     }
 
+    /// Takes over one directory of the trash that the start has found in the log directory at `log_dir`.
     fn load_trashed_dir(
         &mut self,
         cx: &mut ShardContext,
@@ -378,25 +399,30 @@ impl ReplicaManager {
             if registration.directory(cx.identity.node_id) != Some(state.directory_id) {
                 return set_aside(cx, dir.path);
             }
-            self.remove_from_trash(id).into_iter().for_each(|other| set_aside(cx, other.path));
+            if let Some(other) = self.remove_from_trash(id) {
+                set_aside(cx, other.path);
+            }
         }
 
         let mut unmarked = None;
         if !dir.is_marked {
             self.trash.due.insert(id);
 
-            // Only the controller can tell that a disk is a snapshot from an earlier incarnation.
+            // A disk that was restored from a snapshot looks intact to the broker. Only the controller knows
+            // that the broker has registered after an unclean shutdown since the deletion.
             let entry = cx.image.trash.get(id.topic_id);
             let is_unclean = state.may_have_lost_writes
                 || entry.is_some_and(|entry| cx.image.trash.was_unclean_since(cx.identity.node_id, entry));
             unmarked = Some(Unmarked {
                 journaled: self.logs.journaled_batches(id, log_dir, dir.name()),
                 may_be_torn: state.may_have_lost_writes,
-                // The controller removes such a broker from the ISRs of live topics only.
+                // The controller has removed such a broker from the ISRs of live topics, but not from those
+                // of the topics in the trash. So the replica itself must give way after a restore.
                 may_lack_records: is_unclean && registration.replicas.len() > 1,
                 is_new: false,
             });
         }
+
         let TrashedDir { path, checkpoints, .. } = dir;
         self.trash.replicas.insert(id, TrashedReplica { log_dir, path, checkpoints, unmarked });
     }
@@ -406,7 +432,9 @@ impl ReplicaManager {
         let replica = self.trash.replicas.remove(&id)?;
         self.trash.due.remove(&id);
         self.trash.failed.remove(&id);
-        self.trash.jobs.get(&id).into_iter().for_each(LogFence::close);
+        if let Some(fence) = self.trash.jobs.get(&id) {
+            fence.close();
+        }
         Some(replica)
     }
 
@@ -433,6 +461,8 @@ impl ReplicaManager {
         }
     }
 
+    /// Returns the work that makes a replica's directory durable, or `None` if it needs none or its disk has
+    /// failed.
     fn mark_task(
         &self,
         cx: &mut ShardContext,
@@ -446,7 +476,8 @@ impl ReplicaManager {
             return None;
         }
 
-        // Opening a log scans its unsynced segments, so an ordinary deletion leaves that to the restore.
+        // Opening a log scans its unsynced segments, so an ordinary deletion leaves that to the restore. The
+        // job opens it only to replay the journal, to remove a torn tail, or to create the directory.
         let mut open = None;
         if unmarked.journaled.is_some() || unmarked.may_be_torn || unmarked.is_new {
             let config = EffectiveTopicConfig::with_overrides(
@@ -455,17 +486,20 @@ impl ReplicaManager {
                 &cx.image,
                 &cx.config,
             );
+
             let is_sole = entry.topic.partition(id.partition)?.replicas.len() < 2;
             let mut context = replica.open_context(id.topic_id, now, cx.random.next_u64());
             if is_sole {
                 context.on_corruption = OnCorruption::KeepAll;
             }
+
             open = Some(OpenTask {
                 partition_dir: replica.path.clone(),
                 config: Arc::clone(&config.log),
                 context,
                 closes_incomplete: !is_sole,
-                // With an end, the recovery leaves a marker for the signs of a loss that it erases.
+                // Recovery removes the signs that records may be lost, such as a torn tail. With a minimum
+                // end, it leaves a loss marker in their place.
                 end_min: (!is_sole && !unmarked.is_new).then_some(replica.checkpoints.high_watermark),
             });
         }
@@ -478,6 +512,7 @@ impl ReplicaManager {
         })
     }
 
+    /// Handles the result of the job that has synced and marked a replica's directory.
     fn on_marked(
         &mut self,
         cx: &mut ShardContext,
@@ -500,6 +535,7 @@ impl ReplicaManager {
         }
     }
 
+    /// Schedules another attempt for a replica. It shares the time of those that have failed before it.
     fn retry_later(&mut self, id: PartitionId, now: Now) {
         if self.trash.failed.is_empty() {
             self.trash.retry_at = now.mono + RETRY_BACKOFF;
@@ -508,12 +544,17 @@ impl ReplicaManager {
     }
 }
 
-/// Closes the log of a partition. Returns its directory, its checkpoints and the work that it needs, or
-/// `None` if the replica has lost its directory. `own_dir` is the directory unless the log knows another.
-fn take_directory(
-    partition: &mut Partition,
-    own_dir: PathBuf,
-) -> Option<(PathBuf, LogCheckpoints, Unmarked)> {
+/// The directory of a replica whose log has been closed for the trash.
+struct ClosedDir {
+    /// The present path of the directory.
+    path: PathBuf,
+    checkpoints: LogCheckpoints,
+    unmarked: Unmarked,
+}
+
+/// Closes the log of a partition, and returns its directory. Returns `None` if the replica has lost its
+/// directory. `own_dir` is the directory unless the log knows another.
+fn take_directory(partition: &mut Partition, own_dir: PathBuf) -> Option<ClosedDir> {
     let is_intact = partition.standing() == Standing::Serve && !partition.may_lack_restored_records();
     let may_lack_records = !matches!(partition.standing(), Standing::Serve | Standing::Unchecked);
     let mut unmarked = Unmarked { may_lack_records, ..Unmarked::default() };
@@ -537,6 +578,8 @@ fn take_directory(
             checkpoints.log_start_offset = log_start_offset;
             partition_dir
         }
+        // The directory is missing although it should have records. Creating an empty one would hide that
+        // from the restore.
         LogState::Closed { is_new: true, .. } if !is_intact || has_lost_log => return None,
         LogState::Closed { partition_dir, open, is_new } => {
             checkpoints.recovery_point = open.recovery_point;
@@ -555,7 +598,7 @@ fn take_directory(
             own_dir
         }
     };
-    Some((dir, checkpoints, unmarked))
+    Some(ClosedDir { path: dir, checkpoints, unmarked })
 }
 
 /// Gives a directory a `-stray` name that no topic id has, and reports it.

@@ -21,7 +21,8 @@ use crate::shard::log_manager::LogManager;
 use crate::shard::replica::partition::{Partition, RECOPY_HOLD_TIME};
 use crate::shard::rpc::fetch::RepairScope;
 
-/// Time without a batch after which a source is given up. Until then, it keeps its tombstones.
+/// Time without a batch after which a source is given up. It is well below the time for which a source keeps
+/// its tombstones after a fetch, so that none is removed during an attempt.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
 const _: () = assert!(2 * PROGRESS_TIMEOUT.as_secs() < RECOPY_HOLD_TIME.as_secs());
 
@@ -53,15 +54,18 @@ pub(super) enum Step {
 }
 
 impl Recopying {
+    /// Prepares a recopy from the replicas that are running now.
     pub fn new(cx: &ShardContext, id: PartitionId) -> Self {
         let sources = running_replicas(cx, id);
         Self { sources, recopy: None, fetched: None, deadline: Monotonic::NEVER, failure: None }
     }
 
+    /// Keeps the source's next batches, which the next step appends.
     pub fn on_fetched(&mut self, records: Bytes) {
         self.fetched = Some(records);
     }
 
+    /// Takes the recopy back from the job that has appended to it.
     pub fn on_appended(&mut self, recopy: Box<Recopy>, result: Result<(), StorageError>) {
         self.recopy = Some(recopy);
         self.failure = result.err().map(|error| error.to_string());
@@ -85,10 +89,13 @@ impl Recopying {
         let is_validated = partition.serves_consumers();
         let Some(&source) = self.sources.last() else { return Step::Failed };
         let Some(log) = partition.log_if_open() else { return Step::Waiting };
+
+        // A tiered log has no recopy. Its corrupt range stays reported.
         if log.is_tiered() && self.recopy.is_none() {
             return Step::Failed;
         }
 
+        // Each source gets an attempt of its own, which starts from the beginning of the log.
         let recopy = match self.recopy.take() {
             Some(recopy) => recopy,
             None => match log.begin_recopy(now.wall) {
@@ -104,6 +111,7 @@ impl Recopying {
             },
         };
 
+        // Look for a reason to end this attempt. A failed append may have set one already.
         let fetched = self.fetched.take();
         let missing_from = recopy.missing_from().map(|offset| offset.max(log.log_start_offset()));
         if !is_validated || !log.needs_recopy(&recopy) {
@@ -115,6 +123,7 @@ impl Recopying {
             self.failure = Some("the disk has no space for a second copy of the log".to_owned());
         }
 
+        // Discard the attempt, or append what was fetched, or fetch more.
         if let Some(reason) = self.failure.take() {
             tracing::warn!(partition = partition.name(), %source, reason, "failed to recopy a corrupt log; retrying");
             self.sources.pop();

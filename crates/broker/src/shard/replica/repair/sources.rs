@@ -62,6 +62,7 @@ impl Sources {
         offset: Offset,
         scope: RepairScope,
     ) -> bool {
+        // The last candidate is the best, so the replicas are tried before remote storage.
         let mut candidates = remote_copies(partition, offset);
         candidates.extend(running_replicas(cx, partition.id()).into_iter().map(Source::Replica));
         candidates.retain(|source| !self.excluded.contains(source));
@@ -138,6 +139,7 @@ impl Sources {
     }
 }
 
+/// Starts a job of the partition's repair.
 pub(super) fn start_job(cx: &mut ShardContext, id: PartitionId, job: RepairJob) {
     cx.rpc.push(ShardEffect::Run(Job::Repair(id, job)));
 }
@@ -166,6 +168,8 @@ pub(super) fn running_replicas(cx: &ShardContext, id: PartitionId) -> Vec<Broker
     let is_running = |id: &BrokerId| cx.image.cluster.broker(*id).is_some_and(|broker| !broker.fenced);
     let others = registration.replicas.iter().copied().filter(|id| *id != cx.identity.node_id);
     let mut sources: Vec<_> = others.filter(is_running).collect();
+
+    // The leader is the most promising source, and the other members of the ISR come next.
     sources.sort_by_key(|id| (registration.isr.contains(id), registration.leader == *id));
     sources
 }
@@ -178,10 +182,12 @@ pub(super) fn send_fetch(
     offset: Offset,
     scope: RepairScope,
 ) {
+    // The source reads the scope from the leader epoch: without one, it serves all that it has written.
     let leader_epoch = match scope {
         RepairScope::Committed => partition.leader_epoch(),
         RepairScope::Written => LeaderEpoch::UNKNOWN,
     };
+
     let id = partition.id();
     let partitions = vec![FetchPartition {
         partition: id.partition,
@@ -203,6 +209,7 @@ pub(super) fn send_fetch(
         }],
         ..FetchRequest::default()
     };
+
     // These versions name the topic by its id, and have the replica id in the same field.
     let body = PeerBody::within(request, 13..=14);
     cx.send_to_broker(source, PeerChannel::Coordination, body, OutboundRequestKind::Repair(id));

@@ -12,7 +12,8 @@ use ottla_storage::scrub_progress::{Pass, PassPosition, ScrubProgress};
 /// The passes of a shard's scrubber, and the time since the latest one began.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScrubSchedule {
-    /// The duration of its current pass is not kept up to date.
+    /// The last pass and the current one. The `duration` of the current one is outdated here, and
+    /// [`Self::progress`] computes it.
     progress: ScrubProgress,
     /// The time from the start of the latest pass to `measured_at`, or `Duration::MAX` if it is unknown.
     age: Duration,
@@ -32,6 +33,8 @@ impl ScrubSchedule {
 
     /// Continues from the stored `progress`.
     pub(super) fn resume(progress: ScrubProgress, now: Now) -> Self {
+        // A pass in progress does not count the time for which the broker was down. If there was no pass, or
+        // the clock has gone back, the next one is due at once.
         let age = match (&progress.current, &progress.last) {
             (Some((current, _)), _) => current.duration,
             (None, Some(last)) if last.started_at <= now.wall => {

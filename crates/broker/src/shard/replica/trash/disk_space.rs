@@ -21,9 +21,10 @@ use crate::shard::replica::ReplicaManager;
 use crate::shard::rpc::ShardEffect;
 use crate::shard::rpc::outbound::OutboundRequestKind;
 
-/// Time between two looks at the free space, while the trash is not empty.
+/// Time between two checks of the free space, while the trash is not empty.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Time after a measurement in which the controller erases the entries. An earlier check would erase more.
+/// Time after a measurement that the controller gets to erase the entries. An earlier check would find the
+/// disk still full, and would erase more of them.
 const REMOVAL_TIME: Duration = Duration::from_secs(5);
 /// Maximum number of entries that one request erases.
 const PURGES_MAX: usize = 1_000;
@@ -37,6 +38,7 @@ pub(super) struct SpaceCheck {
 }
 
 impl SpaceCheck {
+    /// Returns the time of the next check. Only the first shard checks, and only while the trash has entries.
     pub(super) fn deadline(&self, cx: &ShardContext) -> Monotonic {
         if cx.id != ShardId(0) || cx.is_stopping || cx.image.trash.is_empty() || self.jobs_in_flight > 0 {
             return Monotonic::NEVER;
@@ -77,6 +79,7 @@ impl ReplicaManager {
             Err(error) => return tracing::warn!(%error, "failed to measure the trash; will retry"),
         };
 
+        // An entry is a whole topic, so add up the sizes of its replicas in this log directory.
         let mut sizes: BTreeMap<TopicId, u64> = BTreeMap::new();
         for (id, size) in measured.replicas {
             *sizes.entry(id).or_default() += size;
@@ -87,6 +90,7 @@ impl ReplicaManager {
         let occupants: Vec<_> = occupants.collect();
         let trash_size = occupants.iter().map(|occupant| occupant.size).sum();
 
+        // Space may have been freed during the measurement.
         let Some(space) = self.short_space(cx, dir_index) else { return };
 
         // Removing what an earlier check has erased can take minutes. Its space must not be demanded again.
@@ -107,6 +111,8 @@ impl ReplicaManager {
             topics = evicted.len(),
             "disk is nearly full; erasing topics from the trash"
         );
+
+        // Deleting the name of an entry erases it. If the request fails, the next check repeats it.
         let names: Vec<String> = evicted.into_iter().map(trash::name_of).collect();
         let request = DeleteTopicsRequest {
             topics: Vec::from_iter(
@@ -131,6 +137,7 @@ impl ReplicaManager {
     }
 }
 
+/// Returns the number of bytes that the broker keeps free on a disk of this size.
 fn reserve(cx: &ShardContext, space: DiskSpace) -> u64 {
     disk_space::reserve(cx.config.log_manager.disk_reserve_bytes, space.total)
 }
