@@ -11,7 +11,7 @@ use super::partition::LogState;
 /// The range of a partition that consumers can read, and the limits of its retention.
 #[derive(Debug)]
 pub struct ReadableRange {
-    /// The log start offset.
+    /// The first offset that consumers can read, locally or from remote storage.
     pub log_start_offset: Offset,
     /// The end of the committed records.
     pub high_watermark: Offset,
@@ -29,47 +29,77 @@ pub struct ReadableRange {
 }
 
 impl ReplicaManager {
+    /// Returns the readable range of a partition, and the means to find the first record at `offset`, if that
+    /// is given. Returns `None` unless this replica leads, its log is open, and its high watermark is
+    /// current.
     pub(crate) fn readable_range(&self, id: PartitionId, offset: Option<Offset>) -> Option<ReadableRange> {
-        let partition = self.partition(id).filter(|it| it.is_leader() && it.is_high_watermark_current())?;
+        let partition = self.partition(id)?;
+        if !partition.is_leader() || !partition.is_high_watermark_current() {
+            return None;
+        }
         let LogState::Open(log) = partition.log_state() else { return None };
-        let config = log.config();
         let high_watermark = partition.high_watermark();
-        let deletes = config.cleanup_policy.delete;
-        let remote_size =
-            partition.remote().map(|it| (it.copy_status.remote_size.0, it.copy_status.copied_end));
-        let size = remote_size
-            .map_or(log.size(), |(size, end)| size + log.size_between(end, log.log_end_offset()).0);
-        let is_stalled = self.log_dirs().get(partition.log_dir()).is_stalled;
-        let offset = offset.map(|offset| offset.max(log.log_start_offset()));
-        let local_offset = offset.filter(|offset| !is_stalled && !log.is_remote(*offset));
-        // The last offset may be a transaction marker, which no consumer receives. It stays unknown, so that
-        // a group that has read everything does not look stalled.
-        let remote_offset = offset.filter(|offset| log.is_remote(*offset) && offset.plus(1) < high_watermark);
-        let remote_record = remote_offset.and_then(|offset| {
-            Some((offset, estimate_timestamp(partition.remote()?.cached_log()?, offset)?))
-        });
+
+        // A record of a tiered log may be in both tiers, and must count once.
+        let size = match partition.remote() {
+            Some(remote) => {
+                let (remote_size, _) = remote.copy_status.remote_size;
+                let (local_size, _) = log.size_between(remote.copy_status.copied_end, log.log_end_offset());
+                remote_size + local_size
+            }
+            None => log.size(),
+        };
+
+        let config = log.config();
+        let mut retention_ms = None;
+        let mut size_and_retention_bytes = None;
+        if config.cleanup_policy.delete {
+            retention_ms = config.retention_ms;
+            size_and_retention_bytes = config.retention_bytes.map(|retention_bytes| (size, retention_bytes));
+        }
+
+        let mut next_record = None;
+        let mut remote_record = None;
+        if let Some(offset) = offset.map(|offset| offset.max(log.log_start_offset())) {
+            if !log.is_remote(offset) {
+                // The lookup reads the log, which could hang on a stalled disk.
+                if !self.log_dirs().get(partition.log_dir()).is_stalled {
+                    next_record = Some(log.next_record(offset, high_watermark));
+                }
+            } else if offset.plus(1) < high_watermark {
+                // The last offset may be a transaction marker, which no consumer receives. It gets no
+                // estimate, so that a group that has read everything does not look stalled.
+                let remote_log = partition.remote().and_then(|remote| remote.cached_log());
+                let timestamp = remote_log.and_then(|remote_log| estimate_timestamp(remote_log, offset));
+                remote_record = timestamp.map(|timestamp| (offset, timestamp));
+            }
+        }
+
         Some(ReadableRange {
             log_start_offset: log.log_start_offset(),
             high_watermark,
             last_stable_offset: log.last_stable_offset(high_watermark),
-            retention_ms: config.retention_ms.filter(|_| deletes),
-            size_and_retention_bytes: config.retention_bytes.filter(|_| deletes).map(|it| (size, it)),
-            next_record: local_offset.map(|offset| log.next_record(offset, high_watermark)),
+            retention_ms,
+            size_and_retention_bytes,
+            next_record,
             remote_record,
         })
     }
 }
 
-/// Interpolates between the largest timestamps of the segment that has `offset` and of the one before it.
-/// In the first segment the result is its largest timestamp.
+/// Estimates the timestamp of the remote record at `offset`, without reading it. Interpolates between the
+/// largest timestamp of the previous segment and that of the record's own. For example, if those are 1,000
+/// and 2,000, the 25th of 100 records gets 1,250. Without an earlier timestamp to start from, the result is
+/// the largest timestamp of the record's segment.
 fn estimate_timestamp(log: &RemoteLog, offset: Offset) -> Option<Timestamp> {
     let index = log.index_of(offset)?;
     let range = &log.ranges()[index];
     let last = range.segment.max_timestamp.0;
-    let previous = log.ranges()[..index].last().map(|it| it.segment.max_timestamp.0);
+    let previous = log.ranges()[..index].last().map(|previous| previous.segment.max_timestamp.0);
     let Some(first) = previous.filter(|first| (0..last).contains(first)) else {
         return Some(Timestamp(last));
     };
+
     let count = |end: Offset| i128::from(end.0.abs_diff(range.offsets.start.0));
     let elapsed = i128::from(last - first) * (count(offset) + 1) / count(range.offsets.end);
     Some(Timestamp(first + i64::try_from(elapsed).ok()?))

@@ -15,11 +15,14 @@ use super::ReplicaManager;
 use crate::shard::context::{Action, ShardContext};
 
 /// Maximum number of open transactions of a mirrored log. They never expire, so a source could otherwise fill
-/// the memory. The limit is much lower while the broker has too many producers.
+/// the memory.
 const OPEN_TRANSACTIONS_MAX: usize = 50_000;
+/// The same maximum while the broker has more producers than its budget allows.
+const OPEN_TRANSACTIONS_MAX_OVER_BUDGET: usize = OPEN_TRANSACTIONS_MAX / 500;
 
 impl ReplicaManager {
-    /// See [`Shard::mirror`](crate::shard::Shard::mirror).
+    /// Performs one action of a mirror's fetcher on a partition, and returns the position of its log
+    /// afterwards. See [`Shard::mirror`](crate::shard::Shard::mirror).
     pub(crate) fn mirror(
         &mut self,
         cx: &mut ShardContext,
@@ -30,6 +33,8 @@ impl ReplicaManager {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
 
+        // Every replica needs the cleanup lease, so followers accept it too. A replica that has other configs
+        // than those that the fetcher has confirmed gets none.
         if let MirrorAction::AllowCleanup { rules, duration } = action {
             let partition = self.partitions.get_mut(&id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
             if partition.topic_config().topic.cleanup_rules() == rules {
@@ -38,9 +43,11 @@ impl ReplicaManager {
             return Ok(MirrorPosition::UNKNOWN);
         }
 
-        let is_led = |it: &&mut super::Partition| it.is_leader() && it.leader_epoch() == leader_epoch;
-        let partition = self.partitions.get_mut(&id).filter(is_led).filter(|it| it.is_mirror());
-        let partition = partition.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        let partition = self.partitions.get_mut(&id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        if !partition.is_leader() || partition.leader_epoch() != leader_epoch || !partition.is_mirror() {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
+
         let is_allowed = match (&action, partition.topic_config().topic.mirror_state) {
             (MirrorAction::Describe, _) => true,
             (MirrorAction::Stop, state) => state == MirrorState::Stopping,
@@ -50,11 +57,13 @@ impl ReplicaManager {
             return Err(ErrorCode::POLICY_VIOLATION);
         }
 
-        // Even the log's end would mislead the fetcher, because the bucket's segments may yet raise it.
+        // During a restore, even `Describe` is rejected. The log may yet continue after the segments in the
+        // bucket, so its present end would mislead the fetcher.
         if cx.budgets.service_hold.check_append(&partition.topic_config().topic).is_err() {
             return Err(ErrorCode::OPERATION_NOT_ATTEMPTED);
         }
 
+        // Opening the log may change the high watermark, so it comes first.
         partition.get_or_open_log(cx, now)?;
         let high_watermark = partition.high_watermark();
         let role = partition.role();
@@ -63,8 +72,11 @@ impl ReplicaManager {
         let end = log.log_end_offset();
         let mut last_batch = None;
         let segment_count = log.segment_count();
-        let is_short = cx.budgets.producer_entries.used() > cx.budgets.process_memory.for_producers();
-        let transactions_max = if is_short { OPEN_TRANSACTIONS_MAX / 500 } else { OPEN_TRANSACTIONS_MAX };
+
+        let is_over_budget = cx.budgets.producer_entries.used() > cx.budgets.process_memory.for_producers();
+        let transactions_max =
+            if is_over_budget { OPEN_TRANSACTIONS_MAX_OVER_BUDGET } else { OPEN_TRANSACTIONS_MAX };
+
         match action {
             MirrorAction::Describe => last_batch = self.last_batch(cx, id, now)?.map(|(header, _)| header),
             MirrorAction::Append { expected_end, .. } if expected_end != end => {
@@ -74,15 +86,20 @@ impl ReplicaManager {
                 return Err(ErrorCode::INVALID_TXN_STATE);
             }
             MirrorAction::Append { batches, skips_gap, .. } => {
-                if let Some(first) = BatchHeader::parse(&batches).ok().filter(|it| it.base_offset > end) {
-                    let before = log.gap_batches(&first, skips_gap, now.wall);
-                    self.append_mirrored(cx, id, &before, now)?;
+                // The batches keep their offsets, so a gap in the source's offsets must be bridged first.
+                if let Ok(first) = BatchHeader::parse(&batches)
+                    && first.base_offset > end
+                {
+                    let gap_batches = log.gap_batches(&first, skips_gap, now.wall);
+                    self.append_mirrored(cx, id, &gap_batches, now)?;
                 }
                 self.append_mirrored(cx, id, &batches, now)?;
-                let headers = ottla_protocol::record::batches(&batches).flatten().map(|it| *it.header());
-                headers
-                    .filter(BatchHeader::has_producer_id)
-                    .for_each(|_| self.count_idempotent_batch(cx, now));
+
+                for batch in ottla_protocol::record::batches(&batches).flatten() {
+                    if batch.header().has_producer_id() {
+                        self.count_idempotent_batch(cx, now);
+                    }
+                }
             }
             MirrorAction::DeleteBefore(offset) => {
                 if let Some(deleted) =
@@ -93,20 +110,25 @@ impl ReplicaManager {
                 self.mark_changed(id);
             }
             MirrorAction::AllowCleanup { .. } => unreachable!("a lease was handled above"),
-            // Such a log has no producer that a recovery could find.
+            // A log that has never had a record has no producers to reset.
             MirrorAction::Stop if end == Offset::ZERO => {}
             MirrorAction::Stop => {
+                // The fetcher repeats `Stop` until the log is committed and flushed, but one reset batch is
+                // enough.
                 let is_closed = log.producer_count() == 0;
                 if !is_closed || !self.last_batch(cx, id, now)?.is_some_and(|(_, is_reset)| is_reset) {
                     let batches = self.mirrored_log(cx, id, now)?.closing_batches(leader_epoch, now.wall);
                     self.append_mirrored(cx, id, &batches, now)?;
                 }
+
                 // The metadata that makes the topic writable survives a power loss, so the reset must too.
                 let end = self.mirrored_log(cx, id, now)?.log_end_offset();
                 self.request_flush(id, end);
             }
         }
-        let committed_end = self.partitions.get(&id).map_or(Offset::ZERO, |it| it.acknowledgeable());
+
+        let committed_end =
+            self.partitions.get(&id).map_or(Offset::ZERO, |partition| partition.acknowledgeable());
         let log = self.mirrored_log(cx, id, now)?;
         let log_start = log.log_start_offset();
         let log_end = log.log_end_offset();
@@ -114,13 +136,16 @@ impl ReplicaManager {
             log_start,
             log_end,
             committed_end: committed_end.max(log_start),
-            first_open_offset: log.oldest_open_transaction().and_then(|it| it.transaction_first_offset),
+            first_open_offset: log
+                .oldest_open_transaction()
+                .and_then(|producer| producer.transaction_first_offset),
             last_batch,
             roll_count: log.segment_count().saturating_sub(segment_count),
             is_stopped: is_stop && committed_end.min(log.recovery_point()) >= log_end,
         })
     }
 
+    /// Returns the log of a partition, and opens it if necessary.
     fn mirrored_log(
         &mut self,
         cx: &mut ShardContext,
@@ -130,6 +155,7 @@ impl ReplicaManager {
         self.partitions.get_mut(&id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?.get_or_open_log(cx, now)
     }
 
+    /// Returns the header of the log's last batch, and `true` if that is the batch that resets the producers.
     fn last_batch(
         &mut self,
         cx: &mut ShardContext,
@@ -141,6 +167,8 @@ impl ReplicaManager {
         found.map_err(|error| partition.on_read_failed(error, now.mono))
     }
 
+    /// Appends batches with the offsets that they have, as a follower does, and advances the high watermark
+    /// as a leader does. Some of them may be appended even if the result is an error.
     fn append_mirrored(
         &mut self,
         cx: &mut ShardContext,
@@ -156,22 +184,29 @@ impl ReplicaManager {
             self.resign(cx, id);
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
+
         let partition = self.partitions.get_mut(&id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         let context = FollowerContext { leader_epoch: partition.leader_epoch(), now };
+
+        // The table of conditional append does not see these records, and would be outdated.
         partition.forget_key_writes();
         let log = partition.get_or_open_log(cx, now)?;
         let start = log.log_end_offset();
-        let segment = log.active_segment_base_offset();
-        // Some batches may be appended even if this fails.
+        let active_before = log.active_segment_base_offset();
+
+        // Some batches may be appended even if this fails, so the result is examined only after the partition
+        // has been updated.
         let appended = log.append_as_follower(batches, &context);
         let end = log.log_end_offset();
-        let complete = log.active_segment_base_offset();
+        let active_after = log.active_segment_base_offset();
+
         partition.advance_high_watermark(now.mono);
         partition.request_flush_if_required(end);
-        if complete != segment {
-            partition.request_flush(complete);
+        if active_after != active_before {
+            partition.request_flush(active_after);
         }
         self.mark_changed(id);
+
         match appended {
             Ok(_) => {
                 cx.count_append(id.topic_id, batches.len(), Ok((end.0 - start.0).unsigned_abs()));

@@ -27,11 +27,20 @@ pub(super) struct ProducerEntries {
     owned: BTreeMap<(PartitionId, Tenant), Reservation>,
     /// The other producers, which were loaded or replicated.
     unowned: Reservation,
+    /// Number of batches with a producer id since the last count began.
     batches_since_count: usize,
-    /// The producers of the logs that the current count has visited: all of them, and those without an owner.
-    counted: (usize, usize),
+    /// The producers of the logs that the current count has visited.
+    counted: ProducerCount,
     /// Set if the current count evicts the producers that have no batches.
     is_evicting: bool,
+}
+
+/// The number of producers in some logs.
+#[derive(Clone, Copy, Default)]
+struct ProducerCount {
+    total: usize,
+    /// Those of them that are not charged to a tenant.
+    unowned: usize,
 }
 
 impl ProducerEntries {
@@ -40,14 +49,15 @@ impl ProducerEntries {
             owned: BTreeMap::new(),
             unowned: budgets.producer_entries.reserve(0),
             batches_since_count: 0,
-            counted: (0, 0),
+            counted: ProducerCount::default(),
             is_evicting: false,
         }
     }
 
+    /// Begins a count of the producers of all logs.
     pub(super) fn begin_count(&mut self) {
         self.batches_since_count = 0;
-        self.counted = (0, 0);
+        self.counted = ProducerCount::default();
     }
 
     /// Releases the producers of a deleted log.
@@ -69,7 +79,8 @@ impl ReplicaManager {
         owned.try_resize(owned.amount() + 1, cx.budgets.process_memory.for_producers())
     }
 
-    /// Records that a client's batch with a producer id is about to be appended.
+    /// Records that a client's batch with a producer id is about to be appended. Each such batch may add a
+    /// producer, so the producers are counted again after [`BATCHES_PER_COUNT`] of them.
     pub(crate) fn count_idempotent_batch(&mut self, cx: &mut ShardContext, now: Now) {
         self.producer_entries.batches_since_count += 1;
         if self.producer_entries.batches_since_count >= BATCHES_PER_COUNT {
@@ -82,7 +93,9 @@ impl ReplicaManager {
     /// those without batches.
     pub(super) fn finish_count(&mut self, cx: &ShardContext) -> bool {
         let entries = &mut self.producer_entries;
-        entries.unowned.resize(entries.counted.1);
+        entries.unowned.resize(entries.counted.unowned);
+
+        // Only one evicting count follows an ordinary one, even if the broker is still over the limit then.
         let is_over_limit = cx.budgets.producer_entries.used() > cx.budgets.process_memory.for_producers();
         entries.is_evicting = is_over_limit && !entries.is_evicting;
         if !entries.is_evicting {
@@ -91,16 +104,21 @@ impl ReplicaManager {
         !self.producer_entries.is_evicting
     }
 
-    /// Evicts some producers if the broker has far too many. This last resort visits all logs in one step.
+    /// Evicts a quarter of the shard's producers if the broker has far too many, and this shard has more than
+    /// its share of them. This last resort visits all logs in one step.
     fn limit_producer_entries(&mut self, cx: &ShardContext) {
-        let count = self.producer_entries.counted.0;
+        let count = self.producer_entries.counted.total;
         let limit = EVICTION_FACTOR * cx.budgets.process_memory.for_producers();
         if cx.budgets.producer_entries.used() <= limit || count <= limit / usize::from(cx.shard_count) {
             return;
         }
+
         let mut logs: Vec<_> =
             self.partitions.values_mut().filter_map(|partition| partition.log_if_open()).collect();
-        // Cap all logs at the highest level that frees a quarter, so that logs with few producers lose none.
+
+        // All logs are capped at the same number, so that those with few producers lose none. From the
+        // smallest log to the largest, each may keep an equal share of what is left. For example, logs with
+        // 10, 90 and 300 producers may keep 300 together, and keep 10, 90 and 200.
         logs.sort_unstable_by_key(|log| log.producer_count());
         let mut kept_max = count - count / 4;
         let log_count = logs.len();
@@ -111,29 +129,35 @@ impl ReplicaManager {
             }
             kept_max -= kept;
         }
+
+        // Count again, to release the budget of the evicted producers.
         self.producer_entries.begin_count();
         for id in self.partitions.advance(&mut self.partitions.cursor(), usize::MAX) {
             self.count_producers(id);
         }
-        let (remaining, unowned) = self.producer_entries.counted;
-        self.producer_entries.unowned.resize(unowned);
-        let evicted = count.saturating_sub(remaining);
+        let remaining = self.producer_entries.counted;
+        self.producer_entries.unowned.resize(remaining.unowned);
+
+        let evicted = count.saturating_sub(remaining.total);
         tracing::warn!(evicted, limit, "too many producer ids; the oldest expired early");
     }
 
     /// Counts the producers of a log, and updates their reservations. A log does not know the tenant of a
     /// producer that expires, so all its tenants are credited in proportion.
     pub(super) fn count_producers(&mut self, id: PartitionId) {
-        let log = self.partitions.get_mut(&id).and_then(|partition| partition.log_if_open());
-        let count = log.map_or(0, |log| {
+        let mut count = 0;
+        if let Some(log) = self.partitions.get_mut(&id).and_then(|partition| partition.log_if_open()) {
             // A marker cannot be refused, and adds a producer even to a log that got none of its records.
             if self.producer_entries.is_evicting {
                 log.evict_producers_without_batches();
             }
-            log.producer_count()
-        });
+            count = log.producer_count();
+        }
+
+        // For example, if two tenants are charged for 30 and 10 producers, and the log has 20 left, they stay
+        // charged for 15 and 5. An empty reservation is removed.
         let ProducerEntries { owned, counted, .. } = &mut self.producer_entries;
-        let charged: usize = owned.range(keys_of(id)).map(|(_, it)| it.amount()).sum();
+        let charged: usize = owned.range(keys_of(id)).map(|(_, reservation)| reservation.amount()).sum();
         let mut still_charged = 0;
         let is_unused = |_: &_, reservation: &mut Reservation| {
             if count < charged {
@@ -143,6 +167,9 @@ impl ReplicaManager {
             reservation.amount() == 0
         };
         owned.extract_if(keys_of(id), is_unused).for_each(drop);
-        *counted = (counted.0 + count, counted.1 + count - still_charged);
+
+        debug_assert!(still_charged <= count, "tenants are charged for more producers than the log has");
+        counted.total += count;
+        counted.unowned += count - still_charged;
     }
 }

@@ -89,7 +89,7 @@ pub struct TieringSnapshot {
 /// A transaction without a marker in a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OpenTransaction {
-    /// The producer.
+    /// The producer that has begun the transaction.
     pub producer_id: ProducerId,
     /// Offset of the transaction's first record in the log.
     pub first_offset: Offset,
@@ -132,7 +132,10 @@ impl ReplicaManager {
                 return ReplicaSnapshot::Unknown;
             }
         };
+
         let narrow = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+
+        // A follower knows the leader's high watermark from its last fetch.
         let lag = partition.leader_high_watermark().0.saturating_sub(log.log_end_offset().0);
         let oldest_transaction = log.oldest_open_transaction().and_then(|producer| {
             Some(Box::new(OpenTransaction {
@@ -141,24 +144,31 @@ impl ReplicaManager {
                 last_sequence: producer.last_sequence,
             }))
         });
+
         let tiering = partition.remote().map(|remote| {
+            // Only the leader copies segments, and it knows what is left to copy only once it has loaded
+            // them.
             let status = if partition.is_leader() { remote.copy_status.clone() } else { Default::default() };
             let active = log.active_segment_base_offset();
             let is_loaded = partition.is_remote_loaded();
-            let lag = if is_loaded { log.size_between(status.copied_end, active) } else { (0, 0) };
+            let (copy_lag_size, copy_lag_segment_count) =
+                if is_loaded { log.size_between(status.copied_end, active) } else { (0, 0) };
+            let (remote_size, remote_segment_count) = status.remote_size;
+
             Box::new(TieringSnapshot {
                 local_log_start_offset: log.local_log_start_offset(),
                 copied_end_offset: status.copied_end,
-                remote_size: status.remote_size.0,
-                remote_segment_count: narrow(status.remote_size.1),
-                copy_lag_size: lag.0,
-                copy_lag_segment_count: narrow(lag.1),
+                remote_size,
+                remote_segment_count: narrow(remote_segment_count),
+                copy_lag_size,
+                copy_lag_segment_count: narrow(copy_lag_segment_count),
                 copy_pending_since: status.pending_since,
                 copy_failure: status.failure,
                 read_error: remote.read_error.clone(),
                 read_deadline: remote.read_deadline(),
             })
         });
+
         let leader = partition.replicas().and_then(|replicas| replicas.leading());
         ReplicaSnapshot::Open(LogSnapshot {
             follower_delays: leader.map(|leader| leader.follower_delays()).unwrap_or_default(),
@@ -186,6 +196,7 @@ impl ReplicaManager {
             is_offline: dir.is_offline,
             is_stalled: dir.is_stalled,
         });
+
         LogManagerSnapshot {
             dirs: dirs.collect(),
             unrecovered_count: if self.is_recovering { self.unopened.len() + self.opening.len() } else { 0 },

@@ -10,19 +10,19 @@ use super::partition::LogState;
 /// The role and offsets of one replica whose log is open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaStatus {
-    /// The partition.
+    /// The topic id and the index of the partition.
     pub partition: PartitionId,
-    /// The current leader epoch.
+    /// The latest leader epoch that the replica knows.
     pub leader_epoch: LeaderEpoch,
     /// `true` if the replica is the leader.
     pub is_leader: bool,
-    /// The log start offset.
+    /// The first readable offset.
     pub log_start_offset: Offset,
     /// Offset below which the replica knows every record to be committed.
     pub high_watermark: Offset,
     /// Offset below which the log is flushed.
     pub recovery_point: Offset,
-    /// The log end offset.
+    /// The offset of the next append.
     pub log_end_offset: Offset,
 }
 
