@@ -26,7 +26,7 @@ use leader::IsrChanges;
 use partition::{Partition, PartitionWaiters};
 use producer_limit::ProducerEntries;
 use repair::Repair;
-use scrubber::Scrubber;
+use scrubber::{ScrubbedLogs, Scrubber};
 use sweeps::{Sweep, Task};
 use tiered::PausedFollower;
 
@@ -256,7 +256,8 @@ impl ReplicaManager {
             .min(moves)
             .min(self.next_repair(cx))
             .min(self.next_probe(cx));
-        let background = self.logs.next_deadline().min(self.next_scrub(cx)).min(self.next_trash_deadline(cx));
+        let background =
+            self.logs.next_deadline().min(self.scrubber.deadline(cx)).min(self.next_trash_deadline(cx));
 
         replication.min(self.next_checkpoint).min(self.next_flush()).min(background)
     }
@@ -340,7 +341,14 @@ impl ReplicaManager {
         self.tick_repairs(cx, now);
         self.tick_surplus(cx, now);
         self.tick_trash(cx, now);
-        self.tick_scrubber(cx, now);
+
+        let mut scrubbed = ScrubbedLogs {
+            partitions: &mut self.partitions,
+            dirs: self.logs.dirs(),
+            has_unopened: !self.unopened.is_empty(),
+        };
+        self.scrubber.tick(cx, &mut scrubbed, now);
+
         self.logs.run_removals(cx, now.mono);
 
         if self.isr_changes.take_due_lag_check(now.mono) {

@@ -20,10 +20,12 @@ use ottla_storage::log::{ScrubCursor, ScrubOutcome, ScrubRead};
 use ottla_storage::scrub_progress::{PassPosition, ProgressFile};
 
 use super::ReplicaManager;
-use super::partition::LogState;
+use super::partition::{LogState, Partition};
 use crate::shard::context::{ShardContext, millis};
 use crate::shard::job::Job;
 use crate::shard::job::scrub::{ScrubJob, ScrubJobDone};
+use crate::shard::log_manager::Logs;
+use crate::shard::log_manager::dirs::LogDirs;
 use crate::shard::rpc::ShardEffect;
 use schedule::ScrubSchedule;
 
@@ -41,6 +43,8 @@ const BACKOFF: Duration = Duration::from_millis(200);
 const SEARCH_PAUSE: Duration = Duration::from_millis(10);
 
 /// The scrubber of one shard.
+///
+/// Invariant: at most one job is in flight, and there is a `cursor` only if there is a `schedule`.
 pub(super) struct Scrubber {
     /// `None` while the scrubber is off, and until the stored progress is loaded.
     schedule: Option<ScrubSchedule>,
@@ -52,6 +56,14 @@ pub(super) struct Scrubber {
     ready_at: Monotonic,
     /// The time from which a pass in progress writes its position again.
     next_store: Monotonic,
+}
+
+/// The logs that a scrubber reads.
+pub(super) struct ScrubbedLogs<'a> {
+    pub partitions: &'a mut Logs<Partition>,
+    pub dirs: &'a LogDirs,
+    /// `true` while logs are still being opened in the background, so that a closed one may soon be open.
+    pub has_unopened: bool,
 }
 
 /// The result of visiting the partition at the position of a pass.
@@ -83,139 +95,157 @@ impl Scrubber {
         self.schedule.as_ref()
     }
 
-    fn start_job(&mut self, cx: &mut ShardContext, job: ScrubJob, now: Monotonic) {
-        assert!(self.job_started_at.is_none(), "the scrubber has two jobs");
-        self.job_started_at = Some(now);
-        cx.rpc.push(ShardEffect::Run(Job::Scrub(Box::new(job))));
-    }
-}
-
-impl ReplicaManager {
-    /// Returns the time at which [`Self::tick_scrubber`] has work. O(1).
-    pub(super) fn next_scrub(&self, cx: &ShardContext) -> Monotonic {
-        let scrubber = &self.scrubber;
+    /// Returns the time at which [`Self::tick`] has work. O(1).
+    pub fn deadline(&self, cx: &ShardContext) -> Monotonic {
         let config = &cx.config.scrubber;
 
         // The extra shard that serves the controller listeners has no logs.
         let is_data_shard = cx.id.0 < cx.shard_count;
-        if !is_data_shard || cx.is_stopping || scrubber.job_started_at.is_some() {
+        if !is_data_shard || cx.is_stopping || self.job_started_at.is_some() {
             return Monotonic::NEVER;
         }
 
         // A scrubber that was just turned on or off has work too: it loads its progress, or forgets it.
-        match (&scrubber.schedule, config.is_enabled) {
+        match (&self.schedule, config.is_enabled) {
             (None, false) => Monotonic::NEVER,
-            (None, true) | (Some(_), false) => scrubber.ready_at,
-            (Some(schedule), true) => scrubber.ready_at.max(schedule.due_at(millis(config.interval_ms))),
+            (None, true) | (Some(_), false) => self.ready_at,
+            (Some(schedule), true) => self.ready_at.max(schedule.due_at(millis(config.interval_ms))),
         }
     }
 
     /// Starts the scrubber's next job, if one is due: it loads the progress, stores it, or verifies records.
-    pub(super) fn tick_scrubber(&mut self, cx: &mut ShardContext, now: Now) {
-        if now.mono < self.next_scrub(cx) {
+    pub fn tick(&mut self, cx: &mut ShardContext, logs: &mut ScrubbedLogs<'_>, now: Now) {
+        if now.mono < self.deadline(cx) {
             return;
         }
 
         // Turning the scrubber on again is like a restart: it continues from the stored progress.
         if !cx.config.scrubber.is_enabled {
-            self.scrubber.schedule = None;
-            self.scrubber.cursor = None;
+            self.schedule = None;
+            self.cursor = None;
             return;
         }
 
         // The progress is kept in the first usable log directory.
-        let Some(dir) = self.logs.dirs().iter().find(|dir| !dir.is_offline && !dir.is_stalled) else {
-            self.scrubber.ready_at = now.mono + BACKOFF;
+        let Some(dir) = logs.dirs.iter().find(|dir| !dir.is_offline && !dir.is_stalled) else {
+            self.ready_at = now.mono + BACKOFF;
             return;
         };
         let file = ProgressFile::new(Arc::clone(&cx.disk), &dir.path, cx.id.0, cx.shard_count);
-        let Some(mut schedule) = self.scrubber.schedule.take() else {
-            return self.scrubber.start_job(cx, ScrubJob::Load(file), now.mono);
+        let Some(mut schedule) = self.schedule.take() else {
+            assert!(self.cursor.is_none(), "a log is being read without a schedule");
+            return self.start_job(cx, ScrubJob::Load(file), now.mono);
         };
 
         // There is only one job at a time, so a write of the progress takes the place of a step.
-        let is_store_due = self.scrubber.next_store <= now.mono;
-        let has_pass_ended = !is_store_due && self.continue_pass(cx, &mut schedule, now);
+        let is_store_due = self.next_store <= now.mono;
+        let has_pass_ended = !is_store_due && self.continue_pass(cx, logs, &mut schedule, now);
         if is_store_due || has_pass_ended {
-            self.scrubber.start_job(cx, ScrubJob::Store(file, schedule.progress(now.mono)), now.mono);
+            self.start_job(cx, ScrubJob::Store(file, schedule.progress(now.mono)), now.mono);
         }
-        self.scrubber.schedule = Some(schedule);
+        self.schedule = Some(schedule);
     }
 
     /// Handles the result of a [`Job::Scrub`].
-    pub(crate) fn on_scrub_job_done(&mut self, cx: &mut ShardContext, done: ScrubJobDone, now: Now) {
-        let started_at = self.scrubber.job_started_at.take().expect("the scrubber has a job");
+    pub fn on_job_done(
+        &mut self,
+        cx: &mut ShardContext,
+        partitions: &mut Logs<Partition>,
+        done: ScrubJobDone,
+        now: Now,
+    ) {
+        let started_at = self.job_started_at.take().expect("the scrubber has a job");
         match done {
             ScrubJobDone::Loaded(progress) => {
-                self.scrubber.schedule = Some(ScrubSchedule::resume(progress, now))
+                assert!(self.schedule.is_none(), "the progress is loaded twice");
+                self.schedule = Some(ScrubSchedule::resume(progress, now));
             }
-            ScrubJobDone::Stored => self.scrubber.next_store = now.mono + STORE_INTERVAL,
+            ScrubJobDone::Stored => self.next_store = now.mono + STORE_INTERVAL,
             ScrubJobDone::Verified(read) => {
                 // The shards share one rate, which decides when this one may take its next step.
                 let cost = read.size().max(STEP_COST_MIN);
                 let rate = cx.config.scrubber.bytes_per_second_max;
-                self.scrubber.ready_at = cx.budgets.scrubber_io.charge(cost, rate, started_at);
-                self.finish_scrub_step(cx, read, now);
+                self.ready_at = cx.budgets.scrubber_io.charge(cost, rate, started_at);
+                self.finish_step(cx, partitions, read, now);
             }
         }
     }
 
     /// Visits a bounded number of partitions, until one needs a job. Returns `true` if the pass has ended.
-    fn continue_pass(&mut self, cx: &mut ShardContext, schedule: &mut ScrubSchedule, now: Now) -> bool {
+    fn continue_pass(
+        &mut self,
+        cx: &mut ShardContext,
+        logs: &mut ScrubbedLogs<'_>,
+        schedule: &mut ScrubSchedule,
+        now: Now,
+    ) -> bool {
         let (pass, position) = schedule.get_or_begin_pass(now);
         for _ in 0..cx.step_size {
             let Some(id) = seek_partition(&cx.image, position) else {
                 schedule.end_pass(now.mono);
                 return true;
             };
-            match self.scrub_partition(cx, id, position.offset, now) {
+            match self.scrub_partition(cx, logs, id, position.offset, now) {
                 Visit::Pending => return false,
                 Visit::Complete => {}
                 Visit::Skipped => pass.skipped_count += 1,
             }
 
-            self.scrubber.cursor = None;
+            self.cursor = None;
             position.partition = position.partition.saturating_add(1);
             position.offset = Offset::ZERO;
         }
 
-        self.scrubber.ready_at = now.mono + SEARCH_PAUSE;
+        self.ready_at = now.mono + SEARCH_PAUSE;
         false
     }
 
     /// Starts the next step in a partition's log. The first one begins with the segment of `offset`.
-    fn scrub_partition(&mut self, cx: &mut ShardContext, id: PartitionId, offset: Offset, now: Now) -> Visit {
-        let Some(partition) = self.partitions.get_mut(&id) else { return Visit::Complete };
+    fn scrub_partition(
+        &mut self,
+        cx: &mut ShardContext,
+        logs: &mut ScrubbedLogs<'_>,
+        id: PartitionId,
+        offset: Offset,
+        now: Now,
+    ) -> Visit {
+        let Some(partition) = logs.partitions.get_mut(&id) else { return Visit::Complete };
 
         // The scrubber opens no log. It waits for one that is about to be open, and skips one that is
         // unusable.
-        if !partition.is_online() || self.logs.dirs().get(partition.log_dir()).is_stalled {
+        if !partition.is_online() || logs.dirs.get(partition.log_dir()).is_stalled {
             return Visit::Skipped;
         }
         if matches!(partition.log_state(), LogState::Closed { is_new: true, .. }) {
             return Visit::Complete;
         }
-        if partition.has_log_job() || (partition.awaits_first_open() && !self.unopened.is_empty()) {
-            self.scrubber.ready_at = now.mono + BACKOFF;
+        if partition.has_log_job() || (partition.awaits_first_open() && logs.has_unopened) {
+            self.ready_at = now.mono + BACKOFF;
             return Visit::Pending;
         }
         let Some(log) = partition.log_if_open() else { return Visit::Skipped };
 
         // The topic of the cursor may have been deleted.
-        self.scrubber.cursor.take_if(|(current, _)| *current != id);
-        let (_, cursor) = self.scrubber.cursor.get_or_insert_with(|| (id, log.begin_scrub(offset)));
+        self.cursor.take_if(|(current, _)| *current != id);
+        let (_, cursor) = self.cursor.get_or_insert_with(|| (id, log.begin_scrub(offset)));
         let size = cx.config.scrubber.bytes_per_second_max.min(STEP_SIZE_MAX) as u32;
         let Some(step) = log.next_scrub_step(cursor, size, now.wall) else { return Visit::Complete };
 
-        self.scrubber.start_job(cx, ScrubJob::Verify(step), now.mono);
+        self.start_job(cx, ScrubJob::Verify(step), now.mono);
         Visit::Pending
     }
 
     /// Passes the result of a step to its log. If a job has the log, the step is repeated later.
-    fn finish_scrub_step(&mut self, cx: &mut ShardContext, read: ScrubRead, now: Now) {
-        let (id, cursor) = self.scrubber.cursor.as_mut().expect("a step has a cursor");
-        let schedule = self.scrubber.schedule.as_mut().expect("a step belongs to a pass");
-        let Some(partition) = self.partitions.get_mut(id) else { return };
+    fn finish_step(
+        &mut self,
+        cx: &mut ShardContext,
+        partitions: &mut Logs<Partition>,
+        read: ScrubRead,
+        now: Now,
+    ) {
+        let (id, cursor) = self.cursor.as_mut().expect("a step has a cursor");
+        let schedule = self.schedule.as_mut().expect("a step belongs to a pass");
+        let Some(partition) = partitions.get_mut(id) else { return };
         let Some(log) = partition.log_if_open() else { return };
 
         let (pass, position) = schedule.get_or_begin_pass(now);
@@ -240,6 +270,19 @@ impl ReplicaManager {
                 pass.failed_count += 1;
             }
         }
+    }
+
+    fn start_job(&mut self, cx: &mut ShardContext, job: ScrubJob, now: Monotonic) {
+        assert!(self.job_started_at.is_none(), "the scrubber has two jobs");
+        self.job_started_at = Some(now);
+        cx.rpc.push(ShardEffect::Run(Job::Scrub(Box::new(job))));
+    }
+}
+
+impl ReplicaManager {
+    /// Handles the result of a [`Job::Scrub`].
+    pub(crate) fn on_scrub_job_done(&mut self, cx: &mut ShardContext, done: ScrubJobDone, now: Now) {
+        self.scrubber.on_job_done(cx, &mut self.partitions, done, now);
     }
 }
 
