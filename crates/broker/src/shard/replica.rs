@@ -27,6 +27,7 @@ use partition::{Partition, PartitionWaiters};
 use producer_limit::ProducerEntries;
 use repair::Repair;
 use scrubber::{ScrubbedLogs, Scrubber};
+use surplus::SurplusReplicas;
 use sweeps::{Sweep, Task};
 use tiered::PausedFollower;
 
@@ -100,7 +101,7 @@ pub(crate) struct ReplicaManager {
     /// Replicas whose logs have corrupt ranges.
     repairs: BTreeMap<PartitionId, Repair>,
     /// Removed replicas that may be the last intact copies.
-    surplus: BTreeMap<PartitionId, surplus::Surplus>,
+    surplus: SurplusReplicas,
     trash: trash::Trash,
     scrubber: Scrubber,
     producer_entries: ProducerEntries,
@@ -143,7 +144,7 @@ impl ReplicaManager {
             isr_changes: IsrChanges::new(),
             moves: ReplicaMoves::default(),
             repairs: BTreeMap::new(),
-            surplus: BTreeMap::new(),
+            surplus: SurplusReplicas::default(),
             trash: trash::Trash::default(),
             scrubber: Scrubber::new(&cx.config, now.mono),
             producer_entries: ProducerEntries::new(&cx.budgets),
@@ -255,7 +256,7 @@ impl ReplicaManager {
             .min(self.next_fetch(cx))
             .min(moves)
             .min(self.next_repair(cx))
-            .min(self.next_probe(cx));
+            .min(self.surplus.deadline(cx));
         let background =
             self.logs.next_deadline().min(self.scrubber.deadline(cx)).min(self.next_trash_deadline(cx));
 
@@ -339,7 +340,7 @@ impl ReplicaManager {
 
         self.tick_moves(cx, now);
         self.tick_repairs(cx, now);
-        self.tick_surplus(cx, now);
+        self.surplus.tick(cx, &mut self.logs, now);
         self.tick_trash(cx, now);
 
         let mut scrubbed = ScrubbedLogs {

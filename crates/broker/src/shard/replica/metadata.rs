@@ -596,7 +596,7 @@ impl ReplicaManager {
         match removed {
             Ok(Removed::Deleted(unlink)) => self.logs.remove_later(unlink, now.mono + delay),
             Ok(Removed::Stray(path)) => match deletion {
-                Some(proof) => self.hold_surplus(&partition, path, proof, now.mono),
+                Some(proof) => self.surplus.hold(&partition, path, proof, now.mono),
                 None => report_stray(&path, &"a snapshot of the metadata lacks the replica"),
             },
             Err(error) if error.is_not_found() => {}

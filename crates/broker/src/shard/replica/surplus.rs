@@ -5,6 +5,7 @@
 //! have a corrupt range, of which the controller knows nothing. So the directory becomes stray, and is
 //! deleted only once an in-sync replica has confirmed that it knows of no such range.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use super::partition::Partition;
 use crate::log_event::report_stray;
 use crate::peer::{PeerBody, PeerChannel, PeerResponseBody};
 use crate::shard::context::ShardContext;
+use crate::shard::log_manager::LogManager;
 use crate::shard::rpc::fetch::{PROBE_OFFSET, REPAIR_REPLICA_ID};
 use crate::shard::rpc::outbound::{OutboundRequestKind, decode_response};
 
@@ -30,9 +32,18 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// The reason that is reported for a directory that is left to the operator.
 const UNCONFIRMED: &str = "it was reassigned, but no remaining replica is known to be intact";
 
+/// The surplus replicas of a shard that wait for the confirmation of an intact copy.
+///
+/// Invariant: a directory leaves the table only by being deleted or reported as stray, unless its log
+/// directory has failed. It is deleted only after a confirmation, or after the deletion of its topic.
+#[derive(Debug, Default)]
+pub(super) struct SurplusReplicas {
+    directories: BTreeMap<PartitionId, Surplus>,
+}
+
 /// The stray directory of a surplus replica.
 #[derive(Debug)]
-pub(super) struct Surplus {
+struct Surplus {
     path: PathBuf,
     /// Index of its log directory.
     log_dir: usize,
@@ -55,9 +66,9 @@ pub(super) fn is_surplus(cx: &ShardContext, partition: &Partition) -> bool {
     before.is_established(before.local()) && !after.replicas.iter().any(is_new_copy)
 }
 
-impl ReplicaManager {
+impl SurplusReplicas {
     /// Begins the wait for an intact replica, after which the stray directory at `path` is deleted.
-    pub(super) fn hold_surplus(
+    pub fn hold(
         &mut self,
         partition: &Partition,
         path: PathBuf,
@@ -74,29 +85,29 @@ impl ReplicaManager {
         };
 
         // The same replica may have been added and removed again, before its first directory was deleted.
-        if let Some(earlier) = self.surplus.insert(partition.id(), surplus) {
+        if let Some(earlier) = self.directories.insert(partition.id(), surplus) {
             report_stray(&earlier.path, &UNCONFIRMED);
         }
     }
 
     /// Returns the time of the next probe. A stopping shard sends none.
-    pub(super) fn next_probe(&self, cx: &ShardContext) -> Monotonic {
+    pub fn deadline(&self, cx: &ShardContext) -> Monotonic {
         if cx.is_stopping {
             return Monotonic::NEVER;
         }
-        self.surplus.values().map(|surplus| surplus.next_probe).min().unwrap_or(Monotonic::NEVER)
+        self.directories.values().map(|surplus| surplus.next_probe).min().unwrap_or(Monotonic::NEVER)
     }
 
     /// Sends the probes that are due, and ends the waits that have timed out.
-    pub(super) fn tick_surplus(&mut self, cx: &mut ShardContext, now: Now) {
-        if self.next_probe(cx) > now.mono {
+    pub fn tick(&mut self, cx: &mut ShardContext, logs: &mut LogManager, now: Now) {
+        if self.deadline(cx) > now.mono {
             return;
         }
 
-        for (id, mut surplus) in std::mem::take(&mut self.surplus) {
+        for (id, mut surplus) in std::mem::take(&mut self.directories) {
             // If the topic has been deleted, no copy is needed any more.
             let Some(registration) = cx.image.topics.partition(id) else {
-                self.delete_surplus(cx, &surplus, now);
+                surplus.delete(cx, logs, now);
                 continue;
             };
             if surplus.deadline <= now.mono {
@@ -110,14 +121,15 @@ impl ReplicaManager {
                 }
                 surplus.next_probe = now.mono + PROBE_INTERVAL;
             }
-            self.surplus.insert(id, surplus);
+            self.directories.insert(id, surplus);
         }
     }
 
     /// Handles the response to a probe; `None` if the request failed.
-    pub(crate) fn on_probe_response(
+    pub fn on_probe_response(
         &mut self,
         cx: &mut ShardContext,
+        logs: &mut LogManager,
         id: PartitionId,
         body: Option<&PeerResponseBody>,
         now: Now,
@@ -129,24 +141,39 @@ impl ReplicaManager {
         // range.
         let is_intact = data.is_some_and(|data| ErrorCode(data.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE);
 
-        if is_intact && let Some(surplus) = self.surplus.remove(&id) {
-            self.delete_surplus(cx, &surplus, now);
+        if is_intact && let Some(surplus) = self.directories.remove(&id) {
+            surplus.delete(cx, logs, now);
         }
     }
+}
 
+impl Surplus {
     /// Renames the stray directory for deletion, and schedules its removal.
-    fn delete_surplus(&mut self, cx: &mut ShardContext, surplus: &Surplus, now: Now) {
+    fn delete(&self, cx: &mut ShardContext, logs: &mut LogManager, now: Now) {
         // A failed disk may hang.
-        if self.logs.dirs().get(surplus.log_dir).is_offline {
+        if logs.dirs().get(self.log_dir).is_offline {
             return;
         }
 
         let unique_id = cx.random.uuid();
-        match delete_replica(&*cx.disk, &surplus.path, surplus.deletion, unique_id) {
-            Ok(unlink) => self.logs.remove_later(unlink, now.mono + surplus.file_delete_delay),
+        match delete_replica(&*cx.disk, &self.path, self.deletion, unique_id) {
+            Ok(unlink) => logs.remove_later(unlink, now.mono + self.file_delete_delay),
             Err(error) if error.is_not_found() => {}
-            Err(error) => report_stray(&surplus.path, &error),
+            Err(error) => report_stray(&self.path, &error),
         }
+    }
+}
+
+impl ReplicaManager {
+    /// Handles the response to the probe for a surplus replica; `None` if the request failed.
+    pub(crate) fn on_probe_response(
+        &mut self,
+        cx: &mut ShardContext,
+        id: PartitionId,
+        body: Option<&PeerResponseBody>,
+        now: Now,
+    ) {
+        self.surplus.on_probe_response(cx, &mut self.logs, id, body, now);
     }
 }
 
