@@ -112,7 +112,9 @@ impl ReplicaManager {
                 // lost.
                 self.report_quarantined_replicas(cx, ids);
             }
-            Task::Producers => ids.iter().for_each(|id| self.count_producers(*id)),
+            Task::Producers => {
+                ids.iter().for_each(|id| self.producer_entries.count(&mut self.partitions, *id))
+            }
             Task::Retention => {
                 for id in ids {
                     if let Some(partition) = self.partitions.get_mut(id) {
@@ -158,7 +160,7 @@ impl ReplicaManager {
     fn finish(&mut self, cx: &mut ShardContext, task: Task) -> bool {
         match task {
             Task::Checkpoint => self.finish_report(cx),
-            Task::Producers => self.finish_count(cx),
+            Task::Producers => self.producer_entries.finish_count(cx, &mut self.partitions),
             _ => true,
         }
     }
