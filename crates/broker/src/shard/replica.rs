@@ -23,6 +23,7 @@ use checkpoints::{CheckpointReports, checkpoint_interval};
 use fetcher::Fetcher;
 use future_replicas::ReplicaMoves;
 use leader::IsrChanges;
+use open_queue::OpenQueue;
 use partition::{Partition, PartitionWaiters};
 use producer_limit::ProducerEntries;
 use repair::Repair;
@@ -44,6 +45,7 @@ mod log_failure;
 mod log_jobs;
 mod metadata;
 pub(crate) mod mirror;
+mod open_queue;
 pub(crate) mod partition;
 mod producer_limit;
 mod recovery;
@@ -59,10 +61,6 @@ mod sweeps;
 pub(crate) mod tiered;
 mod trash;
 pub(crate) mod verification;
-
-/// Maximum number of logs that the background opens in one tick. It also limits the jobs in flight that do
-/// so.
-const OPEN_SLICE: usize = 16;
 
 /// A change of a replica that other components must handle.
 pub(crate) enum ReplicaEvent {
@@ -105,14 +103,10 @@ pub(crate) struct ReplicaManager {
     trash: trash::Trash,
     scrubber: Scrubber,
     producer_entries: ProducerEntries,
-    /// Partitions whose log has not been opened yet.
-    unopened: VecDeque<PartitionId>,
+    /// The logs that are yet to be opened in the background.
+    open_queue: OpenQueue,
     /// Partitions whose log job the shutdown may still have to wait for.
     awaited_at_stop: Vec<PartitionId>,
-    /// Partitions from `unopened` whose job has not ended.
-    opening: BTreeSet<PartitionId>,
-    /// Set until every log is recovered after an unclean shutdown.
-    is_recovering: bool,
     /// Partitions whose directory or recovery was reported to the controller and is not in the metadata yet.
     unconfirmed: BTreeSet<PartitionId>,
     /// The [`Partition::flush_deadline`] of every partition that has one.
@@ -148,10 +142,8 @@ impl ReplicaManager {
             trash: trash::Trash::default(),
             scrubber: Scrubber::new(&cx.config, now.mono),
             producer_entries: ProducerEntries::new(&cx.budgets),
-            unopened: VecDeque::new(),
+            open_queue: OpenQueue::default(),
             awaited_at_stop: Vec::new(),
-            opening: BTreeSet::new(),
-            is_recovering: false,
             unconfirmed: BTreeSet::new(),
             flush_deadlines: BTreeSet::new(),
             next_checkpoint: now.mono + checkpoint_interval(&cx.config),
@@ -242,7 +234,7 @@ impl ReplicaManager {
     /// Returns the time of the next call to [`Self::tick`].
     pub fn next_deadline(&self, cx: &ShardContext) -> Monotonic {
         // These tasks work in small steps, and the next step is due at once.
-        if self.may_open_unused_log() || !self.sweeps.is_empty() {
+        if self.open_queue.is_due() || !self.sweeps.is_empty() {
             return Monotonic(0);
         }
 
@@ -346,7 +338,7 @@ impl ReplicaManager {
         let mut scrubbed = ScrubbedLogs {
             partitions: &mut self.partitions,
             dirs: self.logs.dirs(),
-            has_unopened: !self.unopened.is_empty(),
+            has_unopened: self.open_queue.has_unopened(),
         };
         self.scrubber.tick(cx, &mut scrubbed, now);
 

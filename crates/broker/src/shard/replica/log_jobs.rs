@@ -34,7 +34,7 @@ impl ReplicaManager {
         done: LogJobDone,
         now: Now,
     ) {
-        self.opening.remove(&id);
+        self.open_queue.on_job_ended(id);
 
         // The result is dropped if the log has been deleted or taken offline since the job began.
         if self.is_job_of_trash(id, &done) {
@@ -71,7 +71,7 @@ impl ReplicaManager {
                 if has_failed {
                     partition.back_off_log_jobs(now.mono);
                 } else if must_reopen(partition) {
-                    self.unopened.push_back(id);
+                    self.open_queue.push(id);
                 }
 
                 self.moves.on_original_opened(id);

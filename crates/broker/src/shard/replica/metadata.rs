@@ -185,7 +185,7 @@ impl ReplicaManager {
 
                 self.logs.dirs_mut().adjust_replica_count(partition.log_dir(), 1);
                 self.partitions.insert(id, partition);
-                self.unopened.push_back(id);
+                self.open_queue.push(id);
             }
 
             self.apply_registration(cx, id, registration, now);
@@ -218,7 +218,7 @@ impl ReplicaManager {
         // A quarantined log is closed. It is opened again if the new role allows that, or makes it the
         // leader.
         if was_quarantined && (leads || !partition.standing().is_quarantined()) {
-            self.unopened.push_back(id);
+            self.open_queue.push(id);
         }
 
         if leads && is_new_epoch {

@@ -9,9 +9,9 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::PartitionId;
 use ottla_storage::log::Log;
 
+use super::ReplicaManager;
 use super::partition::LogState;
 use super::sweeps::Task;
-use super::{OPEN_SLICE, ReplicaManager};
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
 use crate::shard::rpc::ShardEffect;
@@ -24,7 +24,9 @@ impl ReplicaManager {
     pub(super) fn recover_large_logs(&mut self, cx: &ShardContext, now: Now) {
         let unclean = self.partitions.values().filter(|partition| partition.needs_recovery());
         let unclean: Vec<PartitionId> = unclean.map(|partition| partition.id()).collect();
-        self.is_recovering = !unclean.is_empty();
+        if !unclean.is_empty() {
+            self.open_queue.begin_recovery();
+        }
 
         for id in unclean {
             if let Some(partition) = self.partitions.get_mut(&id)
@@ -49,8 +51,7 @@ impl ReplicaManager {
 
     /// Reports the recovered leaders to the control plane, once every log has been opened.
     pub(super) fn maybe_report_recovered(&mut self, cx: &mut ShardContext, now: Now) {
-        if self.is_recovering && self.unopened.is_empty() && self.opening.is_empty() {
-            self.is_recovering = false;
+        if self.open_queue.maybe_end_recovery() {
             self.start_sweep(cx, Task::Reports, now);
         }
     }
@@ -70,17 +71,11 @@ impl ReplicaManager {
         }
     }
 
-    /// Returns `true` if [`Self::open_unused_logs`] can make progress. Few jobs run at a time, so that the
-    /// job for a log that a request needs does not queue after thousands of others.
-    pub(super) fn may_open_unused_log(&self) -> bool {
-        !self.unopened.is_empty() && self.opening.len() < OPEN_SLICE
-    }
-
     /// Returns `true` if the log is one of many that [`Self::open_unused_logs`] has yet to open. A caller
     /// that needs all logs waits for that job, instead of starting thousands at once.
     pub(crate) fn awaits_background_open(&self, id: PartitionId) -> bool {
         let partition = self.partitions.get(&id).filter(|partition| partition.awaits_first_open());
-        self.unopened.len() > OPEN_SLICE
+        self.open_queue.has_backlog()
             && partition.is_some_and(|partition| !self.logs.dirs().get(partition.log_dir()).is_stalled)
     }
 
@@ -89,15 +84,15 @@ impl ReplicaManager {
         let mut unusable = Vec::new();
 
         // A log that needs no job also counts against the slice, which bounds the work of one tick.
-        for _ in self.opening.len()..OPEN_SLICE {
-            let Some(id) = self.unopened.pop_front() else { break };
+        for _ in 0..self.open_queue.free_slot_count() {
+            let Some(id) = self.open_queue.pop() else { break };
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
 
             // `get_or_open_log` logs a failure, and takes the partition offline.
             if partition.get_or_open_log(cx, now).is_ok() {
                 self.on_log_opened(cx, id);
             } else if partition.has_log_job() {
-                self.opening.insert(id);
+                self.open_queue.on_job_started(id);
             } else {
                 unusable.push(id);
             }

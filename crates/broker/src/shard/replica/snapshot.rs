@@ -199,7 +199,7 @@ impl ReplicaManager {
 
         LogManagerSnapshot {
             dirs: dirs.collect(),
-            unrecovered_count: if self.is_recovering { self.unopened.len() + self.opening.len() } else { 0 },
+            unrecovered_count: self.open_queue.unrecovered_count(),
             last_cleaner_scan: self.logs.last_cleaner_scan(),
             scrubber: self.scrubber.schedule().cloned(),
         }

@@ -174,7 +174,7 @@ impl ReplicaManager {
         } else {
             // The log may never have been opened, and a leader must watch its followers again.
             partition.restore_leadership(now.mono);
-            self.unopened.push_back(id);
+            self.open_queue.push(id);
             let interval = Self::lag_check_interval(cx);
             self.isr_changes.check_lag_at(now.mono + interval);
         }

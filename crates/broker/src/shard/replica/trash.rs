@@ -326,7 +326,7 @@ impl ReplicaManager {
         } else if self.trash.is_unmarked(id) {
             self.trash.due.insert(id);
         } else if self.partitions.get_mut(&id).is_some_and(|partition| partition.end_log_job(&done.fence)) {
-            self.unopened.push_back(id);
+            self.open_queue.push(id);
             self.events.push_back(ReplicaEvent::LogJobEnded(id));
         }
         self.start_mark_jobs(cx, now);
