@@ -21,6 +21,7 @@ use crate::shard::log_manager::dirs::LogDirs;
 use crate::shard::log_manager::{LogEvent, LogManager, Logs};
 use checkpoints::{CheckpointReports, checkpoint_interval};
 use fetcher::Fetcher;
+use flush_deadlines::FlushDeadlines;
 use future_replicas::ReplicaMoves;
 use leader::IsrChanges;
 use open_queue::OpenQueue;
@@ -37,6 +38,7 @@ mod configs;
 mod fetch_size;
 mod fetcher;
 mod flush;
+mod flush_deadlines;
 mod follower;
 pub(crate) mod future_replicas;
 pub(crate) mod lag;
@@ -109,8 +111,8 @@ pub(crate) struct ReplicaManager {
     awaited_at_stop: Vec<PartitionId>,
     /// Partitions whose directory or recovery was reported to the controller and is not in the metadata yet.
     unconfirmed: BTreeSet<PartitionId>,
-    /// The [`Partition::flush_deadline`] of every partition that has one.
-    flush_deadlines: BTreeSet<(Monotonic, PartitionId)>,
+    /// The times at which `flush.ms` requires flushes.
+    flush_deadlines: FlushDeadlines,
     /// The time at which the next periodic report of checkpoints begins.
     next_checkpoint: Monotonic,
     checkpoints: CheckpointReports,
@@ -145,7 +147,7 @@ impl ReplicaManager {
             open_queue: OpenQueue::default(),
             awaited_at_stop: Vec::new(),
             unconfirmed: BTreeSet::new(),
-            flush_deadlines: BTreeSet::new(),
+            flush_deadlines: FlushDeadlines::default(),
             next_checkpoint: now.mono + checkpoint_interval(&cx.config),
             checkpoints: CheckpointReports::default(),
             sweeps: VecDeque::new(),
@@ -252,7 +254,7 @@ impl ReplicaManager {
         let background =
             self.logs.next_deadline().min(self.scrubber.deadline(cx)).min(self.next_trash_deadline(cx));
 
-        replication.min(self.next_checkpoint).min(self.next_flush()).min(background)
+        replication.min(self.next_checkpoint).min(self.flush_deadlines.earliest()).min(background)
     }
 
     /// Advances a changed partition: its move, its high watermark, its flush and its ISR.

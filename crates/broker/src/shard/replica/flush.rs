@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::time::Now;
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::StorageError;
 use ottla_storage::log::Flushed;
@@ -27,31 +27,15 @@ impl ReplicaManager {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         partition.limit_unflushed();
 
-        // `flush.ms` counts from the oldest record that is not flushed, so a later append must not postpone
-        // the flush.
-        let Some(deadline) = partition.required_flush(now.mono) else { return };
-        if partition.flush_deadline().is_some_and(|scheduled| scheduled <= deadline) {
-            return;
+        if let Some(deadline) = partition.required_flush(now.mono) {
+            self.flush_deadlines.schedule(partition, deadline);
         }
-
-        if let Some(scheduled) = partition.set_flush_deadline(Some(deadline)) {
-            self.flush_deadlines.remove(&(scheduled, id));
-        }
-        self.flush_deadlines.insert((deadline, id));
-    }
-
-    /// Returns the earliest `flush.ms` deadline.
-    pub(super) fn next_flush(&self) -> Monotonic {
-        self.flush_deadlines.first().map_or(Monotonic::NEVER, |(deadline, _)| *deadline)
     }
 
     /// Requests a flush of each partition whose `flush.ms` deadline has passed.
     pub(super) fn flush_expired(&mut self, now: Now) {
-        while self.next_flush() <= now.mono
-            && let Some((_, id)) = self.flush_deadlines.pop_first()
-        {
-            let Some(partition) = self.partitions.get_mut(&id) else { continue };
-            partition.set_flush_deadline(None);
+        while let Some(id) = self.flush_deadlines.pop_due(&mut self.partitions, now.mono) {
+            let Some(partition) = self.partitions.get(&id) else { continue };
 
             // A follower may read up to the log end offset.
             let end = partition.readable_end(ReaderKind::Follower);

@@ -538,9 +538,7 @@ impl ReplicaManager {
         self.logs.cleaner().cancel(id);
         self.unfollow(id);
         self.unconfirmed.remove(&id);
-        if let Some(deadline) = partition.flush_deadline() {
-            self.flush_deadlines.remove(&(deadline, id));
-        }
+        self.flush_deadlines.cancel(&mut partition);
         self.logs.dirs_mut().adjust_replica_count(partition.log_dir(), -1);
 
         self.events.push_back(ReplicaEvent::LogClosed(id));
