@@ -15,7 +15,6 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, Offset, PartitionId};
 use ottla_storage::compaction::{CleanError, CleaningStep};
 
-use crate::message::StopOutcome;
 use crate::shard::context::ShardContext;
 use crate::shard::log_manager::dirs::LogDirs;
 use crate::shard::log_manager::{LogEvent, LogManager, Logs};
@@ -29,6 +28,7 @@ use partition::{Partition, PartitionWaiters};
 use producer_limit::ProducerEntries;
 use repair::Repair;
 use scrubber::{ScrubbedLogs, Scrubber};
+use shutdown::Shutdown;
 use surplus::SurplusReplicas;
 use sweeps::{Sweep, Task};
 use tiered::PausedFollower;
@@ -107,8 +107,6 @@ pub(crate) struct ReplicaManager {
     producer_entries: ProducerEntries,
     /// The logs that are yet to be opened in the background.
     open_queue: OpenQueue,
-    /// Partitions whose log job the shutdown may still have to wait for.
-    awaited_at_stop: Vec<PartitionId>,
     /// Partitions whose directory or recovery was reported to the controller and is not in the metadata yet.
     unconfirmed: BTreeSet<PartitionId>,
     /// The times at which `flush.ms` requires flushes.
@@ -122,10 +120,7 @@ pub(crate) struct ReplicaManager {
     reconfigured: Vec<PartitionId>,
     /// Names of the most recently deleted topics, oldest first.
     deleted_topic_names: VecDeque<Arc<str>>,
-    /// Set once a stopping shard has handed its logs to the jobs that close them.
-    has_closed_logs: bool,
-    /// The worst outcome among the closed logs. Unless it is clean, the next start runs recovery.
-    stop_outcome: StopOutcome,
+    shutdown: Shutdown,
 }
 
 impl ReplicaManager {
@@ -145,7 +140,6 @@ impl ReplicaManager {
             scrubber: Scrubber::new(&cx.config, now.mono),
             producer_entries: ProducerEntries::new(&cx.budgets),
             open_queue: OpenQueue::default(),
-            awaited_at_stop: Vec::new(),
             unconfirmed: BTreeSet::new(),
             flush_deadlines: FlushDeadlines::default(),
             next_checkpoint: now.mono + checkpoint_interval(&cx.config),
@@ -153,8 +147,7 @@ impl ReplicaManager {
             sweeps: VecDeque::new(),
             reconfigured: Vec::new(),
             deleted_topic_names: VecDeque::new(),
-            has_closed_logs: false,
-            stop_outcome: StopOutcome::Clean,
+            shutdown: Shutdown::new(),
         }
     }
 

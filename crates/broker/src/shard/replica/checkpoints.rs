@@ -100,7 +100,7 @@ impl ReplicaManager {
         self.checkpoints.is_urgent = false;
 
         // Once the logs are closed, their last report is final.
-        if !self.has_closed_logs
+        if !self.shutdown.has_closed_logs()
             && let Some(partition) = moved.and_then(|id| self.partitions.get(&id))
         {
             change.names.insert((Arc::clone(partition.topic()), partition.id().partition));

@@ -674,7 +674,7 @@ impl ReplicaManager {
         }
 
         // The shutdown could not close the copy while the job had it.
-        if self.has_closed_logs {
+        if self.shutdown.has_closed_logs() {
             self.close_moving_logs(cx);
         }
     }

@@ -8,13 +8,14 @@ use super::partition::{LogState, Partition};
 use super::{ReplicaEvent, ReplicaManager};
 use crate::shard::context::ShardContext;
 use crate::shard::job::log::{LogJobDone, LogOutcome};
+use crate::shard::log_manager::Logs;
+use crate::shard::log_manager::dirs::LogDirs;
 
 impl ReplicaManager {
     /// Returns `true` if a request for the partition should wait for [`ReplicaEvent::LogJobEnded`]. No
     /// request begins to wait for a stalled directory.
     pub(crate) fn awaits_log_job(&self, id: PartitionId) -> bool {
-        let partition = self.partitions.get(&id).filter(|partition| partition.has_log_job());
-        partition.is_some_and(|partition| !self.logs.dirs().get(partition.log_dir()).is_stalled)
+        awaits_log_job(&self.partitions, self.logs.dirs(), id)
     }
 
     /// Starts the job for the work that a partition's log has deferred, if there is any. Returns
@@ -127,6 +128,12 @@ impl ReplicaManager {
         partition.back_off_log_jobs(now.mono);
         self.fail_directory(cx, id, error);
     }
+}
+
+/// Returns `true` if a job opens the partition's log or has it, and its log directory is not stalled.
+pub(super) fn awaits_log_job(partitions: &Logs<Partition>, dirs: &LogDirs, id: PartitionId) -> bool {
+    let Some(partition) = partitions.get(&id) else { return false };
+    partition.has_log_job() && !dirs.get(partition.log_dir()).is_stalled
 }
 
 /// Returns `true` if a job has left the log closed, but the replica is not quarantined. The job has then

@@ -156,7 +156,7 @@ impl ReplicaManager {
     pub(super) fn move_to_trash(&mut self, cx: &mut ShardContext, mut partition: Partition, now: Now) {
         // A failed disk may hang, and a shard that has closed its logs is done. The next start moves it.
         let log_dir = partition.log_dir();
-        if self.logs.dirs().get(log_dir).is_offline || self.has_closed_logs {
+        if self.logs.dirs().get(log_dir).is_offline || self.shutdown.has_closed_logs() {
             return;
         }
 
