@@ -18,7 +18,7 @@ use ottla_storage::compaction::{CleanError, CleaningStep};
 use crate::shard::context::ShardContext;
 use crate::shard::log_manager::dirs::LogDirs;
 use crate::shard::log_manager::{LogEvent, LogManager, Logs};
-use checkpoints::{CheckpointReports, checkpoint_interval};
+use checkpoints::CheckpointReports;
 use fetcher::Fetcher;
 use flush_deadlines::FlushDeadlines;
 use future_replicas::ReplicaMoves;
@@ -111,8 +111,6 @@ pub(crate) struct ReplicaManager {
     unconfirmed: BTreeSet<PartitionId>,
     /// The times at which `flush.ms` requires flushes.
     flush_deadlines: FlushDeadlines,
-    /// The time at which the next periodic report of checkpoints begins.
-    next_checkpoint: Monotonic,
     checkpoints: CheckpointReports,
     /// The tasks in progress that visit every replica.
     sweeps: VecDeque<Sweep>,
@@ -142,8 +140,7 @@ impl ReplicaManager {
             open_queue: OpenQueue::default(),
             unconfirmed: BTreeSet::new(),
             flush_deadlines: FlushDeadlines::default(),
-            next_checkpoint: now.mono + checkpoint_interval(&cx.config),
-            checkpoints: CheckpointReports::default(),
+            checkpoints: CheckpointReports::new(&cx.config, now.mono),
             sweeps: VecDeque::new(),
             reconfigured: Vec::new(),
             deleted_topic_names: VecDeque::new(),
@@ -247,7 +244,7 @@ impl ReplicaManager {
         let background =
             self.logs.next_deadline().min(self.scrubber.deadline(cx)).min(self.next_trash_deadline(cx));
 
-        replication.min(self.next_checkpoint).min(self.flush_deadlines.earliest()).min(background)
+        replication.min(self.checkpoints.deadline()).min(self.flush_deadlines.earliest()).min(background)
     }
 
     /// Advances a changed partition: its move, its high watermark, its flush and its ISR.
@@ -297,19 +294,14 @@ impl ReplicaManager {
         self.logs.run_retention(cx, &mut self.partitions, now);
         self.continue_sweep(cx, now);
 
-        let is_checkpoint_due = self.next_checkpoint <= now.mono;
-        if is_checkpoint_due {
-            self.next_checkpoint = now.mono + checkpoint_interval(&cx.config);
+        // A stopping shard has sent its last report and closed its logs.
+        let is_checkpoint_due = self.checkpoints.take_due_report(&cx.config, now.mono);
+        if is_checkpoint_due && !cx.is_stopping {
+            self.start_sweep(cx, Task::Producers, now);
 
-            // A stopping shard has sent its last report and closed its logs.
-            if !cx.is_stopping {
-                self.start_sweep(cx, Task::Producers, now);
-
-                // A journal keeps the batches of a replica in the trash until that replica's directory is
-                // synced.
-                self.logs.trim_journals(cx, &mut self.partitions, |id| self.trash.is_unmarked(id));
-                self.start_sweep(cx, Task::Checkpoint, now);
-            }
+            // A journal keeps the batches of a replica in the trash until that replica's directory is synced.
+            self.logs.trim_journals(cx, &mut self.partitions, |id| self.trash.is_unmarked(id));
+            self.start_sweep(cx, Task::Checkpoint, now);
         }
 
         if self.logs.is_retention_due(cx, now) {

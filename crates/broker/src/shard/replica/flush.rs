@@ -72,7 +72,7 @@ impl ReplicaManager {
                 // Until the new recovery point is in the checkpoint, another crash would repeat the recovery.
                 let has_flushed_recovery = partition.end_flush(&flushed);
                 if has_flushed_recovery {
-                    self.next_checkpoint = self.next_checkpoint.min(now.mono + CHECKPOINT_AFTER_RECOVERY);
+                    self.checkpoints.report_by(now.mono + CHECKPOINT_AFTER_RECOVERY);
                 }
 
                 self.mark_changed(id);
@@ -82,7 +82,7 @@ impl ReplicaManager {
                 // The sweep of the next checkpoint retries the flush. That should happen soon, because file
                 // descriptors are released quickly, and acknowledgements wait for the flush.
                 if error.is_out_of_files() {
-                    self.next_checkpoint = self.next_checkpoint.min(now.mono + FLUSH_RETRY_BACKOFF);
+                    self.checkpoints.report_by(now.mono + FLUSH_RETRY_BACKOFF);
                 }
 
                 self.fail_directory(cx, id, &error);

@@ -187,15 +187,20 @@ impl ReplicaMoves {
         self.undecided.contains(&id)
             || self.moves.get(&id).is_some_and(|dir_move| !matches!(dir_move.phase, Phase::Copying))
     }
+
+    /// Returns the partition, log directory and state of each copy that does not serve requests yet.
+    pub(super) fn copies(&self) -> impl Iterator<Item = (PartitionId, usize, CopyState)> + '_ {
+        let is_copying =
+            |dir_move: &ReplicaMove| !matches!(dir_move.phase, Phase::Retiring(..) | Phase::Renaming);
+        let copies = self.moves.iter().filter(move |(_, dir_move)| is_copying(dir_move));
+        copies.map(|(id, dir_move)| (*id, dir_move.log_dir, dir_move.state))
+    }
 }
 
 impl ReplicaManager {
     /// Returns the partition, log directory and state of each copy that does not serve requests yet.
     pub(crate) fn copies(&self) -> impl Iterator<Item = (PartitionId, usize, CopyState)> + '_ {
-        let is_copying =
-            |dir_move: &ReplicaMove| !matches!(dir_move.phase, Phase::Retiring(..) | Phase::Renaming);
-        let copies = self.moves.moves.iter().filter(move |(_, dir_move)| is_copying(dir_move));
-        copies.map(|(id, dir_move)| (*id, dir_move.log_dir, dir_move.state))
+        self.moves.copies()
     }
 
     /// Returns the index of the directory that a replica is moving to, or else of the one that it is in.

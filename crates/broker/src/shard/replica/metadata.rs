@@ -18,7 +18,6 @@ use ottla_storage::partition_metadata::{self, PartitionMetadata};
 use ottla_storage::proof::{CommittedDeletion, MetadataSource};
 use ottla_storage::recovery::OnCorruption;
 
-use super::checkpoints::checkpoint_interval;
 use super::partition::{LogState, Partition, Replicas, Restored, role_of};
 use super::surplus::is_surplus;
 use super::sweeps::Task;
@@ -112,7 +111,7 @@ impl ReplicaManager {
             }
         }
 
-        if self.checkpoints.is_urgent {
+        if self.checkpoints.is_urgent() {
             self.report_changed_checkpoints(cx, None);
         }
     }
@@ -165,7 +164,7 @@ impl ReplicaManager {
             if !self.partitions.contains_key(&id) {
                 // A deleted log of the same name may still have checkpoint entries. They must be removed
                 // before the new log exists, or a restart would apply them to it.
-                if self.checkpoints.deleted.contains(&(Arc::clone(&topic.name), *index)) {
+                if self.checkpoints.has_deleted(&topic.name, *index) {
                     self.report_changed_checkpoints(cx, None);
                 }
 
@@ -548,12 +547,7 @@ impl ReplicaManager {
         self.events.push_back(ReplicaEvent::WaitersReleased { id, waiters, error });
 
         self.producer_entries.forget(id);
-        self.checkpoints.on_deleted(&partition);
-
-        // After a crash, only the `-delete` directory shows that the old checkpoint entries are void. So if
-        // it may be removed before the periodic report is written, the entries must be reported at once.
-        self.checkpoints.is_urgent |= cx.is_stopping
-            || partition.topic_config().log.file_delete_delay < 2 * checkpoint_interval(&cx.config);
+        self.checkpoints.on_deleted(cx, &partition);
         Some(partition)
     }
 

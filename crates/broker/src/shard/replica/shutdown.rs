@@ -8,6 +8,7 @@ use ottla_storage::StorageError;
 use ottla_storage::log::Log;
 
 use super::ReplicaManager;
+use super::checkpoints::ReportedLogs;
 use super::log_jobs::awaits_log_job;
 use super::partition::{LogState, Partition};
 use crate::message::StopOutcome;
@@ -119,7 +120,10 @@ impl ReplicaManager {
         }
 
         // The checkpoints are read from the logs, so they are reported while the partitions still have those.
-        self.report_checkpoints_at_end(cx);
+        let reported =
+            ReportedLogs { partitions: &self.partitions, moves: &self.moves, dirs: self.logs.dirs() };
+        self.checkpoints.report_at_end(cx, reported);
+
         for (dir_index, logs) in self.shutdown.take_logs(&mut self.partitions, self.logs.dirs()) {
             self.logs.close_logs(cx, dir_index, logs);
         }

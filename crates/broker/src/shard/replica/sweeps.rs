@@ -7,6 +7,7 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::PartitionId;
 
 use super::ReplicaManager;
+use super::checkpoints::ReportedLogs;
 use super::partition::Partition;
 use crate::shard::context::ShardContext;
 use crate::shard::log_manager::Cursor;
@@ -105,7 +106,9 @@ impl ReplicaManager {
                     self.fail_if_unopened(cx, id);
                     self.find_corruption(cx, id, now);
                     self.retry_flush(id);
-                    self.collect_checkpoint(id);
+                    if let Some(partition) = self.partitions.get(&id) {
+                        self.checkpoints.collect(self.logs.dirs(), partition);
+                    }
                 }
 
                 // A quarantined replica is reported when its log is opened, but that report may have been
@@ -159,7 +162,11 @@ impl ReplicaManager {
     /// Completes a task whose sweep has visited all replicas. Returns `false` if the sweep must be repeated.
     fn finish(&mut self, cx: &mut ShardContext, task: Task) -> bool {
         match task {
-            Task::Checkpoint => self.finish_report(cx),
+            Task::Checkpoint => {
+                let logs =
+                    ReportedLogs { partitions: &self.partitions, moves: &self.moves, dirs: self.logs.dirs() };
+                self.checkpoints.finish_report(cx, logs)
+            }
             Task::Producers => self.producer_entries.finish_count(cx, &mut self.partitions),
             _ => true,
         }
