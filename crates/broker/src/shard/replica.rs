@@ -12,14 +12,14 @@ use std::sync::Arc;
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::{BrokerId, Offset, PartitionId};
+use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::compaction::{CleanError, CleaningStep};
 
 use crate::shard::context::ShardContext;
 use crate::shard::log_manager::dirs::LogDirs;
 use crate::shard::log_manager::{LogEvent, LogManager, Logs};
 use checkpoints::CheckpointReports;
-use fetcher::Fetcher;
+use fetchers::Fetchers;
 use flush_deadlines::FlushDeadlines;
 use future_replicas::ReplicaMoves;
 use leader::IsrChanges;
@@ -37,6 +37,7 @@ mod checkpoints;
 mod configs;
 mod fetch_size;
 mod fetcher;
+mod fetchers;
 mod flush;
 mod flush_deadlines;
 mod follower;
@@ -93,8 +94,8 @@ pub(crate) struct ReplicaManager {
     changed_partitions: Vec<PartitionId>,
     /// The events for the higher components, oldest first.
     events: VecDeque<ReplicaEvent>,
-    /// The fetchers of the partitions that other brokers lead, by leader.
-    fetchers: BTreeMap<BrokerId, Fetcher>,
+    /// The fetchers of the partitions that other brokers lead.
+    fetchers: Fetchers,
     isr_changes: IsrChanges,
     /// Replicas that are moving to another log directory.
     moves: ReplicaMoves,
@@ -129,7 +130,7 @@ impl ReplicaManager {
             logs: LogManager::new(log_dirs, &cx.config.log_manager, now),
             changed_partitions: Vec::new(),
             events: VecDeque::new(),
-            fetchers: BTreeMap::new(),
+            fetchers: Fetchers::default(),
             isr_changes: IsrChanges::new(),
             moves: ReplicaMoves::default(),
             repairs: BTreeMap::new(),
@@ -237,7 +238,7 @@ impl ReplicaManager {
         let replication = self
             .isr_changes
             .deadline()
-            .min(self.next_fetch(cx))
+            .min(self.fetchers.deadline(cx))
             .min(moves)
             .min(self.next_repair(cx))
             .min(self.surplus.deadline(cx));

@@ -7,21 +7,21 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::api_versions_request::ApiVersionsRequest;
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::fetch_response::{EpochEndOffset, PartitionData};
 use ottla_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
-use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionId};
+use ottla_protocol::time::Now;
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 use ottla_replication::divergence::EpochEnd;
 use ottla_replication::partition::follower::{self, LogBounds, OutOfRange};
 use ottla_storage::append::{AppendError, FollowerContext};
 use ottla_storage::log::Log;
 use ottla_storage::proof::{DeletedPrefix, Divergence, Follower, Superseded};
 
-use super::fetcher::{Fetched, Fetcher, Identity, Next, Position, Readiness};
+use super::fetcher::{Fetched, Next, Position, Readiness};
+use super::fetchers::interrupt_long_poll;
 use super::partition::Partition;
 use super::tiered::PausedFollower;
 use super::{ReplicaEvent, ReplicaManager};
@@ -31,10 +31,6 @@ use crate::shard::context::ShardContext;
 use crate::shard::job::truncation::Truncation;
 use crate::shard::rpc::outbound::{BoundsRequest, OutboundRequestKind};
 
-/// First version of Fetch that names topics by id.
-const FETCH_VERSION_MIN: i16 = 13;
-/// Newest version of Fetch that a follower sends. The next version adds only what the metadata log needs.
-const FETCH_VERSION_MAX: i16 = 17;
 /// The ListOffsets timestamps for the log end offset and the log start offset.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -56,32 +52,10 @@ fn bounds_of(log: &Log, high_watermark: Offset) -> LogBounds {
     }
 }
 
-/// Makes the leader respond at once to the fetcher's request in flight, if there is one. Ottla's leaders end
-/// a follower's long poll when ApiVersions arrives on the same connection. Kafka's leaders ignore the hint,
-/// and respond to both requests after the long poll.
-fn interrupt_long_poll(cx: &mut ShardContext, leader: BrokerId, fetcher: &mut Fetcher) {
-    if fetcher.interrupt() {
-        // Later versions require the name of the client's software.
-        let body = PeerBody::within(ApiVersionsRequest::default(), 0..=2);
-        cx.send_to_broker(leader, PeerChannel::Fetcher, body, OutboundRequestKind::Interrupt);
-    }
-}
-
 impl ReplicaManager {
-    /// Begins to fetch a partition from its leader.
-    pub(super) fn follow(&mut self, id: PartitionId, leader: BrokerId, leader_epoch: LeaderEpoch) {
-        self.unfollow(id);
-        self.fetchers.entry(leader).or_insert_with(Fetcher::new).follow(id, leader_epoch);
-    }
-
-    /// Stops fetching a partition.
-    pub(super) fn unfollow(&mut self, id: PartitionId) {
-        self.fetchers.values_mut().for_each(|fetcher| fetcher.forget(id));
-    }
-
     /// Makes a follower learn the high watermark soon, because a consumer has read all records below it.
     pub(crate) fn await_high_watermark(&mut self, id: PartitionId, now: Now) {
-        self.fetchers.values_mut().for_each(|fetcher| fetcher.await_high_watermark(id, now.mono));
+        self.fetchers.await_high_watermark(id, now.mono);
     }
 
     /// Sends the Fetch requests that are due.
@@ -90,45 +64,10 @@ impl ReplicaManager {
             return;
         }
 
-        // The fetchers are moved out of `self` for the loop, because `fetch_readiness` borrows all of it.
+        // The fetchers are moved out of `self` meanwhile, because `fetch_readiness` borrows all of it.
         let mut fetchers = std::mem::take(&mut self.fetchers);
-        let config = Arc::clone(&cx.config);
-        let node_id = cx.identity.node_id;
-        let epoch = cx.image.cluster.broker(node_id).map_or(BrokerEpoch::UNKNOWN, |broker| broker.epoch);
-        let identity = Identity { broker: node_id, epoch };
-
-        for (&leader, fetcher) in &mut fetchers {
-            if fetcher.deadline() > now.mono {
-                continue;
-            }
-
-            // A fetcher with a request in flight is due only if that request must be interrupted.
-            if fetcher.is_busy() {
-                interrupt_long_poll(cx, leader, fetcher);
-                continue;
-            }
-            if cx.broker_address(leader).is_none() {
-                fetcher.back_off(&config.replication, now.mono);
-                continue;
-            }
-
-            let readiness_of = |id| self.fetch_readiness(cx, id, now);
-            let Some((request, body)) =
-                fetcher.poll_request(identity, &config.replication, now.mono, readiness_of)
-            else {
-                continue;
-            };
-            let body = PeerBody::within(body, FETCH_VERSION_MIN..=FETCH_VERSION_MAX);
-            cx.send_to_broker(
-                leader,
-                PeerChannel::Fetcher,
-                body,
-                OutboundRequestKind::Fetch(leader, request),
-            );
-        }
-
-        // A fetcher without partitions would only keep a connection open.
-        fetchers.retain(|_, fetcher| !fetcher.is_empty() || fetcher.is_busy());
+        fetchers.send_requests(cx, now.mono, |cx, id| self.fetch_readiness(cx, id, now));
+        debug_assert!(self.fetchers.is_empty(), "a partition was followed while the fetchers were moved out");
         self.fetchers = fetchers;
     }
 
@@ -188,7 +127,7 @@ impl ReplicaManager {
     pub(super) fn maybe_resume_fetching(&mut self, id: PartitionId) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         if partition.resume_fetcher() {
-            self.fetchers.values_mut().for_each(|fetcher| fetcher.on_flushed(id));
+            self.fetchers.on_flushed(id);
         }
     }
 
@@ -264,14 +203,14 @@ impl ReplicaManager {
             }
         });
 
-        let Some(fetcher) = self.fetchers.get_mut(&leader) else { return };
+        let Some(fetcher) = self.fetchers.get_mut(leader) else { return };
         let fetched = fetcher.on_response(request, response, &config.replication, now.mono);
 
         // The fetch size ignores throttled replicas. Larger responses would not speed them up, and would only
         // make their traffic come in larger bursts.
         let unthrottled = fetched.iter().filter(|part| self.throttle(cx, part.id).is_none());
         let records_size = unthrottled.filter_map(|part| Some(part.data.records.as_ref()?.len())).max();
-        if let Some(fetcher) = self.fetchers.get_mut(&leader) {
+        if let Some(fetcher) = self.fetchers.get_mut(leader) {
             fetcher.adapt_size(records_size.unwrap_or(0), &config.replication, now.mono);
         }
 
@@ -283,7 +222,7 @@ impl ReplicaManager {
             }
 
             let next = self.apply_fetched(cx, id, position, &data, now);
-            if let Some(fetcher) = self.fetchers.get_mut(&leader) {
+            if let Some(fetcher) = self.fetchers.get_mut(leader) {
                 fetcher.on_processed(id, next, &config.replication, now.mono);
 
                 // While consumers wait for records that the log has but that are not known to be committed,
@@ -498,7 +437,7 @@ impl ReplicaManager {
 
         // The leader handles the requests of a connection in order, so this one would wait for a long poll.
         let leader = bounds_request.leader;
-        if let Some(fetcher) = self.fetchers.get_mut(&leader) {
+        if let Some(fetcher) = self.fetchers.get_mut(leader) {
             interrupt_long_poll(cx, leader, fetcher);
         }
         cx.send_to_broker(
@@ -518,7 +457,7 @@ impl ReplicaManager {
         now: Now,
     ) {
         let BoundsRequest { leader, partition: id, leader_epoch, leader_end } = bounds_request;
-        if !self.fetchers.get(&leader).is_some_and(|fetcher| fetcher.awaits_bounds(id, leader_epoch)) {
+        if !self.fetchers.awaits_bounds(id, leader, leader_epoch) {
             return;
         }
 
@@ -536,7 +475,7 @@ impl ReplicaManager {
             (Some(start), Some(end)) => self.handle_out_of_range(cx, id, start..end, now),
         };
 
-        if let Some(fetcher) = self.fetchers.get_mut(&leader) {
+        if let Some(fetcher) = self.fetchers.get_mut(leader) {
             fetcher.on_processed(id, next, &cx.config.replication, now.mono);
         }
     }
@@ -572,15 +511,5 @@ impl ReplicaManager {
                 if partition.has_log_job() { Next::Fetch } else { Next::Wait }
             }
         }
-    }
-
-    /// Returns the time of the next Fetch. A stopping shard sends none, and a deadline would wake it in a
-    /// busy loop.
-    pub(super) fn next_fetch(&self, cx: &ShardContext) -> Monotonic {
-        if cx.is_stopping {
-            return Monotonic::NEVER;
-        }
-        let deadlines = self.fetchers.values().map(Fetcher::deadline);
-        deadlines.min().unwrap_or(Monotonic::NEVER)
     }
 }

@@ -120,7 +120,7 @@ impl ReplicaManager {
 
             // A follower must stop fetching. As long as nothing is produced, its fetches would succeed, and
             // would keep the offline replica in the ISR.
-            self.unfollow(id);
+            self.fetchers.unfollow(id);
             self.logs.cleaner().cancel(id);
 
             self.events.push_back(ReplicaEvent::LogClosed(id));

@@ -52,7 +52,7 @@ impl ReplicaManager {
 
             // Continue the work that has waited for the log: requests, the fetcher, a move and a repair.
             self.events.push_back(ReplicaEvent::LogJobEnded(id));
-            self.fetchers.values_mut().for_each(|fetcher| fetcher.on_flushed(id));
+            self.fetchers.on_flushed(id);
             self.continue_move(cx, id, now);
             self.track_corruption(id, now.mono);
         }

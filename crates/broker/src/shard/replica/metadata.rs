@@ -223,7 +223,7 @@ impl ReplicaManager {
         if leads && is_new_epoch {
             let led_before = partition.is_leader();
             partition.become_leader(registration.leader_epoch, now.mono);
-            self.unfollow(id);
+            self.fetchers.unfollow(id);
             if led_before {
                 // Share partitions write their state with the old leader epoch.
                 self.events.push_back(ReplicaEvent::LeadershipEnded(id));
@@ -235,9 +235,9 @@ impl ReplicaManager {
         } else if is_new_epoch || resigns {
             partition.become_follower(registration.leader_epoch);
             if has_followers && registration.has_leader() {
-                self.follow(id, registration.leader, registration.leader_epoch);
+                self.fetchers.follow(id, registration.leader, registration.leader_epoch);
             } else {
-                self.unfollow(id);
+                self.fetchers.unfollow(id);
             }
         }
 
@@ -535,7 +535,7 @@ impl ReplicaManager {
         }
 
         self.logs.cleaner().cancel(id);
-        self.unfollow(id);
+        self.fetchers.unfollow(id);
         self.unconfirmed.remove(&id);
         self.flush_deadlines.cancel(&mut partition);
         self.logs.dirs_mut().adjust_replica_count(partition.log_dir(), -1);

@@ -35,8 +35,7 @@ pub(crate) struct PausedFollower {
 impl ReplicaManager {
     /// Returns `true` if the follower is still paused in its leader epoch.
     pub(crate) fn is_paused(&self, follower: &PausedFollower) -> bool {
-        let fetcher = self.fetchers.get(&follower.leader);
-        fetcher.is_some_and(|fetcher| fetcher.awaits_bounds(follower.partition, follower.leader_epoch))
+        self.fetchers.awaits_bounds(follower.partition, follower.leader, follower.leader_epoch)
     }
 
     /// Lets a paused follower fetch again: from `start` if there is one, else from its log end offset.
@@ -55,7 +54,7 @@ impl ReplicaManager {
         // follower backs off first.
         let is_restarting = start.is_some_and(|start| self.restart_log(cx, follower.partition, start, now));
         let next = if is_restarting || follower.is_optional { Next::Fetch } else { Next::Wait };
-        if let Some(fetcher) = self.fetchers.get_mut(&follower.leader) {
+        if let Some(fetcher) = self.fetchers.get_mut(follower.leader) {
             fetcher.on_processed(follower.partition, next, &cx.config.replication, now.mono);
         }
     }
