@@ -21,8 +21,9 @@ use crate::shard::log_manager::{LogEvent, LogManager, Logs};
 use checkpoints::CheckpointReports;
 use fetchers::Fetchers;
 use flush_deadlines::FlushDeadlines;
+use follower_tracker::FollowerTracker;
 use future_replicas::ReplicaMoves;
-use leader::IsrChanges;
+use isr_changes::IsrChanges;
 use open_queue::OpenQueue;
 use partition::{Partition, PartitionWaiters};
 use producer_limit::ProducerEntries;
@@ -41,7 +42,9 @@ mod fetchers;
 mod flush;
 mod flush_deadlines;
 mod follower;
+mod follower_tracker;
 pub(crate) mod future_replicas;
+mod isr_changes;
 pub(crate) mod lag;
 mod leader;
 mod log_failure;
@@ -96,6 +99,8 @@ pub(crate) struct ReplicaManager {
     events: VecDeque<ReplicaEvent>,
     /// The fetchers of the partitions that other brokers lead.
     fetchers: Fetchers,
+    /// The followers of the partitions that this shard leads.
+    followers: FollowerTracker,
     isr_changes: IsrChanges,
     /// Replicas that are moving to another log directory.
     moves: ReplicaMoves,
@@ -131,7 +136,8 @@ impl ReplicaManager {
             changed_partitions: Vec::new(),
             events: VecDeque::new(),
             fetchers: Fetchers::default(),
-            isr_changes: IsrChanges::new(),
+            followers: FollowerTracker::new(),
+            isr_changes: IsrChanges::default(),
             moves: ReplicaMoves::default(),
             repairs: BTreeMap::new(),
             surplus: SurplusReplicas::default(),
@@ -238,6 +244,7 @@ impl ReplicaManager {
         let replication = self
             .isr_changes
             .deadline()
+            .min(self.followers.deadline())
             .min(self.fetchers.deadline(cx))
             .min(moves)
             .min(self.next_repair(cx))
@@ -332,7 +339,7 @@ impl ReplicaManager {
 
         self.logs.run_removals(cx, now.mono);
 
-        if self.isr_changes.take_due_lag_check(now.mono) {
+        if self.followers.take_due_lag_check(now.mono) {
             self.start_sweep(cx, Task::Lag, now);
         }
 

@@ -252,8 +252,7 @@ impl ReplicaManager {
         }
 
         if has_followers && leads {
-            let interval = Self::lag_check_interval(cx);
-            self.isr_changes.check_lag_at(now.mono + interval);
+            self.followers.schedule_lag_check(cx, now.mono);
             self.mark_changed(id);
         }
     }

@@ -13,7 +13,9 @@ use ottla_protocol::types::{BrokerEpoch, PartitionId};
 use ottla_replication::partition::IsrChange;
 
 use super::ReplicaManager;
+use super::partition::Partition;
 use crate::shard::context::{ShardContext, millis};
+use crate::shard::log_manager::Logs;
 
 /// Minimum time between two requests with resignations. Every rejected append causes a resignation, so they
 /// would otherwise be sent without pause.
@@ -32,33 +34,31 @@ impl Resignations {
     pub fn deadline(&self) -> Monotonic {
         if self.pending.is_empty() { Monotonic::NEVER } else { self.not_before }
     }
-}
 
-impl ReplicaManager {
-    /// Gives up the leadership of a partition that cannot be written, if another replica is in sync.
-    pub(crate) fn resign(&mut self, cx: &ShardContext, id: PartitionId) {
-        if Self::isr_without_leader(cx, id).is_some() {
-            self.isr_changes.resignations.pending.insert(id);
+    /// Adds the resignation of a partition, if this broker leads it and another replica is in sync.
+    pub fn add(&mut self, cx: &ShardContext, id: PartitionId) {
+        if isr_without_leader(cx, id).is_some() {
+            self.pending.insert(id);
         }
     }
 
     /// Takes the resignations that are due, as ISR changes.
-    pub(super) fn take_resignations(
+    pub fn take_due(
         &mut self,
         cx: &ShardContext,
+        partitions: &mut Logs<Partition>,
         now: Monotonic,
     ) -> Vec<(PartitionId, IsrChange)> {
-        let resignations = &mut self.isr_changes.resignations;
-        if resignations.deadline() > now {
+        if self.deadline() > now {
             return Vec::new();
         }
-        resignations.not_before = now + INTERVAL;
+        self.not_before = now + INTERVAL;
 
         let mut changes = Vec::new();
-        for id in std::mem::take(&mut resignations.pending) {
+        for id in std::mem::take(&mut self.pending) {
             // The metadata may have changed since the resignation was requested.
-            let Some(change) = Self::isr_without_leader(cx, id) else { continue };
-            let Some(partition) = self.partitions.get_mut(&id) else { continue };
+            let Some(change) = isr_without_leader(cx, id) else { continue };
+            let Some(partition) = partitions.get_mut(&id) else { continue };
             tracing::warn!(
                 partition = partition.name(),
                 "leader resigns: its log directory is full or stalled, or its log is corrupt"
@@ -69,6 +69,13 @@ impl ReplicaManager {
             changes.push((id, change));
         }
         changes
+    }
+}
+
+impl ReplicaManager {
+    /// Gives up the leadership of a partition that cannot be written, if another replica is in sync.
+    pub(crate) fn resign(&mut self, cx: &ShardContext, id: PartitionId) {
+        self.isr_changes.resign(cx, id);
     }
 
     /// Handles [`ShardInput::LogDirStalled`](super::ShardInput::LogDirStalled).
@@ -140,25 +147,24 @@ impl ReplicaManager {
 
         self.logs.has_free_space(cx, partition.log_dir(), 0, now.mono) || cx.is_in_sync(id, local)
     }
+}
 
-    /// Returns the change that removes this broker from the ISR, or `None` unless it leads and has a
-    /// successor.
-    fn isr_without_leader(cx: &ShardContext, id: PartitionId) -> Option<IsrChange> {
-        let local = cx.identity.node_id;
-        let registration =
-            cx.image.topics.partition(id).filter(|registration| registration.leader == local)?;
+/// Returns the change that removes this broker from the ISR, or `None` unless it leads and has a
+/// successor.
+fn isr_without_leader(cx: &ShardContext, id: PartitionId) -> Option<IsrChange> {
+    let local = cx.identity.node_id;
+    let registration = cx.image.topics.partition(id).filter(|registration| registration.leader == local)?;
 
-        let others = registration.isr.iter().filter(|member| **member != local);
+    let others = registration.isr.iter().filter(|member| **member != local);
 
-        // A member that restarts leaves the ISR, which changes the partition epoch: no broker epoch is
-        // needed.
-        let isr: Vec<_> = others.map(|member| (*member, BrokerEpoch::UNKNOWN)).collect();
-        if isr.is_empty() {
-            return None;
-        }
-
-        let leader_epoch = registration.leader_epoch;
-        let partition_epoch = registration.partition_epoch;
-        Some(IsrChange { leader_epoch, partition_epoch, isr })
+    // A member that restarts leaves the ISR, which changes the partition epoch: no broker epoch is
+    // needed.
+    let isr: Vec<_> = others.map(|member| (*member, BrokerEpoch::UNKNOWN)).collect();
+    if isr.is_empty() {
+        return None;
     }
+
+    let leader_epoch = registration.leader_epoch;
+    let partition_epoch = registration.partition_epoch;
+    Some(IsrChange { leader_epoch, partition_epoch, isr })
 }

@@ -93,7 +93,7 @@ impl ReplicaManager {
         match task {
             Task::Checkpoint => self.checkpoints.begin_report(),
             Task::Producers => self.producer_entries.begin_count(),
-            Task::Disconnections => self.isr_changes.begin_disconnections(),
+            Task::Disconnections => self.followers.begin_sweep(),
             _ => {}
         }
     }
@@ -133,7 +133,13 @@ impl ReplicaManager {
                 self.logs.run_retention(cx, &mut self.partitions, now);
             }
             Task::Lag => ids.iter().for_each(|id| self.check_lag(cx, *id, now)),
-            Task::Disconnections => ids.iter().for_each(|id| self.disconnect_followers(*id, now.mono)),
+            Task::Disconnections => {
+                for id in ids {
+                    if let Some(replicas) = self.partitions.get_mut(id).and_then(Partition::replicas_mut) {
+                        self.followers.notify_leader(replicas, now.mono);
+                    }
+                }
+            }
             Task::Brokers => {
                 for id in ids {
                     if let Some(replicas) = self.partitions.get_mut(id).and_then(Partition::replicas_mut) {

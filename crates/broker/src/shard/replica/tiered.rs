@@ -174,8 +174,7 @@ impl ReplicaManager {
             // The log may never have been opened, and a leader must watch its followers again.
             partition.restore_leadership(now.mono);
             self.open_queue.push(id);
-            let interval = Self::lag_check_interval(cx);
-            self.isr_changes.check_lag_at(now.mono + interval);
+            self.followers.schedule_lag_check(cx, now.mono);
         }
 
         // The controller replaces a leader that is offline, or learns the replica's real directory again.
