@@ -33,6 +33,7 @@ use shutdown::Shutdown;
 use surplus::SurplusReplicas;
 use sweeps::{Sweep, Task};
 use tiered::PausedFollower;
+use trash::{SpaceCheck, Trash};
 
 mod checkpoints;
 mod configs;
@@ -108,7 +109,10 @@ pub(crate) struct ReplicaManager {
     repairs: BTreeMap<PartitionId, Repair>,
     /// Removed replicas that may be the last intact copies.
     surplus: SurplusReplicas,
-    trash: trash::Trash,
+    /// The replicas of deleted topics that can be restored.
+    trash: Trash,
+    /// The checks that erase topics from the trash when a disk fills.
+    trash_space: SpaceCheck,
     scrubber: Scrubber,
     producer_entries: ProducerEntries,
     /// The logs that are yet to be opened in the background.
@@ -141,7 +145,8 @@ impl ReplicaManager {
             moves: ReplicaMoves::default(),
             repairs: BTreeMap::new(),
             surplus: SurplusReplicas::default(),
-            trash: trash::Trash::default(),
+            trash: Trash::default(),
+            trash_space: SpaceCheck::default(),
             scrubber: Scrubber::new(&cx.config, now.mono),
             producer_entries: ProducerEntries::new(&cx.budgets),
             open_queue: OpenQueue::default(),
@@ -249,8 +254,12 @@ impl ReplicaManager {
             .min(moves)
             .min(self.next_repair(cx))
             .min(self.surplus.deadline(cx));
-        let background =
-            self.logs.next_deadline().min(self.scrubber.deadline(cx)).min(self.next_trash_deadline(cx));
+        let background = self
+            .logs
+            .next_deadline()
+            .min(self.scrubber.deadline(cx))
+            .min(self.trash.deadline(cx))
+            .min(self.trash_space.deadline(cx));
 
         replication.min(self.checkpoints.deadline()).min(self.flush_deadlines.earliest()).min(background)
     }

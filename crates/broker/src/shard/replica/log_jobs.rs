@@ -38,7 +38,7 @@ impl ReplicaManager {
         self.open_queue.on_job_ended(id);
 
         // The result is dropped if the log has been deleted or taken offline since the job began.
-        if self.is_job_of_trash(id, &done) {
+        if self.trash.owns_job(id, &done) {
             self.on_trash_job_done(cx, id, done, now);
         } else if self.partitions.get_mut(&id).is_some_and(|partition| partition.end_log_job(&done.fence)) {
             self.apply_log_outcome(cx, id, done.outcome, now);

@@ -47,12 +47,12 @@ impl ReplicaManager {
         self.logs.dirs_mut().cordon(&cx.config.node.cordoned_log_dirs);
 
         // The trash is loaded first, because the replicas of a restored topic take their directories from it.
-        self.load_trash(cx);
+        self.trash.load(cx, &mut self.logs);
         for topic in image.topics.iter() {
             self.apply_partitions(cx, topic, topic.partitions.keys(), MetadataSource::Image, now);
         }
-        self.discard_unused_trash(cx);
-        self.start_mark_jobs(cx, now);
+        self.trash.discard_unused(cx);
+        self.trash.start_mark_jobs(cx, self.logs.dirs(), now);
 
         // The checks must begin before any log is opened, which each of the next three steps may do.
         self.begin_log_checks();
@@ -75,7 +75,7 @@ impl ReplicaManager {
         for topic in changes.deleted_topics.values() {
             self.drop_topic(cx, topic, source, now);
         }
-        self.erase_from_trash(cx, changes, source, now);
+        self.trash.erase_topics(cx, &mut self.logs, changes, source, now);
 
         self.apply_configs(cx, changes, now);
 
@@ -91,7 +91,7 @@ impl ReplicaManager {
                 self.release_lost_replicas(cx, ids, now);
             }
         }
-        self.start_mark_jobs(cx, now);
+        self.trash.start_mark_jobs(cx, self.logs.dirs(), now);
 
         if !changes.brokers.is_empty() {
             self.start_sweep(cx, Task::Brokers, now);
@@ -157,7 +157,7 @@ impl ReplicaManager {
                 self.drop_partition(cx, id, deletion, now);
 
                 // The same records may have restored the topic, and then have moved the replica away.
-                self.erase_replica_from_trash(cx, id, deletion, now);
+                self.trash.erase_replica(cx, &mut self.logs, id, deletion, now);
                 continue;
             }
 
@@ -176,7 +176,7 @@ impl ReplicaManager {
 
                 if let Some(epoch) = cx.image.trash.restored_epoch_of(id) {
                     let is_missing = matches!(partition.log_state(), LogState::Closed { is_new: true, .. });
-                    partition.set_restored(Restored { epoch, is_missing }, self.job_from_trash(id));
+                    partition.set_restored(Restored { epoch, is_missing }, self.trash.job_of(id));
                 }
                 if partition.lacks_remote_storage() {
                     report_missing_remote_storage(&partition);
@@ -358,7 +358,11 @@ impl ReplicaManager {
         topic_config: &Arc<EffectiveTopicConfig>,
         now: Now,
     ) -> Option<Partition> {
-        let Taken { replica, is_renamed } = self.take_from_trash(cx, &topic.name, id)?;
+        let Taken { replica, is_renamed, error } = self.trash.take(cx, self.logs.dirs(), &topic.name, id)?;
+        if let Some(error) = error {
+            self.fail_log_dir(cx, replica.log_dir, &error);
+        }
+
         let checkpoints = replica.checkpoints;
         let state = if is_renamed {
             let partition_dir = self.logs.dirs().partition_dir(replica.log_dir, &topic.name, id.partition);

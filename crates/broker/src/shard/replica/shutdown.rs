@@ -106,7 +106,7 @@ impl ReplicaManager {
     /// Ends the background work, and closes every log.
     pub(crate) fn stop(&mut self, cx: &mut ShardContext, now: Now) {
         self.logs.stop_cleaning(cx, &mut self.partitions, now);
-        self.start_mark_jobs(cx, now);
+        self.trash.start_mark_jobs(cx, self.logs.dirs(), now);
         self.shutdown.await_log_jobs(&self.partitions);
         self.maybe_close_logs(cx);
     }
@@ -152,7 +152,7 @@ impl ReplicaManager {
         let is_busy = !self.shutdown.has_closed_logs()
             || self.logs.is_busy()
             || self.moves.is_running()
-            || self.is_marking_trash()
+            || self.trash.is_marking(self.logs.dirs())
             || self.partitions.values().any(Partition::is_flushing);
         if is_busy {
             return None;
@@ -160,7 +160,8 @@ impl ReplicaManager {
 
         // A clean stop removes the journal, which may still have the only durable copy of batches in the
         // trash.
-        let of_trash = if self.has_unmarked_trash() { StopOutcome::Unrecovered } else { StopOutcome::Clean };
+        let has_unmarked_trash = self.trash.has_unmarked(self.logs.dirs());
+        let of_trash = if has_unmarked_trash { StopOutcome::Unrecovered } else { StopOutcome::Clean };
         Some(self.shutdown.outcome().max(of_trash))
     }
 }

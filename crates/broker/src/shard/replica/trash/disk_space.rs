@@ -17,6 +17,7 @@ use ottla_storage::trash::TrashSizes;
 use crate::request::ShardId;
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
+use crate::shard::log_manager::dirs::LogDirs;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::rpc::ShardEffect;
 use crate::shard::rpc::outbound::OutboundRequestKind;
@@ -30,8 +31,11 @@ const REMOVAL_TIME: Duration = Duration::from_secs(5);
 const PURGES_MAX: usize = 1_000;
 
 /// The schedule of the checks.
+///
+/// Invariant: no check begins while a measurement of the previous one is in flight.
 #[derive(Default)]
-pub(super) struct SpaceCheck {
+pub(crate) struct SpaceCheck {
+    /// The earliest time of the next check.
     next_check: Monotonic,
     /// Number of measurements in flight.
     jobs_in_flight: usize,
@@ -39,25 +43,23 @@ pub(super) struct SpaceCheck {
 
 impl SpaceCheck {
     /// Returns the time of the next check. Only the first shard checks, and only while the trash has entries.
-    pub(super) fn deadline(&self, cx: &ShardContext) -> Monotonic {
+    pub fn deadline(&self, cx: &ShardContext) -> Monotonic {
         if cx.id != ShardId(0) || cx.is_stopping || cx.image.trash.is_empty() || self.jobs_in_flight > 0 {
             return Monotonic::NEVER;
         }
         self.next_check
     }
-}
 
-impl ReplicaManager {
     /// Starts to measure the trash of each log directory that is short of space, if a check is due.
-    pub(super) fn check_space_of_trash(&mut self, cx: &mut ShardContext, now: Now) {
-        if self.trash.space_check.deadline(cx) > now.mono {
+    pub fn tick(&mut self, cx: &mut ShardContext, dirs: &LogDirs, now: Now) {
+        if self.deadline(cx) > now.mono {
             return;
         }
-        self.trash.space_check.next_check = now.mono + CHECK_INTERVAL;
+        self.next_check = now.mono + CHECK_INTERVAL;
 
-        for (dir_index, dir) in self.logs.dirs().iter().enumerate() {
-            if self.short_space(cx, dir_index).is_some() {
-                self.trash.space_check.jobs_in_flight += 1;
+        for (dir_index, dir) in dirs.iter().enumerate() {
+            if short_space(cx, dirs, dir_index).is_some() {
+                self.jobs_in_flight += 1;
                 let disk = Arc::clone(&cx.disk);
                 cx.rpc.push(ShardEffect::Run(Job::MeasureTrash { disk, dir_index, path: dir.path.clone() }));
             }
@@ -65,15 +67,17 @@ impl ReplicaManager {
     }
 
     /// Handles the sizes in bytes of the directories in the trash of a log directory.
-    pub(crate) fn on_trash_measured(
+    fn on_measured(
         &mut self,
         cx: &mut ShardContext,
+        dirs: &LogDirs,
         dir_index: usize,
         result: Result<TrashSizes, StorageError>,
         now: Now,
     ) {
-        self.trash.space_check.jobs_in_flight -= 1;
-        self.trash.space_check.next_check = now.mono + REMOVAL_TIME;
+        debug_assert!(self.jobs_in_flight > 0, "no measurement is in flight");
+        self.jobs_in_flight -= 1;
+        self.next_check = now.mono + REMOVAL_TIME;
         let measured = match result {
             Ok(measured) => measured,
             Err(error) => return tracing::warn!(%error, "failed to measure the trash; will retry"),
@@ -91,7 +95,7 @@ impl ReplicaManager {
         let trash_size = occupants.iter().map(|occupant| occupant.size).sum();
 
         // Space may have been freed during the measurement.
-        let Some(space) = self.short_space(cx, dir_index) else { return };
+        let Some(space) = short_space(cx, dirs, dir_index) else { return };
 
         // Removing what an earlier check has erased can take minutes. Its space must not be demanded again.
         let usable = space.usable + measured.erased_size;
@@ -107,7 +111,7 @@ impl ReplicaManager {
         }
 
         tracing::warn!(
-            path = %self.logs.dirs().get(dir_index).path.display(),
+            path = %dirs.get(dir_index).path.display(),
             topics = evicted.len(),
             "disk is nearly full; erasing topics from the trash"
         );
@@ -123,18 +127,31 @@ impl ReplicaManager {
         };
         cx.rpc.send_to_controller(&request, OutboundRequestKind::PurgeTrash);
     }
+}
 
-    /// Returns the space of a log directory if that is short, and otherwise `None`.
-    fn short_space(&self, cx: &ShardContext, dir_index: usize) -> Option<DiskSpace> {
-        // Even `statvfs` could hang on such a disk.
-        let dir = self.logs.dirs().get(dir_index);
-        if dir.is_offline || dir.is_stalled {
-            return None;
-        }
-
-        let space = self.logs.dirs().space(&cx.disk, dir_index).ok()?;
-        disk_space::is_short_for_trash(reserve(cx, space), space.total, space.usable).then_some(space)
+impl ReplicaManager {
+    /// Handles the sizes in bytes of the directories in the trash of a log directory.
+    pub(crate) fn on_trash_measured(
+        &mut self,
+        cx: &mut ShardContext,
+        dir_index: usize,
+        result: Result<TrashSizes, StorageError>,
+        now: Now,
+    ) {
+        self.trash_space.on_measured(cx, self.logs.dirs(), dir_index, result, now);
     }
+}
+
+/// Returns the space of a log directory if that is short, and otherwise `None`.
+fn short_space(cx: &ShardContext, dirs: &LogDirs, dir_index: usize) -> Option<DiskSpace> {
+    // Even `statvfs` could hang on such a disk.
+    let dir = dirs.get(dir_index);
+    if dir.is_offline || dir.is_stalled {
+        return None;
+    }
+
+    let space = dirs.space(&cx.disk, dir_index).ok()?;
+    disk_space::is_short_for_trash(reserve(cx, space), space.total, space.usable).then_some(space)
 }
 
 /// Returns the number of bytes that the broker keeps free on a disk of this size.
