@@ -35,7 +35,8 @@ use crate::message::NodeMessage;
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
 use crate::shard::job::replica_copy::{self, Copied, CopyError, CopyLog, CopyTask, REST_BYTES, Step};
-use crate::shard::log_manager::dirs::{self, FoundReplica};
+use crate::shard::log_manager::LogManager;
+use crate::shard::log_manager::dirs::{self, FoundReplica, LogDirs};
 use crate::shard::rpc::ShardEffect;
 
 /// Maximum number of bytes that a step copies, unless a single batch is larger. That is some milliseconds of
@@ -68,7 +69,7 @@ struct ReplicaMove {
     /// The number that identifies the move in the results of its jobs. A partition may be moved several
     /// times.
     number: u64,
-    /// The target log directory, by index in [`dirs::LogDirs`].
+    /// The target log directory, by index in [`LogDirs`].
     log_dir: usize,
     /// The partition directory of the copy.
     partition_dir: PathBuf,
@@ -195,6 +196,48 @@ impl ReplicaMoves {
         let copies = self.moves.iter().filter(move |(_, dir_move)| is_copying(dir_move));
         copies.map(|(id, dir_move)| (*id, dir_move.log_dir, dir_move.state))
     }
+
+    /// Takes the logs of moves that neither serve requests nor are used by a job, each with the index of its
+    /// log directory.
+    pub(super) fn take_logs(&mut self, dirs: &LogDirs) -> Vec<(usize, Log)> {
+        let mut logs = Vec::new();
+        for dir_move in self.moves.values_mut() {
+            if let Some(CopyLog::Open(copy)) = dir_move.copy.take() {
+                logs.push((dir_move.log_dir, *copy));
+            }
+
+            // The move no longer has an original to retire. The next start finds both logs, and resumes it.
+            if let Phase::Retiring(original, _) = std::mem::replace(&mut dir_move.phase, Phase::Renaming) {
+                let from = dirs.iter().position(|dir| original.dir().starts_with(&dir.path));
+                logs.push((from.unwrap_or(dir_move.log_dir), *original));
+            }
+        }
+        logs
+    }
+
+    /// Keeps a move from taking a step before `until`.
+    fn pause(&mut self, id: PartitionId, until: Monotonic) {
+        if let Some(dir_move) = self.moves.get_mut(&id) {
+            dir_move.wake_at = until;
+            dir_move.is_paused = true;
+        }
+    }
+
+    /// Requests that the controller assign the replica to the copy's directory.
+    fn request_assignment(&mut self, cx: &mut ShardContext, dirs: &LogDirs, id: PartitionId, now: Now) {
+        let Some(dir_move) = self.moves.get_mut(&id) else { return };
+        dir_move.phase = Phase::Assigning(now.mono + LONG_PAUSE);
+        let replicas = vec![(id, dirs.get(dir_move.log_dir).directory_id)];
+        cx.rpc.push(ShardEffect::ToNode(NodeMessage::ReplicasPlaced { replicas }));
+    }
+
+    /// Returns `true` if the metadata assigns the replica to the copy's directory, or predates directory ids.
+    fn is_assigned_to_copy(&self, cx: &ShardContext, dirs: &LogDirs, id: PartitionId) -> bool {
+        let Some(dir_move) = self.moves.get(&id) else { return false };
+        let registration = cx.image.topics.partition(id);
+        let assigned = registration.and_then(|registration| registration.directory(cx.identity.node_id));
+        assigned.is_none_or(|directory| directory == dirs.get(dir_move.log_dir).directory_id)
+    }
 }
 
 impl ReplicaManager {
@@ -232,35 +275,9 @@ impl ReplicaManager {
         let name = ReplicaDirName::suffixed(name, ReplicaDirKind::Future, unique_id);
         let partition_dir = self.logs.dirs().get(log_dir).path.join(name.as_str());
         let config = Arc::clone(&partition.topic_config().log);
-        let open = Self::copy_context(cx, id, None, now);
+        let open = copy_context(cx, id, None, now);
         self.begin_move(id, log_dir, partition_dir.clone(), CopyLog::Closed { partition_dir, open, config });
         self.continue_move(cx, id, now);
-    }
-
-    /// Returns the arguments for opening a copy. `found` has its checkpoints, if it was found at startup.
-    fn copy_context(
-        cx: &mut ShardContext,
-        id: PartitionId,
-        found: Option<&FoundReplica>,
-        now: Now,
-    ) -> OpenContext {
-        OpenContext {
-            topic_id: dirs::known_topic_id(id.topic_id),
-            recovery_point: found.map_or(Offset::ZERO, |found| found.recovery_point),
-            former_end: None,
-            log_start_offset: found.map_or(Offset::ZERO, |found| found.log_start_offset),
-            // The copy's segments are contiguous, whatever offset gaps the original has.
-            was_compacted: found.is_some_and(|found| found.cleaned_up_to.is_some()),
-            // A clean shutdown proves nothing here: the copy may have stayed closed and unrecovered after a
-            // crash.
-            had_clean_shutdown: false,
-            may_have_lost_writes: true,
-            leader_epoch_max: None,
-            on_corruption: OnCorruption::Fail,
-            journaled: None,
-            now,
-            seed: cx.random.next_u64(),
-        }
     }
 
     /// Records a new move of a replica to the log directory at `log_dir`. The caller starts its first step.
@@ -383,7 +400,7 @@ impl ReplicaManager {
             }
 
             // A corrupt copy may be erased only if the metadata shows that it has not taken over.
-            let context = Self::copy_context(cx, id, Some(&found.replica), now);
+            let context = copy_context(cx, id, Some(&found.replica), now);
             let config = Arc::clone(&config);
             let opened = if is_assigned_to_source {
                 replica_copy::open_or_recreate(&cx.disk, &found.partition_dir, config, &context)
@@ -420,7 +437,7 @@ impl ReplicaManager {
 
         // The job of a canceled move could still create its copy beside this one.
         if self.moves.abandoned.values().any(|dir| replica_copy::are_siblings(dir, &dir_move.partition_dir)) {
-            return self.pause_move(id, now.mono + PAUSE);
+            return self.moves.pause(id, now.mono + PAUSE);
         }
 
         dir_move.is_paused = false;
@@ -464,7 +481,7 @@ impl ReplicaManager {
             && self.moves.moves.get(&id).is_some_and(|dir_move| matches!(dir_move.phase, Phase::Copying))
             && self.moves.moves.values().any(|dir_move| dir_move.is_running)
         {
-            return self.pause_move(id, now.mono + PAUSE);
+            return self.moves.pause(id, now.mono + PAUSE);
         }
 
         let next = match self.next_step(cx, id, now) {
@@ -484,7 +501,7 @@ impl ReplicaManager {
         match next {
             Next::Run(step) => self.run_copy(cx, id, step, now),
             Next::RequestAssignment => {
-                self.request_assignment(cx, id, now);
+                self.moves.request_assignment(cx, self.logs.dirs(), id, now);
                 self.continue_copying(cx, id, now);
             }
             Next::TakeOver => self.take_over(cx, id, now),
@@ -496,26 +513,10 @@ impl ReplicaManager {
         }
     }
 
-    /// Requests that the controller assign the replica to the copy's directory.
-    fn request_assignment(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
-        let Some(dir_move) = self.moves.moves.get_mut(&id) else { return };
-        dir_move.phase = Phase::Assigning(now.mono + LONG_PAUSE);
-        let replicas = vec![(id, self.logs.dirs().get(dir_move.log_dir).directory_id)];
-        cx.rpc.push(ShardEffect::ToNode(NodeMessage::ReplicasPlaced { replicas }));
-    }
-
-    /// Returns `true` if the metadata assigns the replica to the copy's directory, or predates directory ids.
-    fn is_assigned_to_copy(&self, cx: &ShardContext, id: PartitionId) -> bool {
-        let Some(dir_move) = self.moves.moves.get(&id) else { return false };
-        let registration = cx.image.topics.partition(id);
-        let assigned = registration.and_then(|registration| registration.directory(cx.identity.node_id));
-        assigned.is_none_or(|directory| directory == self.logs.dirs().get(dir_move.log_dir).directory_id)
-    }
-
     /// Compares a copy with its original, and returns the next action. Enters [`Phase::Closing`] when the
     /// copy has almost caught up.
     fn next_step(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) -> Result<Next, ReadError> {
-        let is_assigned = self.is_assigned_to_copy(cx, id);
+        let is_assigned = self.moves.is_assigned_to_copy(cx, self.logs.dirs(), id);
         let (Some(dir_move), Some(partition)) = (self.moves.moves.get_mut(&id), self.partitions.get_mut(&id))
         else {
             return Ok(Next::Wait(Monotonic::NEVER));
@@ -610,7 +611,7 @@ impl ReplicaManager {
             && step.region.is_some()
             && is_far
         {
-            return self.pause_move(id, free_at);
+            return self.moves.pause(id, free_at);
         }
 
         let size = step.region.as_ref().map_or(0, |region| region.size as usize);
@@ -707,7 +708,7 @@ impl ReplicaManager {
         let open = OpenContext {
             recovery_point: state.recovery_point,
             log_start_offset: state.log_start_offset,
-            ..Self::copy_context(cx, id, None, now)
+            ..copy_context(cx, id, None, now)
         };
         let (Some(dir_move), Some(partition)) = (self.moves.moves.get_mut(&id), self.partitions.get(&id))
         else {
@@ -729,8 +730,8 @@ impl ReplicaManager {
     /// Pauses a move that cannot make progress, and returns it to [`Phase::Copying`], so that
     /// acknowledgements no longer wait for its copy.
     fn suspend_move(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
-        self.pause_move(id, now.mono + LONG_PAUSE);
-        let is_assigned = self.is_assigned_to_copy(cx, id);
+        self.moves.pause(id, now.mono + LONG_PAUSE);
+        let is_assigned = self.moves.is_assigned_to_copy(cx, self.logs.dirs(), id);
         let (Some(dir_move), Some(partition)) = (self.moves.moves.get_mut(&id), self.partitions.get_mut(&id))
         else {
             return;
@@ -761,14 +762,6 @@ impl ReplicaManager {
             .filter(|(_, dir_move)| dir_move.log_dir == dir_index && is_awaited(dir_move));
         for id in awaited.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.suspend_move(cx, id, now);
-        }
-    }
-
-    /// Keeps a move from taking a step before `until`.
-    fn pause_move(&mut self, id: PartitionId, until: Monotonic) {
-        if let Some(dir_move) = self.moves.moves.get_mut(&id) {
-            dir_move.wake_at = until;
-            dir_move.is_paused = true;
         }
     }
 
@@ -838,7 +831,7 @@ impl ReplicaManager {
             // directory with the replica's name, the next start would fail.
             Err(error) if error.is_transient() => {
                 tracing::warn!(partition = name, %error, "failed to delete the source directory of a move; retrying");
-                return self.pause_move(id, now.mono + LONG_PAUSE);
+                return self.moves.pause(id, now.mono + LONG_PAUSE);
             }
             // The original's log directory has failed. The replica has just left that directory, so the move
             // continues without the deletion.
@@ -904,7 +897,7 @@ impl ReplicaManager {
                 self.report_changed_checkpoints(cx, Some(id));
             }
             Err(error) => {
-                self.pause_move(id, now.mono + LONG_PAUSE);
+                self.moves.pause(id, now.mono + LONG_PAUSE);
                 self.fail_log_dir(cx, dir_index, &error);
             }
         }
@@ -925,7 +918,9 @@ impl ReplicaManager {
         // In the last two phases the copy is the partition's log, and stays. Before that it is removed, but
         // only once no job writes to it.
         let partition_dir = match dir_move.phase {
-            Phase::Retiring(original, _) => return self.remove_original(cx, &original, deletion, now),
+            Phase::Retiring(original, _) => {
+                return remove_original(cx, &mut self.logs, &original, deletion, now);
+            }
             Phase::Renaming => return,
             _ if dir_move.is_running => {
                 self.moves.abandoned.insert(dir_move.number, dir_move.partition_dir);
@@ -934,30 +929,6 @@ impl ReplicaManager {
             _ => dir_move.partition_dir,
         };
         self.logs.remove_later(Unlink::future_dir(partition_dir), now.mono);
-    }
-
-    /// Removes the source log of a move. It still has the replica's name, which a new topic may need at once,
-    /// so it is renamed here and only then removed in the background.
-    fn remove_original(
-        &mut self,
-        cx: &mut ShardContext,
-        original: &Log,
-        deletion: Option<CommittedDeletion>,
-        now: Now,
-    ) {
-        let unique_id = cx.random.uuid();
-        let removed = match deletion {
-            Some(proof) => original.delete(proof, unique_id),
-            None => original.mark_stray(unique_id).map(|path| {
-                report_stray(&path, &"it is the source of an interrupted move");
-                Unlink::default()
-            }),
-        };
-
-        match removed {
-            Ok(unlink) => self.logs.remove_later(unlink, now.mono),
-            Err(error) => tracing::error!(%error, "failed to delete the source directory of a move"),
-        }
     }
 
     /// Removes and returns the state of a move. Acknowledgements no longer wait for its copy.
@@ -1013,26 +984,58 @@ impl ReplicaManager {
         }
     }
 
-    /// Takes the logs of moves that neither serve requests nor are used by a job, each with the index of its
-    /// log directory.
-    pub(super) fn take_moving_logs(&mut self) -> Vec<(usize, Log)> {
-        let mut logs = Vec::new();
-        for dir_move in self.moves.moves.values_mut() {
-            if let Some(CopyLog::Open(copy)) = dir_move.copy.take() {
-                logs.push((dir_move.log_dir, *copy));
-            }
-
-            // The move no longer has an original to retire. The next start finds both logs, and resumes it.
-            if let Phase::Retiring(original, _) = std::mem::replace(&mut dir_move.phase, Phase::Renaming) {
-                let from = self.logs.dirs().iter().position(|dir| original.dir().starts_with(&dir.path));
-                logs.push((from.unwrap_or(dir_move.log_dir), *original));
-            }
-        }
-        logs
-    }
-
     /// Returns the name of a partition for a log message, or its id if the shard no longer has it.
     pub(super) fn name_of(&self, id: PartitionId) -> String {
         self.partitions.get(&id).map_or_else(|| id.to_string(), |partition| partition.name())
+    }
+}
+
+/// Returns the arguments for opening a copy. `found` has its checkpoints, if it was found at startup.
+fn copy_context(
+    cx: &mut ShardContext,
+    id: PartitionId,
+    found: Option<&FoundReplica>,
+    now: Now,
+) -> OpenContext {
+    OpenContext {
+        topic_id: dirs::known_topic_id(id.topic_id),
+        recovery_point: found.map_or(Offset::ZERO, |found| found.recovery_point),
+        former_end: None,
+        log_start_offset: found.map_or(Offset::ZERO, |found| found.log_start_offset),
+        // The copy's segments are contiguous, whatever offset gaps the original has.
+        was_compacted: found.is_some_and(|found| found.cleaned_up_to.is_some()),
+        // A clean shutdown proves nothing here: the copy may have stayed closed and unrecovered after a
+        // crash.
+        had_clean_shutdown: false,
+        may_have_lost_writes: true,
+        leader_epoch_max: None,
+        on_corruption: OnCorruption::Fail,
+        journaled: None,
+        now,
+        seed: cx.random.next_u64(),
+    }
+}
+
+/// Removes the source log of a move. It still has the replica's name, which a new topic may need at once,
+/// so it is renamed here and only then removed in the background.
+fn remove_original(
+    cx: &mut ShardContext,
+    logs: &mut LogManager,
+    original: &Log,
+    deletion: Option<CommittedDeletion>,
+    now: Now,
+) {
+    let unique_id = cx.random.uuid();
+    let removed = match deletion {
+        Some(proof) => original.delete(proof, unique_id),
+        None => original.mark_stray(unique_id).map(|path| {
+            report_stray(&path, &"it is the source of an interrupted move");
+            Unlink::default()
+        }),
+    };
+
+    match removed {
+        Ok(unlink) => logs.remove_later(unlink, now.mono),
+        Err(error) => tracing::error!(%error, "failed to delete the source directory of a move"),
     }
 }

@@ -132,7 +132,7 @@ impl ReplicaManager {
 
     /// Closes the logs of moves that no job is using. The next start resumes those moves.
     pub(super) fn close_moving_logs(&mut self, cx: &mut ShardContext) {
-        for (dir_index, log) in self.take_moving_logs() {
+        for (dir_index, log) in self.moves.take_logs(self.logs.dirs()) {
             self.logs.close_logs(cx, dir_index, vec![log]);
         }
     }
