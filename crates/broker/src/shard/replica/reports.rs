@@ -76,7 +76,7 @@ impl ReplicaManager {
     }
 
     /// Reports that these replicas are in the failing directory at `dir_index`: those that the metadata
-    /// assigns to another directory, and those that are moving, whose assignment to the target may be in flight.
+    /// assigns to another directory, and moving ones, whose assignment to the target may be in flight.
     pub(super) fn report_lost_replicas(&mut self, cx: &mut ShardContext, dir_index: usize) {
         let directory = self.logs.dirs().get(dir_index).directory_id;
         let mut replicas = Vec::new();
