@@ -9,8 +9,19 @@ use serde_json::{Map, Value};
 
 use crate::schema::SchemaType;
 
-/// The metadata and the rule set.
-pub(crate) type Attributes = [Option<Box<Value>>; 2];
+/// The metadata and the rule set of a schema.
+#[derive(Default)]
+pub(crate) struct Attributes {
+    pub metadata: Option<Box<Value>>,
+    pub rule_set: Option<Box<Value>>,
+}
+
+impl Attributes {
+    /// Returns those that are present, with the metadata first.
+    pub fn values(&self) -> impl Iterator<Item = &Value> {
+        [self.metadata.as_deref(), self.rule_set.as_deref()].into_iter().flatten()
+    }
+}
 
 /// The property of the metadata that repeats the number of its version.
 pub(crate) const VERSION_PROPERTY: &str = "confluent:version";
@@ -53,6 +64,7 @@ pub(crate) fn check(attribute: &Value) -> Result<(), String> {
     let is_list = |value: &Value| value.as_array().is_some_and(|list| list.iter().all(Value::is_string));
     let is_map = |value: &Value| value.as_object().is_some_and(|map| map.values().all(Value::is_string));
 
+    // Clients parse these fields into fixed types.
     for (key, value) in attribute.as_object().into_iter().flatten() {
         let is_valid = match key.as_str() {
             "properties" => is_map(value),
@@ -66,6 +78,7 @@ pub(crate) fn check(attribute: &Value) -> Result<(), String> {
         }
     }
 
+    // A client runs a rule only in the modes that belong to its list.
     for list in RULE_LISTS {
         let modes = match list {
             MIGRATION_RULES => ["UPGRADE", "DOWNGRADE", "UPDOWN"],
@@ -93,7 +106,8 @@ pub(crate) fn check(attribute: &Value) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns the one form of all spellings of an attribute. Each client omits other defaults and empty fields.
+/// Returns the one form that all spellings of an attribute share. Clients differ in which defaults and empty
+/// fields they omit: for example, a rule without a `kind` equals one with the kind TRANSFORM.
 pub(crate) fn canonical(attribute: &Value) -> Value {
     let mut fields = canonical_fields(attribute);
     for list in RULE_LISTS {
@@ -122,6 +136,7 @@ pub(crate) fn is_equivalent(one: Option<&Value>, other: Option<&Value>) -> bool 
 /// Returns the canonical union of two attributes. `over` replaces the properties, the tags of a path and the
 /// rules that it names.
 pub(crate) fn merge(base: &Value, over: &Value) -> Value {
+    // A rule is identified by its name, and a string in a list by itself.
     let name = |item: &Value| item.get("name").unwrap_or(item).to_string();
 
     let mut fields = canonical_fields(base);
@@ -171,7 +186,8 @@ fn add_texts(value: &Value, hash: &mut Md5) {
     }
 }
 
-/// Returns the fields of an attribute or a rule that are not empty, with sorted sets and maps of strings.
+/// Returns the fields of an attribute or a rule that are not empty. Sets are sorted, and the numbers and
+/// booleans in a map become strings.
 fn canonical_fields(object: &Value) -> Map<String, Value> {
     let mut fields = object.as_object().cloned().unwrap_or_default();
     fields.retain(|_, value| match value {

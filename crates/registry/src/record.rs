@@ -35,7 +35,7 @@ const RECOVERIES_PREFIX: &str = "__ottla.recoveries.";
 /// A record to append.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// The key.
+    /// The key, as JSON. It names the type of the record and its subject.
     pub key: Bytes,
     /// The value, or `None` for a tombstone.
     pub value: Option<Bytes>,
@@ -50,7 +50,7 @@ pub struct Reference {
     pub name: String,
     /// The subject, by default in the context of the referring schema.
     pub subject: String,
-    /// The version.
+    /// The number of the version within its subject.
     pub version: i32,
 }
 
@@ -62,6 +62,7 @@ pub(crate) struct Schema {
     pub references: Vec<Reference>,
     pub metadata: Option<Box<Value>>,
     pub rule_set: Option<Box<Value>>,
+    /// The MD5 hash of the text, the references and the attributes, unless the record has stored another.
     pub guid: Guid,
     /// The SHA-256 hash of its comparable text, or `None` if it does not parse. It is computed on demand.
     pub fingerprint: OnceLock<Option<[u8; 32]>>,
@@ -78,18 +79,21 @@ impl Schema {
         schema_type: SchemaType,
         text: Arc<str>,
         references: Vec<Reference>,
-        [metadata, rule_set]: Attributes,
+        attributes: Attributes,
     ) -> Self {
+        // The GUID must be the one that Confluent's registry computes, because records can name it.
         let mut hash = Md5::new_with_prefix(&*text);
         for Reference { name, subject, version } in &references {
-            [name.as_bytes(), subject.as_bytes(), &version.to_be_bytes()]
-                .iter()
-                .for_each(|it| hash.update(it));
+            hash.update(name);
+            hash.update(subject);
+            hash.update(version.to_be_bytes());
         }
-        for value in [&metadata, &rule_set].into_iter().flatten() {
+        for value in attributes.values() {
             attributes::add_to_guid(value, &mut hash);
         }
         let guid = Guid(hash.finalize().into());
+
+        let Attributes { metadata, rule_set } = attributes;
         Self {
             schema_type,
             text,
@@ -113,6 +117,11 @@ impl Schema {
             && attributes::is_equivalent(self.rule_set.as_deref(), other.rule_set.as_deref())
     }
 
+    /// Returns a copy of the metadata and the rule set.
+    pub fn attributes(&self) -> Attributes {
+        Attributes { metadata: self.metadata.clone(), rule_set: self.rule_set.clone() }
+    }
+
     pub const fn has_attributes(&self) -> bool {
         self.metadata.is_some() || self.rule_set.is_some()
     }
@@ -128,14 +137,22 @@ impl Schema {
 
     /// Returns the fields that records and responses share. Empty ones are omitted.
     pub fn fields(&self) -> Map<String, Value> {
-        let fields = [
-            ("schemaType", Some(json!(self.schema_type)).filter(|_| self.schema_type != SchemaType::Avro)),
-            ("references", Some(json!(self.references)).filter(|_| !self.references.is_empty())),
-            ("metadata", self.metadata.as_deref().cloned()),
-            ("ruleSet", self.rule_set.as_deref().cloned()),
-            ("schema", Some((*self.text).into())),
-        ];
-        fields.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+        let mut fields = Map::new();
+        if self.schema_type != SchemaType::Avro {
+            fields.insert("schemaType".to_owned(), json!(self.schema_type));
+        }
+        if !self.references.is_empty() {
+            fields.insert("references".to_owned(), json!(self.references));
+        }
+        if let Some(metadata) = self.metadata.as_deref() {
+            fields.insert("metadata".to_owned(), metadata.clone());
+        }
+        if let Some(rule_set) = self.rule_set.as_deref() {
+            fields.insert("ruleSet".to_owned(), rule_set.clone());
+        }
+
+        fields.insert("schema".to_owned(), (*self.text).into());
+        fields
     }
 }
 
@@ -191,7 +208,7 @@ const _: fn(&Key) -> StateKind = |key| match key {
 };
 
 impl Key {
-    /// Returns `None` for a type that has no effect here.
+    /// Parses the key of a record. Returns `None` for a type that has no effect here.
     pub fn parse(bytes: &[u8]) -> Result<Option<Self>, serde_json::Error> {
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase")]
@@ -201,9 +218,13 @@ impl Key {
             version: Option<i32>,
             resource_name: Option<Arc<str>>,
         }
+
         let Fields { keytype, subject, version, resource_name } = serde_json::from_slice::<Fields>(bytes)?;
+
+        // One subject has several spellings, such as `:.:orders-value` and `orders-value`.
         let name =
             || subject::qualify(subject::DEFAULT_CONTEXT, subject.as_deref().unwrap_or_default()).into();
+
         Ok(match (&*keytype, &subject, version) {
             ("SCHEMA", Some(_), Some(version)) => Some(Self::Schema(name(), version)),
             ("SCHEMA", ..) => return Err(serde::de::Error::custom("the key lacks its subject or version")),
@@ -219,6 +240,7 @@ impl Key {
         })
     }
 
+    /// Returns the key of a NOOP record, whose subject says which of Ottla's own values it has.
     fn of_noop(name: &str) -> Self {
         if let Some(mirror) = name.strip_prefix(IMPORT_PREFIX) {
             Self::Import(mirror.into())
@@ -231,6 +253,7 @@ impl Key {
         }
     }
 
+    /// Returns the key as Ottla writes it. It is formatted by hand, to keep the order of its fields.
     pub fn to_bytes(&self) -> Bytes {
         let (keytype, subject) = match self {
             Self::Schema(subject, version) => {
@@ -249,7 +272,8 @@ impl Key {
             Self::Import(mirror) => ("NOOP", &format!("{IMPORT_PREFIX}{mirror}").into()),
             Self::Recoveries(cluster_id) => ("NOOP", &format!("{RECOVERIES_PREFIX}{cluster_id}").into()),
         };
-        let subject = json!(Some(subject).filter(|it| !it.is_empty()));
+
+        let subject = if subject.is_empty() { Value::Null } else { json!(subject) };
         format!(r#"{{"keytype":"{keytype}","subject":{subject},"magic":0}}"#).into()
     }
 
@@ -276,6 +300,7 @@ pub(crate) struct Version {
 }
 
 impl Version {
+    /// Parses the value of a version's record. Errors: it has another shape, or too many JSON values.
     pub fn parse(
         subject: Arc<str>,
         number: i32,
@@ -299,22 +324,27 @@ impl Version {
         }
 
         json::check_value_count(value, RECORD_VALUE_COUNT_MAX)?;
-        let it = serde_json::from_slice::<Fields>(value)?;
-        let schema_type = it.schema_type.unwrap_or_default();
-        let references = it.references.unwrap_or_default();
-        let mut schema = Schema::new(schema_type, it.schema, references, [it.metadata, it.rule_set]);
-        if let Some(guid) = it.md5.and_then(|text| STANDARD.decode(text).ok()?.try_into().ok()) {
+        let fields = serde_json::from_slice::<Fields>(value)?;
+
+        let schema_type = fields.schema_type.unwrap_or_default();
+        let references = fields.references.unwrap_or_default();
+        let attributes = Attributes { metadata: fields.metadata, rule_set: fields.rule_set };
+        let mut schema = Schema::new(schema_type, fields.schema, references, attributes);
+
+        // A stored GUID takes precedence over the computed one. See `Self::record`.
+        if let Some(guid) = fields.md5.and_then(|text| STANDARD.decode(text).ok()?.try_into().ok()) {
             schema.guid = Guid(guid);
         }
-        let size = memory_of(&subject, &schema) + it.ottla_mirror.as_deref().map_or(0, str::len);
+
+        let size = memory_of(&subject, &schema) + fields.ottla_mirror.as_deref().map_or(0, str::len);
         Ok(Self {
             subject,
             number,
-            id: it.id,
+            id: fields.id,
             schema: Arc::new(schema),
-            is_deleted: it.deleted == Some(true),
+            is_deleted: fields.deleted == Some(true),
             user,
-            owner: it.ottla_mirror,
+            owner: fields.ottla_mirror,
             size,
         })
     }
@@ -342,12 +372,14 @@ impl Version {
             value[OWNER_FIELD] = json!(owner);
         }
 
-        // An earlier Ottla hashes the attributes differently, and a mirror may have moved the references.
+        // The GUID is stored if a replay could compute another: an earlier Ottla hashes the attributes
+        // differently, and a mirror may have moved the references to a retired subject.
         let has_moved =
             self.schema.references.iter().any(|reference| subject::is_retired(&reference.subject));
         if self.schema.has_attributes() || has_moved {
             value["md5"] = STANDARD.encode(self.schema.guid.0).into();
         }
+
         self.key().record(&value, &self.user)
     }
 }
@@ -356,16 +388,21 @@ impl Version {
 pub(crate) fn memory_of(subject: &str, schema: &Schema) -> usize {
     let values =
         [&schema.metadata, &schema.rule_set].into_iter().flatten().map(|value| memory_of_value(value));
-    let references = schema.references.iter().map(|it| 250 + it.name.len() + 2 * it.subject.len());
+    let references =
+        schema.references.iter().map(|reference| 250 + reference.name.len() + 2 * reference.subject.len());
     700 + subject.len() + schema.text.len() + values.chain(references).sum::<usize>()
 }
 
+/// Returns the estimated bytes of a parsed JSON value.
 pub(crate) fn memory_of_value(value: &Value) -> usize {
     32 + match value {
         Value::String(text) => text.len(),
         Value::Array(items) => 128 + items.iter().map(memory_of_value).sum::<usize>(),
         Value::Object(members) => {
-            640 + members.iter().map(|(name, it)| 80 + name.len() + memory_of_value(it)).sum::<usize>()
+            640 + members
+                .iter()
+                .map(|(name, member)| 80 + name.len() + memory_of_value(member))
+                .sum::<usize>()
         }
         _ => 0,
     }

@@ -55,17 +55,26 @@ impl Body {
 pub(super) struct Candidate {
     /// The schema with the request's text and attributes.
     pub given: Schema,
-    /// The text to store.
+    /// The text to store: the one that Ottla prints, or the request's if the schema does not parse.
     pub text: Arc<str>,
-    /// The source and its fingerprint, or the error for the case that the schema is not stored already.
-    parsed: Result<(HashedSource, [u8; 32]), ApiError>,
+    /// The result of parsing. An error is reported only if the search finds no stored version.
+    parsed: Result<ParsedSource, ApiError>,
+    /// The form in which `text` was printed, and in which stored versions are compared with it.
     pub form: Form,
 }
 
+/// A schema that a worker has parsed.
+struct ParsedSource {
+    /// The texts of the schema and of its references.
+    source: HashedSource,
+    /// The hash that equal schemas share.
+    fingerprint: [u8; 32],
+}
+
 impl Candidate {
-    /// Errors: the schema was not parsed.
+    /// Returns the schema with the texts of its references. Errors: the schema was not parsed.
     pub fn source(&self) -> Result<&HashedSource, ApiError> {
-        self.parsed.as_ref().map(|(source, _)| source).map_err(Clone::clone)
+        self.parsed.as_ref().map(|parsed| &parsed.source).map_err(Clone::clone)
     }
 
     /// Errors: no worker has parsed the schema, so a search may have missed it.
@@ -95,6 +104,7 @@ impl Candidate {
             && self.has_references_of(version)
     }
 
+    /// Returns `true` if both have the same references, in any order.
     fn has_references_of(&self, version: &Version) -> bool {
         let set = |schema: &Schema| {
             let references = schema.references.iter();
@@ -102,6 +112,7 @@ impl Candidate {
                 .map(|reference| (reference.name.clone(), referenced(version.context(), reference)))
                 .collect_set()
         };
+
         self.given.references.len() == version.schema.references.len()
             && set(&self.given) == set(&version.schema)
     }
@@ -116,7 +127,7 @@ impl Candidate {
     }
 
     /// Returns `true` if `version` has these attributes, and the number that the request's metadata names.
-    fn is_satisfied_by(&self, version: &Version, [metadata, rule_set]: [Option<&Value>; 2]) -> bool {
+    fn is_satisfied_by(&self, version: &Version, metadata: Option<&Value>, rule_set: Option<&Value>) -> bool {
         let stored = &version.schema;
         let is_named =
             |number: &str| stored.version_property() == Some(number) || number.parse() == Ok(version.number);
@@ -128,6 +139,9 @@ impl Candidate {
 }
 
 impl<'a> Call<'a> {
+    /// Returns the schema of a request for `subject`. A text that does not parse is no error yet, because the
+    /// registry may have stored it.
+    ///
     /// Errors: the body is malformed apart from its text, or the user may not see a reference.
     pub(super) fn candidate(
         &self,
@@ -137,8 +151,10 @@ impl<'a> Call<'a> {
     ) -> Result<Candidate, ApiError> {
         let context = subject::split(subject).0;
 
-        // Only a Java serializer that asks for normalization skips the entries of maps. A serializer does not
-        // know of the config, and one that sends a descriptor always counts the messages of that.
+        // Only a Java serializer that asks for normalization gives the entry types of Protobuf maps no
+        // message index. In two other cases the schema is only sorted, so that it keeps its indexes: a
+        // serializer does not know of the config `normalize`, and one that sends a descriptor always counts
+        // all messages of that descriptor.
         let is_requested = self.target.is_set("normalize");
         let form = if is_requested && !body.schema.as_deref().is_some_and(is_descriptor) {
             Form::Normalized
@@ -148,8 +164,8 @@ impl<'a> Call<'a> {
             Form::Declared
         };
 
-        let attributes = [body.metadata.clone(), body.rule_set.clone()];
-        if attributes.iter().flatten().any(|value| !value.is_object()) {
+        let attributes = Attributes { metadata: body.metadata.clone(), rule_set: body.rule_set.clone() };
+        if attributes.values().any(|value| !value.is_object()) {
             return Err(Code::Unprocessable.error("`metadata` and `ruleSet` must be objects"));
         }
         if body.schema_tags_to_add.iter().chain(&body.schema_tags_to_remove).any(|tags| !tags.is_empty()) {
@@ -165,6 +181,8 @@ impl<'a> Call<'a> {
             Fault::new(format!("the schemaType is `{name}`, but must be AVRO, PROTOBUF or JSON"))
         })?;
 
+        // A reference to the latest version is stored with that version's number. If the subject has none,
+        // the reference stays as it is, and parsing reports it as missing.
         let mut references = body.references.clone().unwrap_or_default();
         for reference in &mut references {
             let name = subject::qualify(context, &reference.subject);
@@ -180,6 +198,8 @@ impl<'a> Call<'a> {
 
         let given = Schema::new(schema_type, text.into(), references, attributes);
         let mut candidate = self.parse_candidate(context, given, form);
+
+        // A request without a type is read as Avro, so the error may only mean that the type was omitted.
         if body.schema_type.is_none()
             && let Err(error) = &mut candidate.parsed
             && error.code == Code::InvalidSchema as u32
@@ -192,7 +212,7 @@ impl<'a> Call<'a> {
     /// Returns the candidate of a request that changes only the attributes.
     fn candidate_from_latest(&self, subject: &str, attributes: Attributes) -> Result<Candidate, ApiError> {
         let latest = match self.version(subject, "latest", false) {
-            Ok(latest) if attributes.iter().any(Option::is_some) => latest,
+            Ok(latest) if attributes.values().next().is_some() => latest,
             _ => return Err(Code::InvalidSchema.error("Empty schema")),
         };
 
@@ -204,17 +224,21 @@ impl<'a> Call<'a> {
         })
     }
 
+    /// Has a worker parse and print `given`. A failure is kept in the candidate, which can still be found by
+    /// its text.
     fn parse_candidate(&self, context: &str, given: Schema, form: Form) -> Candidate {
         let parse = || -> Result<_, ApiError> {
             if given.references.len() > IMPORT_COUNT_MAX {
                 return Err(Fault::limit(format!("a schema may have {IMPORT_COUNT_MAX} references")).into());
             }
+
             let source = self.state.source(context, &given)?;
-            Ok((self.workers.print(&source, form)?, source))
+            let printed = self.workers.print(&source, form)?;
+            Ok((printed.text, ParsedSource { source, fingerprint: printed.fingerprint }))
         };
 
         let (text, parsed) = match parse() {
-            Ok((printed, source)) => (printed.text.into(), Ok((source, printed.fingerprint))),
+            Ok((text, parsed)) => (text.into(), Ok(parsed)),
             Err(error) if given.schema_type == SchemaType::Protobuf => (Arc::clone(&given.text), Err(error)),
             // Other registries store compact JSON, but a client may send the text of a file.
             Err(error) => (compact_json(&given.text).into(), Err(error)),
@@ -222,8 +246,9 @@ impl<'a> Call<'a> {
         Candidate { given, text, parsed, form }
     }
 
-    /// Returns the one of `versions` that a registration of the candidate results in. It has the default and
-    /// overriding attributes, so a changed config takes effect when a producer starts.
+    /// Returns the one of `versions` that a registration of the candidate results in. That version must have
+    /// the config's default and overriding attributes. So after a change of those, a producer that starts
+    /// finds no version, and registers one that has them.
     pub(super) fn find_registered(
         &self,
         candidate: &Candidate,
@@ -235,14 +260,17 @@ impl<'a> Call<'a> {
         }
 
         self.find_with(candidate, versions, &|version| {
-            let [metadata, rule_set] = config.complete(&candidate.given, Some(&version.schema));
-            candidate.is_satisfied_by(version, [metadata.as_deref(), rule_set.as_deref()])
+            let completed = config.complete(&candidate.given, Some(&version.schema));
+            candidate.is_satisfied_by(version, completed.metadata.as_deref(), completed.rule_set.as_deref())
         })
     }
 
-    /// Returns the one of `versions` that Ottla has printed, and that `protoc` compiles to the candidate.
-    /// An earlier Ottla stored every class so, although Java counts the messages of that text differently.
-    /// A text in which Java would mistake one of the class's messages for another is not returned.
+    /// Returns the one of `versions` from which the candidate, a generated Protobuf class, may have been
+    /// compiled: Ottla has printed its text, and `protoc` compiles that text to the candidate.
+    ///
+    /// An earlier Ottla stored every class as such a text, although Java counts the messages of that text
+    /// differently. A text in which Java would mistake one of the class's messages for another is not
+    /// returned.
     pub(super) fn find_source_of_class(
         &self,
         candidate: &Candidate,
@@ -256,6 +284,8 @@ impl<'a> Call<'a> {
             return Ok(None);
         }
 
+        // Ottla has printed the versions that have a user. Only a `map<>` or a group makes `protoc` add a
+        // message that the text does not declare.
         let mut sources = versions.to_vec();
         sources.retain(|version| {
             let stored = &version.schema.text;
@@ -283,6 +313,7 @@ impl<'a> Call<'a> {
         let Some(first) = similar.first() else { return Ok(None) };
         let context = first.context();
 
+        // This form gives maps and groups no index, so the search finds the messages at any indexes.
         let unpositioned = self.in_form(context, candidate, Form::Unpositioned)?;
         let Some(found) = self.find_with(&unpositioned, &similar, &|_| true)? else { return Ok(None) };
 
@@ -294,21 +325,25 @@ impl<'a> Call<'a> {
     }
 
     /// Returns `true` if the candidate is `known` with its nested messages moved before the maps and groups.
-    /// The two have the same fingerprint, but clients agree only on the candidate's message indexes.
-    /// Another registry has moved the maps of its texts itself, so its versions never count.
+    /// The two have the same fingerprint, but only in the candidate do all clients give each message the same
+    /// index. So the candidate becomes a new version.
+    ///
+    /// A version of another registry never counts, because that registry has moved the maps of its texts
+    /// itself.
     pub(super) fn settles_indexes(&self, candidate: &Candidate, known: &Version) -> Result<bool, WorkError> {
         let is_adopted = known.user.is_empty();
         if known.schema.schema_type != SchemaType::Protobuf || is_adopted || candidate.has_text_of(known) {
             return Ok(false);
         }
 
+        // Clients agree if the declared indexes are those that `protoc` gives.
         let has_agreed_indexes = |schema: &Schema| -> Result<bool, WorkError> {
             let fingerprint =
                 |form| stored_fingerprint(self.state, known.context(), schema, form, self.workers);
             Ok(fingerprint(Form::Sorted)? == fingerprint(Form::Compiled)?)
         };
         Ok(!has_agreed_indexes(&known.schema)?
-            && has_agreed_indexes(&candidate.with_attributes([None, None]))?)
+            && has_agreed_indexes(&candidate.with_attributes(Attributes::default()))?)
     }
 
     /// Returns the candidate in another form. Errors: no worker is available.
@@ -318,8 +353,8 @@ impl<'a> Call<'a> {
         candidate: &Candidate,
         form: Form,
     ) -> Result<Candidate, ApiError> {
-        let Schema { schema_type, text, references, metadata, rule_set, .. } = &candidate.given;
-        let attributes = [metadata.clone(), rule_set.clone()];
+        let Schema { schema_type, text, references, .. } = &candidate.given;
+        let attributes = candidate.given.attributes();
         let given = Schema::new(*schema_type, Arc::clone(text), references.clone(), attributes);
 
         let converted = self.parse_candidate(context, given, form);
@@ -337,16 +372,16 @@ impl<'a> Call<'a> {
         let metadata = candidate.given.metadata.as_deref();
         let rule_set = candidate.given.rule_set.as_deref();
 
-        let is_exact = |version: &Version| candidate.is_satisfied_by(version, [metadata, rule_set]);
+        let is_exact = |version: &Version| candidate.is_satisfied_by(version, metadata, rule_set);
         if let Some(found) = self.find_with(candidate, versions, &is_exact)? {
             return Ok(Some(found));
         }
 
         self.find_with(candidate, versions, &|version| {
             let stored = &version.schema;
-            let inherited =
-                [metadata.or(stored.metadata.as_deref()), rule_set.or(stored.rule_set.as_deref())];
-            candidate.is_satisfied_by(version, inherited)
+            let inherited_metadata = metadata.or(stored.metadata.as_deref());
+            let inherited_rule_set = rule_set.or(stored.rule_set.as_deref());
+            candidate.is_satisfied_by(version, inherited_metadata, inherited_rule_set)
         })
     }
 
@@ -357,13 +392,15 @@ impl<'a> Call<'a> {
         versions: &[&'a Version],
         is_wanted: &dyn Fn(&Version) -> bool,
     ) -> Result<Option<&'a Version>, WorkError> {
+        // Comparing the texts needs no worker, and also finds a schema that does not parse.
         if let Some(found) =
             versions.iter().copied().rfind(|version| candidate.has_text_of(version) && is_wanted(version))
         {
             return Ok(Some(found));
         }
 
-        // A generated Avro class has its references written out.
+        // The schema of a generated Avro class has its references written out. So it may equal a version with
+        // any references.
         let own = &candidate.given;
         let may_be_resolved = own.schema_type == SchemaType::Avro && own.references.is_empty();
 
@@ -388,6 +425,8 @@ impl<'a> Call<'a> {
     ) -> Option<&'a Version> {
         let is_similar =
             |version: &Version| version.context() == context && version.schema.has_same_attributes(schema);
+
+        // The index of GUIDs finds a version with the printed text, or with the request's own.
         let mut same_guid =
             self.state.with_guid(schema.guid).chain(self.state.with_guid(candidate.given.guid));
         if let Some(found) = same_guid.find(|version| candidate.has_text_of(version) && is_similar(version)) {
@@ -418,7 +457,7 @@ fn has_same_fingerprint(
     version: &Version,
     workers: &Workers,
 ) -> Result<bool, WorkError> {
-    let Ok((source, own)) = &candidate.parsed else { return Ok(false) };
+    let Ok(ParsedSource { source, fingerprint: own }) = &candidate.parsed else { return Ok(false) };
     let Some(stored) =
         stored_fingerprint(state, version.context(), &version.schema, candidate.form, workers)?
     else {
@@ -433,6 +472,7 @@ fn has_same_fingerprint(
 }
 
 /// Returns the fingerprint of `schema` to compare with a candidate in `form`, or `None` if it does not parse.
+/// The result is cached in `schema`.
 fn stored_fingerprint(
     state: &State,
     context: &str,
@@ -447,6 +487,7 @@ fn stored_fingerprint(
         Form::Compiled => (Form::Compiled, &schema.compiled_fingerprint),
         Form::Unpositioned => (Form::Unpositioned, &schema.unpositioned_fingerprint),
     };
+
     if let Some(known) = cache.get() {
         return Ok(*known);
     }
@@ -454,7 +495,8 @@ fn stored_fingerprint(
     let Ok(source) = state.source(context, schema) else { return Ok(None) };
     let computed = match workers.fingerprint(&source, form) {
         Err(error @ WorkError::Unavailable(_)) => return Err(error),
-        // The pool remembers this for a while, and then tries again.
+        // An exceeded limit is not cached here. The pool refuses the schema for a while, and then tries it
+        // again.
         Err(WorkError::Schema(fault) | WorkError::Input(fault)) if fault.is_limit => return Ok(None),
         result => result.ok(),
     };

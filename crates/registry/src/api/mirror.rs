@@ -11,11 +11,12 @@ use ottla_metadata::config::mirrors::validate_name;
 use serde_json::{Value, json};
 
 use super::{ApiError, Call, Code, is_importable};
+use crate::attributes::Attributes;
 use crate::import::{Change, Import, ListedSetting, ListedVersion};
 use crate::record::{Key, OWNER_FIELD, Schema, Setting, Version};
 use crate::{Entry, subject};
 
-/// Maximum number of contexts up to which a mirror may reserve the ids of further ones.
+/// Maximum number of contexts that the registry may have after a mirror has reserved the ids of new ones.
 const CONTEXT_COUNT_MAX: usize = 1_000;
 
 impl Call<'_> {
@@ -42,20 +43,25 @@ impl Call<'_> {
     pub(super) fn suspend_imports(&mut self) {
         let state = self.state;
         for (name, import) in state.active_imports() {
-            // A tool that keeps setting the mode must not use up the ids.
+            // Only the first suspension of an import skips ids. Otherwise a tool that keeps setting the mode
+            // READWRITE would use them up.
             self.skips_ids |= !import.was_suspended;
             self.store_import(name, Import { is_active: false, was_suspended: true, ..import });
         }
     }
 
+    /// Applies the [`Change`] in the request's body, and activates `import` if necessary.
     fn apply_change(&mut self, name: &str, import: Import) -> Result<(), ApiError> {
         // The ACLs of the subjects do not apply, so only a node may send this.
         self.caller.check_cluster(AclOperation::ClusterAction)?;
+
+        // The end of an import raises its generation, which fences the changes that are still in flight.
         let generation = self.target.parameter("generation").and_then(|text| text.parse::<u32>().ok());
         if generation != Some(import.generation) {
             return Err(Code::NotPermitted.error("The import has ended"));
         }
 
+        // The first identity of the source stays, so that the mirror can detect a replaced registry.
         let source = self.target.parameter("source").and_then(|text| text.parse::<u32>().ok());
         let active = Import { is_active: true, source: import.source.or(source), ..import };
         if active != import {
@@ -67,6 +73,7 @@ impl Call<'_> {
             Change::Reserve(highest_ids) => self.reserve_ids(&highest_ids),
             Change::Store(version, reference_ids) => self.store_version(owner, *version, &reference_ids),
             Change::Retire { subject, number, id } => {
+                // If the version is gone or has another id, the change is a repetition or outdated.
                 match self.state.version(&subject, number).filter(|version| version.id == id) {
                     Some(version) => self.retire(&owner, version),
                     None => Ok(()),
@@ -76,20 +83,26 @@ impl Call<'_> {
         }
     }
 
+    /// Ends an import. The next generation is another owner, so what the mirror has written now belongs to
+    /// the cluster.
     fn end_import(&mut self, name: &str, import: Import) {
         let state = self.state;
         self.store_import(
             name,
             Import { generation: import.generation.wrapping_add(1), ..Import::default() },
         );
+
+        // Unless the mirror has compared the registries a last time, the source may have assigned ids that
+        // are unknown here.
         self.skips_ids = !self.target.is_set("complete");
 
-        // The mirrors of earlier versions have stored this mode instead of an `Import`.
+        // The mirrors of earlier versions of Ottla have stored this mode instead of an `Import`.
         if state.setting(Setting::Mode, "").is_some_and(|stored| stored["mode"] == "IMPORT") {
             self.records.extend(state.tombstones(&Key::Setting(Setting::Mode, Arc::default())));
         }
     }
 
+    /// Raises the highest id of each context to the source's, so that this registry never assigns those ids.
     fn reserve_ids(&mut self, highest_ids: &BTreeMap<String, i32>) -> Result<(), ApiError> {
         let state = self.state;
         let new_count = highest_ids.keys().filter(|context| !state.has_context(context)).count();
@@ -106,6 +119,8 @@ impl Call<'_> {
         Ok(())
     }
 
+    /// Adds a version of the source, or changes whether it is soft-deleted. `reference_ids` are the ids that
+    /// its references have at the source.
     fn store_version(
         &mut self,
         owner: Arc<str>,
@@ -117,11 +132,13 @@ impl Call<'_> {
             return Err(Code::Unprocessable.error("A version needs a subject, and a positive number and id"));
         }
 
+        // A version that exists may only be soft-deleted or restored, and only by its owner.
         if let Some(known) = self.state.version(&entry.subject, entry.version) {
             check_owner(&owner, known)?;
             if known.id != entry.id || *known.schema.text != *entry.schema {
                 return Err(Code::NotPermitted.error("The version exists here, with another schema"));
             }
+
             if known.is_deleted != is_deleted {
                 self.records.push(Version { is_deleted, ..known.clone() }.record());
             }
@@ -129,6 +146,8 @@ impl Call<'_> {
         }
 
         self.check_references(&entry, reference_ids)?;
+
+        // The user is empty, because Ottla has not printed this text. The replay computes the size.
         let version = Version {
             subject: entry.subject.as_str().into(),
             number: entry.version,
@@ -163,12 +182,13 @@ impl Call<'_> {
     /// Errors: its id is in use.
     fn imported_schema(&self, entry: Entry) -> Result<Schema, ApiError> {
         let context = subject::split(&entry.subject).0;
+        let if_object = |value: Value| if value.is_object() { Some(Box::new(value)) } else { None };
         let attributes =
-            [entry.metadata, entry.rule_set].map(|value| value.is_object().then(|| Box::new(value)));
+            Attributes { metadata: if_object(entry.metadata), rule_set: if_object(entry.rule_set) };
         let mut schema = Schema::new(entry.schema_type, entry.schema.into(), entry.references, attributes);
 
-        // Copied records may have the source's GUID, and not every registry hashes attributes alike. But the
-        // source must not take the GUID of another text.
+        // Copied records may have the source's GUID, and not every registry hashes attributes alike. So the
+        // schema keeps that GUID, unless another text already has it here.
         if schema.has_attributes()
             && let Some(guid) = entry.guid.and_then(|text| text.parse().ok())
             && self.state.with_guid(guid).all(|known| known.schema.text == schema.text)
@@ -176,6 +196,7 @@ impl Call<'_> {
             schema.guid = guid;
         }
 
+        // Several versions may share an id, but only if they have the same schema.
         if let Some(known) = self.state.with_id(context, entry.id).next() {
             // A retired version keeps its GUID when its references move.
             let has_same_attributes =
@@ -192,7 +213,8 @@ impl Call<'_> {
         Ok(schema)
     }
 
-    /// Frees the subject and the number of `version`. Its id keeps resolving, to the same schema.
+    /// Moves `version` to its [retired subject](subject::retired), which frees its subject and its number.
+    /// Its id keeps resolving, to the same schema.
     fn retire(&mut self, owner: &str, version: &Version) -> Result<(), ApiError> {
         let state = self.state;
         check_owner(owner, version)?;
@@ -207,7 +229,8 @@ impl Call<'_> {
             }
         }
 
-        // The next schema with this subject and number would change the meaning of the referrers.
+        // The source may give this subject and number to another schema, which would change the meaning of
+        // the referrers. So their references move to the retired version.
         for referrer in state.referrers(version) {
             if referrer.owner.as_deref() != Some(owner) || !referrer.is_deleted {
                 let message =
@@ -221,9 +244,11 @@ impl Call<'_> {
         Ok(())
     }
 
+    /// Stores a setting of the source, or removes the mirror's setting if the value is no object.
     fn replace_setting(&mut self, owner: &str, setting: ListedSetting) -> Result<(), ApiError> {
         let ListedSetting { kind, scope, value } = setting;
         check_name(&scope)?;
+
         let stored = self.state.setting(kind, &scope);
         if stored.is_some_and(|stored| stored[OWNER_FIELD] != owner) {
             return Err(Code::NotPermitted.error("The mirror has not created this setting"));
@@ -235,6 +260,7 @@ impl Call<'_> {
             }
             return Ok(());
         };
+
         if let Some((key, _)) = fields.iter().find(|(key, value)| !is_importable(kind, &scope, key, value)) {
             return Err(Code::Unprocessable.error(format!("A mirror cannot set `{key}` to this value")));
         }
@@ -246,7 +272,8 @@ impl Call<'_> {
     }
 
     fn store_import(&mut self, name: &str, import: Import) {
-        // Earlier versions take every NOOP record for a highest id.
+        // Earlier versions of Ottla take every NOOP record for a highest id, so the value needs an id that
+        // has no effect.
         let mut value = json!(import);
         value["id"] = 0.into();
         self.records.push(Key::Import(name.into()).record(&value, &self.caller.user));

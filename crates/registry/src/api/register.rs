@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::candidate::{Body, Candidate, LATEST};
 use super::settings::{Config, Level, Mode};
 use super::{ApiError, Call, Code};
-use crate::attributes::{self, VERSION_PROPERTY};
+use crate::attributes::{self, Attributes, VERSION_PROPERTY};
 use crate::record::{Schema, Version, memory_of};
 use crate::schema::{Fault, Form, SchemaType, TEXT_SIZE_MAX};
 use crate::state::referenced;
@@ -18,6 +18,8 @@ use crate::subject;
 use crate::workers::WorkError;
 
 impl<'a> Call<'a> {
+    /// Returns the version of a subject that has the schema of the request. The searches go from the most
+    /// exact to the most tolerant.
     pub(super) fn look_up(&self, name: &str) -> Result<Value, ApiError> {
         let subject = self.subject_in_any_context(name)?;
         let body = self.parse_body(Body::parse)?;
@@ -28,11 +30,13 @@ impl<'a> Call<'a> {
         if let Some(found) = self.find_registered(&candidate, &versions, &config)? {
             return self.described(found);
         }
-        // The version may be older than the config.
+
+        // The version may be older than the config, and lack its default and overriding attributes.
         if let Some(found) = self.find(&candidate, &versions)? {
             return self.described(found);
         }
 
+        // No stored version has this schema, so an error of the parser counts from here on.
         candidate.source()?;
 
         // Operators set the config `normalize` so that a compiled class finds the `.proto` file that they
@@ -45,7 +49,8 @@ impl<'a> Call<'a> {
         }
 
         // Any version that matches now has other message indexes than the producer. Confluent's registry
-        // returns it regardless, so the producers of an adopted version must keep getting it.
+        // returns it regardless. So a version that was adopted from that registry is returned too, because
+        // its producers must keep getting it.
         if is_sorted {
             let normalized = self.in_form(subject::split(&subject).0, &candidate, Form::Normalized)?;
             if let Some(found) = self.find(&normalized, &versions)? {
@@ -84,6 +89,7 @@ impl<'a> Call<'a> {
         ApiError { message, ..refusal }
     }
 
+    /// Tests the schema of the request against one `version`, or without one, as a registration would.
     pub(super) fn test_compatibility(&self, name: &str, version: Option<&str>) -> Result<Value, ApiError> {
         let subject = self.subject(name, AclOperation::Describe)?;
         if let Some(reason) = (self.caller.read_only_reason)() {
@@ -93,6 +99,8 @@ impl<'a> Call<'a> {
         let body = self.parse_body(Body::parse)?;
         let config = Config::of(self.state, &subject);
         let live = self.versions(&subject, false).unwrap_or_default();
+
+        // Any schema is compatible with the latest version of a subject that has none.
         let versions = match version {
             Some(text) if !live.is_empty() => vec![self.version(&subject, text, false)?],
             Some(text) if text != "latest" => {
@@ -101,7 +109,8 @@ impl<'a> Call<'a> {
             _ => live,
         };
 
-        // This answers whether a registration would succeed, which it does for a known schema.
+        // A registration succeeds for a schema that is already registered, so that one is not compared. Any
+        // other must also follow the rules for input.
         let candidate = self.candidate(&subject, &body, &config)?;
         let messages = if version.is_none() && self.find_registered(&candidate, &versions, &config)?.is_some()
         {
@@ -119,9 +128,13 @@ impl<'a> Call<'a> {
         Ok(result)
     }
 
+    /// Returns the id of the request's schema in a subject, and first adds a version if the subject lacks it.
     pub(super) fn register(&mut self, name: &str) -> Result<Value, ApiError> {
         let subject = self.subject(name, AclOperation::Write)?;
         let body = self.parse_body(Body::parse)?;
+
+        // A read-only node still responds for a schema that is stored. So it refuses here only if the subject
+        // has no version at all.
         let read_only_error = (self.caller.read_only_reason)().map(|reason| Code::NotPermitted.error(reason));
         if self.state.versions(&subject).next().is_none() {
             check_new_subject(&subject)?;
@@ -142,6 +155,7 @@ impl<'a> Call<'a> {
             return self.registered(known, &candidate);
         }
 
+        // If no worker was available, the search may have missed the schema, which must not be added twice.
         candidate.check_searched()?;
         let created = match read_only_error.or_else(|| mode.check_writable(&subject).err()) {
             Some(error) => Err(error),
@@ -154,7 +168,8 @@ impl<'a> Call<'a> {
                 self.store(&version)?;
                 self.registered(&version, &candidate)
             }
-            // A producer that cannot get a version with its own message indexes keeps the one that it had.
+            // The new version is refused. A Protobuf producer that needed it only for its own message indexes
+            // keeps the version that it had before.
             Err(error) if error.status() < 500 && accepts_any_version => {
                 if let Some(known) = requested {
                     return self.registered(known, &candidate);
@@ -165,7 +180,8 @@ impl<'a> Call<'a> {
                     return Err(self.explain_indexes(error, &candidate, &live));
                 };
 
-                // Java counts in the text of the response, if that has one.
+                // A Java producer counts its message indexes in the text of the response, if that has one. So
+                // a sender of a text gets the stored text.
                 if candidate.is_serialized() {
                     self.registered(known, &candidate)
                 } else {
@@ -176,7 +192,8 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Returns the live version that a registration asks for. Errors: it has another id than `body`.
+    /// Returns the live version that a registration asks for, if the subject has it. The fields `version` and
+    /// `id` of `body` narrow the search. Errors: the schema has another id than `body` names.
     fn find_requested(
         &self,
         subject: &str,
@@ -194,9 +211,12 @@ impl<'a> Call<'a> {
         let Some(id) = body.id.filter(|id| *id > 0) else {
             return Ok(self.find_registered(candidate, &live, config)?);
         };
+
+        // In an import, one schema may come with several ids, so another id is no mismatch.
         if Mode::of(self.state, subject) == Mode::Import {
             live.retain(|version| version.id == id);
         }
+
         match self.find(candidate, &live)? {
             Some(known) if known.id != id => {
                 Err(Code::IdMismatch.error(format!("The schema has the id {}, not {id}", known.id)))
@@ -205,6 +225,8 @@ impl<'a> Call<'a> {
         }
     }
 
+    /// Returns the next version of `subject`, with the candidate's schema. Errors: the request names an id or
+    /// another number, or the schema is invalid or incompatible.
     fn new_version(
         &self,
         subject: &str,
@@ -214,6 +236,8 @@ impl<'a> Call<'a> {
     ) -> Result<Version, ApiError> {
         let live = self.versions(subject, false).unwrap_or_default();
         let number = self.next_version(subject)?;
+
+        // Only an import may choose the id, or skip a number.
         if body.id.is_some_and(|id| id > 0) || body.version.is_some_and(|given| given > 0 && given != number)
         {
             return Err(Code::NotPermitted.error(format!("Subject {subject} is not in import mode")));
@@ -228,7 +252,7 @@ impl<'a> Call<'a> {
         self.check_keeps_validation(subject, &schema, config)?;
 
         let problems = if self.target.is_set("force") {
-            // Such a user could also set the level NONE.
+            // Skipping the check needs the same right as setting the level NONE.
             self.caller.check(AclOperation::AlterConfigs, subject)?;
             Vec::new()
         } else {
@@ -242,25 +266,31 @@ impl<'a> Call<'a> {
             )));
         }
 
-        let next_id = || {
-            let id = self.highest_id(subject::split(subject).0).checked_add(1);
-            id.ok_or_else(|| Code::NotPermitted.error("The context has no ids left: use another one"))
+        // A schema that the context already has keeps its id and its text.
+        let (id, stored) = match same {
+            Some(same) => (same.id, Arc::clone(&same.schema)),
+            None => (self.next_id(subject)?, Arc::new(schema)),
         };
+
+        // A version without a user has a text that Ottla has not printed, and so has one that shares it.
         let is_foreign = same.is_some_and(|same| same.user.is_empty());
+        let user = if is_foreign { Arc::default() } else { Arc::clone(&self.caller.user) };
+
         Ok(Version {
             subject: subject.into(),
             number,
-            id: same.map_or_else(next_id, |same| Ok(same.id))?,
-            schema: same.map_or_else(|| Arc::new(schema), |same| Arc::clone(&same.schema)),
+            id,
+            schema: stored,
             is_deleted: false,
-            user: if is_foreign { Arc::default() } else { Arc::clone(&self.caller.user) },
+            user,
             owner: None,
             size: 0,
         })
     }
 
-    /// Errors: the request itself adds a rule under which payloads cannot be validated, and its user could
-    /// not turn off the topic's validation.
+    /// Errors: the request itself adds a rule under which payloads cannot be validated, and its user lacks
+    /// AlterConfigs. Such a rule has the effect of turning off the topic's validation, so it needs the same
+    /// right.
     fn check_keeps_validation(
         &self,
         subject: &str,
@@ -287,18 +317,22 @@ impl<'a> Call<'a> {
         config: &Config,
     ) -> Result<Schema, ApiError> {
         let latest = self.version(subject, "latest", false).ok();
-        let [mut metadata, rule_set] =
+        let Attributes { mut metadata, rule_set } =
             config.complete(&candidate.given, latest.map(|version| &*version.schema));
 
+        // The metadata repeats the version's number if the request names a version. An inherited number would
+        // be that of the previous version, so it is replaced.
         let own = metadata.as_deref().unwrap_or(&Value::Null);
         if body.version.is_some_and(|given| given != 0) || !own["properties"][VERSION_PROPERTY].is_null() {
             let numbered = json!({ "properties": { VERSION_PROPERTY: self.next_version(subject)? } });
             metadata = Some(Box::new(attributes::merge(own, &numbered)));
         }
-        Ok(candidate.with_attributes([metadata, rule_set]))
+
+        Ok(candidate.with_attributes(Attributes { metadata, rule_set }))
     }
 
-    /// Returns a version whose id `schema` shares. Errors: a part of it is new, and breaks a rule for input.
+    /// Returns a stored version that is the same as `schema`, and whose id `schema` therefore shares. If
+    /// there is none, this checks the new parts of `schema`. Errors: one of them breaks a rule for input.
     fn find_or_check(
         &self,
         subject: &str,
@@ -306,6 +340,8 @@ impl<'a> Call<'a> {
         schema: &Schema,
         config: &Config,
     ) -> Result<Option<&'a Version>, ApiError> {
+        // The subject's own versions come first, including the soft-deleted ones. A version does not count if
+        // the candidate is meant to replace its message indexes.
         let own = self.versions(subject, true).unwrap_or_default();
         let mut same =
             self.find_with(candidate, &own, &|version| version.schema.has_same_attributes(schema))?;
@@ -314,6 +350,7 @@ impl<'a> Call<'a> {
         {
             same = None;
         }
+
         let same = same.or_else(|| self.find_anywhere(subject::split(subject).0, candidate, schema));
         if same.is_some() {
             return Ok(same);
@@ -323,6 +360,7 @@ impl<'a> Call<'a> {
             attributes::check(attribute).map_err(|reason| Code::InvalidRuleSet.error(reason))?;
         }
 
+        // A text that the subject already has is not judged again if only its attributes change.
         let is_text_stored = self.find_with(candidate, &own, &|_| true)?.is_some();
         if !is_text_stored {
             self.check_new_text(candidate, config)?;
@@ -359,12 +397,15 @@ impl<'a> Call<'a> {
         let Some(id) = body.id.filter(|id| *id > 0) else {
             return Err(refuse(format!("Subject {subject} is in import mode, so the schema needs an id")));
         };
+
+        // The caller may choose the number too, but not replace a version that has another id.
         let number =
             body.version.filter(|given| *given > 0).map_or_else(|| self.next_version(subject), Ok)?;
         if self.state.version(subject, number).is_some_and(|version| version.id != id) {
             return Err(refuse(format!("Version {number} of subject {subject} exists, with another id")));
         }
 
+        // The text need not parse, so nothing else detects a missing reference.
         let context = subject::split(subject).0;
         let given = &candidate.given;
         for (name, version) in given.references.iter().map(|reference| referenced(context, reference)) {
@@ -375,12 +416,14 @@ impl<'a> Call<'a> {
             }
         }
 
+        // An id that is in use must keep its schema.
         let schema = match self.state.with_id(context, id).next() {
             Some(known) if self.find(candidate, &[known])?.is_some() => Arc::clone(&known.schema),
             Some(_) => return Err(refuse(format!("Overwrite new schema with id {id} is not permitted."))),
             None => {
+                // The text is stored as it was sent. A descriptor is no text, so it is printed first.
                 let text = if candidate.is_serialized() { &candidate.text } else { &given.text };
-                let attributes = [given.metadata.clone(), given.rule_set.clone()];
+                let attributes = given.attributes();
                 Arc::new(Schema::new(
                     given.schema_type,
                     Arc::clone(text),
@@ -389,6 +432,7 @@ impl<'a> Call<'a> {
                 ))
             }
         };
+
         Ok(Version {
             subject: subject.into(),
             number,
@@ -401,8 +445,9 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// Returns the response to a registration. A serializer runs the rules of the schema in it, and without
-    /// one only those that it has sent.
+    /// Returns the response to a registration. If the version has attributes, the response includes its
+    /// schema. A serializer runs the rules of that schema, and would otherwise run only those that it has
+    /// sent.
     fn registered(&self, version: &Version, candidate: &Candidate) -> Result<Value, ApiError> {
         if !version.schema.has_attributes() {
             return Ok(
@@ -410,7 +455,8 @@ impl<'a> Call<'a> {
             );
         }
 
-        // Python's client caches this schema for its deserializers, which cannot parse the text.
+        // Python's client caches this schema for its deserializers, which parse only descriptors. So a sender
+        // of a descriptor gets one back.
         let mut fields = self.described(version)?;
         if candidate.is_serialized()
             && let Some(text) = self.text_in_format(version, "serialized")?
@@ -420,23 +466,32 @@ impl<'a> Call<'a> {
         Ok(fields)
     }
 
+    /// Adds the record of `version`. Errors: the registry is full, or the record is too large.
     pub(super) fn store(&mut self, version: &Version) -> Result<(), ApiError> {
         self.reserve(memory_of(&version.subject, &version.schema))?;
+
         let record = version.record();
         // Other registries must be able to write it again, with their default limits.
         if record.value.as_ref().is_some_and(|value| value.len() > TEXT_SIZE_MAX) {
             return Err(Fault::limit(format!("its record may have {TEXT_SIZE_MAX} bytes")).into());
         }
+
         self.records.push(record);
         Ok(())
     }
 
+    fn next_id(&self, subject: &str) -> Result<i32, ApiError> {
+        let id = self.highest_id(subject::split(subject).0).checked_add(1);
+        id.ok_or_else(|| Code::NotPermitted.error("The context has no ids left: use another one"))
+    }
+
     fn next_version(&self, subject: &str) -> Result<i32, ApiError> {
-        let last = self.state.versions(subject).next_back().map_or(0, |it| it.number);
+        let last = self.state.versions(subject).next_back().map_or(0, |version| version.number);
         last.checked_add(1).ok_or_else(|| Code::NotPermitted.error("The subject has no version numbers left"))
     }
 
-    /// Returns the reasons why the candidate, completed as `schema`, may not follow `versions`.
+    /// Returns the reasons why the candidate, completed as `schema`, may not follow `versions`. They are
+    /// those of the newest incompatible version.
     fn problems(
         &self,
         candidate: &Candidate,
@@ -444,16 +499,26 @@ impl<'a> Call<'a> {
         versions: &[&Version],
         config: &Config,
     ) -> Result<Vec<String>, ApiError> {
+        // With the config `compatibilityGroup`, only the versions that have the same value of that metadata
+        // property are compared.
         let group = |schema: &Schema| {
             let value = schema.metadata.as_ref()?["properties"].get(config.group.as_ref()?)?;
             Some(value.as_str().map_or_else(|| value.to_string(), str::to_owned))
         };
-        let earlier = versions.iter().rev().filter(|it| group(&it.schema) == group(schema));
+        let earlier = versions.iter().rev().filter(|version| group(&version.schema) == group(schema));
+
         let Level { is_backward, is_forward, is_transitive } = config.level;
-        for version in
-            earlier.take(if is_transitive { usize::MAX } else { usize::from(is_backward || is_forward) })
-        {
-            // An Avro schema cannot read its own data if a field's alias names another field.
+        let compared_count = if is_transitive {
+            usize::MAX
+        } else if is_backward || is_forward {
+            1
+        } else {
+            0
+        };
+
+        for version in earlier.take(compared_count) {
+            // An equal text needs no comparison, except in Avro: such a schema cannot read its own data if a
+            // field's alias names another field.
             let is_parsed_avro = schema.schema_type == SchemaType::Avro && candidate.source().is_ok();
             if candidate.has_text_of(version) && !is_parsed_avro {
                 continue;
@@ -461,6 +526,7 @@ impl<'a> Call<'a> {
 
             let new = candidate.source()?;
             let number = version.number;
+
             // The candidate has been parsed, so a schema that is unusable is the stored one.
             let unusable = |fault: Fault| {
                 let message =
@@ -482,10 +548,12 @@ impl<'a> Call<'a> {
                     problems.extend(found.into_iter().map(|problem| format!("{summary}: {problem}")));
                 }
             }
+
             if !problems.is_empty() {
                 return Ok(problems);
             }
         }
+
         Ok(Vec::new())
     }
 }

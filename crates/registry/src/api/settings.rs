@@ -15,9 +15,10 @@ use crate::subject;
 const LEVEL: &str = "compatibilityLevel";
 const LEVELS: [&str; 7] =
     ["NONE", "BACKWARD", "FORWARD", "FULL", "BACKWARD_TRANSITIVE", "FORWARD_TRANSITIVE", "FULL_TRANSITIVE"];
+const METADATA_KEYS: [&str; 2] = ["defaultMetadata", "overrideMetadata"];
+const RULE_SET_KEYS: [&str; 2] = ["defaultRuleSet", "overrideRuleSet"];
 /// The keys of the default and of the overriding value, for each of the [`Attributes`].
-const ATTRIBUTE_KEYS: [[&str; 2]; 2] =
-    [["defaultMetadata", "overrideMetadata"], ["defaultRuleSet", "overrideRuleSet"]];
+const ATTRIBUTE_KEYS: [[&str; 2]; 2] = [METADATA_KEYS, RULE_SET_KEYS];
 /// Maximum size in bytes of the body that sets a config.
 const CONFIG_SIZE_MAX: usize = 64 << 10;
 
@@ -54,8 +55,9 @@ pub(super) struct Config {
     pub normalize: bool,
     /// `false` if a new schema need only be usable, like a stored one.
     pub validates_new_schemas: bool,
-    /// The property of the metadata within whose values versions are compared.
+    /// The name of a property of the metadata. Only versions with the same value of it are compared.
     pub group: Option<String>,
+    /// All fields of the effective config, by their stored names.
     fields: Value,
 }
 
@@ -79,8 +81,7 @@ impl Config {
 
     /// Returns `true` if a default or overriding rule [prevents validation](attributes::prevents_validation).
     pub fn prevents_validation(&self, schema_type: SchemaType) -> bool {
-        let [_, rule_set_keys] = ATTRIBUTE_KEYS;
-        let rule_set = self.complete_attribute(None, rule_set_keys);
+        let rule_set = self.complete_attribute(None, RULE_SET_KEYS);
         rule_set.is_some_and(|rules| attributes::prevents_validation(&rules, schema_type))
     }
 
@@ -90,10 +91,14 @@ impl Config {
         let metadata = schema.metadata.as_deref().or_else(|| previous?.metadata.as_deref());
         let rule_set = schema.rule_set.as_deref().or_else(|| previous?.rule_set.as_deref());
 
-        let [metadata_keys, rule_set_keys] = ATTRIBUTE_KEYS;
-        [self.complete_attribute(metadata, metadata_keys), self.complete_attribute(rule_set, rule_set_keys)]
+        Attributes {
+            metadata: self.complete_attribute(metadata, METADATA_KEYS),
+            rule_set: self.complete_attribute(rule_set, RULE_SET_KEYS),
+        }
     }
 
+    /// Merges the config's value under the key `default`, then `own`, and then its value under the key
+    /// `last`.
     fn complete_attribute(&self, own: Option<&Value>, [default, last]: [&str; 2]) -> Option<Box<Value>> {
         let mut layers = [self.fields.get(default), own, self.fields.get(last)].into_iter().flatten();
         let first = attributes::canonical(layers.next()?);
@@ -110,7 +115,9 @@ pub(super) enum Mode {
 }
 
 impl Mode {
+    /// Returns the effective mode of a subject. An unknown mode counts as read-only.
     pub fn of(state: &State, subject: &str) -> Self {
+        // Unlike any other global setting, this one overrides those of subjects.
         let global = ["", subject::GLOBAL_SCOPE].map(|scope| state.setting(Setting::Mode, scope));
         if global.into_iter().flatten().any(|stored| stored["mode"] == "READONLY_OVERRIDE") {
             return Self::ReadOnly;
@@ -175,8 +182,12 @@ fn stored_key(key: &str) -> &str {
     if key == "compatibility" { LEVEL } else { key }
 }
 
+/// Returns the fields of a setting that apply to `subject`, each from the most specific scope that has it.
 fn effective(state: &State, kind: Setting, subject: &str) -> Value {
     let mut fields = default_setting(kind);
+
+    // The most specific scope comes last, and so overwrites the others. The fields `subject` and
+    // `OWNER_FIELD` only describe a record.
     for (key, value) in state.settings_for(kind, subject).rev().filter_map(Value::as_object).flatten() {
         if !value.is_null() && key != "subject" && key != OWNER_FIELD {
             fields[key] = value.clone();
@@ -199,6 +210,7 @@ impl Call<'_> {
         {
             return Ok(effective(self.state, kind, scope));
         }
+
         Err(match kind {
             Setting::Config => Code::ConfigNotFound
                 .error(format!("Subject '{scope}' does not have subject-level compatibility configured")),
@@ -207,17 +219,22 @@ impl Call<'_> {
         })
     }
 
+    /// Changes the fields of a config that the body names, and returns them. The other fields stay.
     pub(super) fn set_config(&mut self, scope: &str) -> Result<Value, ApiError> {
         self.check_scope(scope)?;
         Mode::of(self.state, scope).check_writable(scope)?;
+
         if self.body.len() > CONFIG_SIZE_MAX {
             return Err(Code::Unprocessable.error(format!("A config may have {CONFIG_SIZE_MAX} bytes")));
         }
         let Value::Object(mut changes) = self.parse_body(json::parse_unbounded)? else {
             return Err(Code::Unprocessable.error("The body must be an object"));
         };
+
         let mut stored = self.state.setting(Setting::Config, scope).cloned().unwrap_or_else(|| json!({}));
-        // A config that a user has changed belongs to this cluster.
+
+        // A config that a user has changed no longer belongs to a mirror. And a null in the body removes its
+        // field.
         if let Some(fields) = stored.as_object_mut() {
             fields.remove(OWNER_FIELD);
             for (key, _) in changes.iter().filter(|(_, value)| value.is_null()) {
@@ -241,42 +258,57 @@ impl Call<'_> {
                 }
                 key => is_config_field(scope, key, value),
             };
+
             if !is_valid {
                 return Err(Code::Unprocessable
                     .error(format!("The config `{key}` is unknown, or does not support this value")));
             }
+
             if ATTRIBUTE_KEYS.as_flattened().contains(&key.as_str()) {
                 attributes::check(value).map_err(|reason| Code::InvalidRuleSet.error(reason))?;
             }
             stored[stored_key(key)] = value.clone();
         }
+
         self.store_setting(Setting::Config, scope, stored)?;
         Ok(changes.into())
     }
 
+    /// Sets the mode of a subject, of a context, or of the registry if `scope` is empty.
     pub(super) fn set_mode(&mut self, scope: &str) -> Result<Value, ApiError> {
         self.check_scope(scope)?;
+
         let name =
             self.parse_body(json::parse_unbounded)?["mode"].as_str().unwrap_or_default().to_uppercase();
         let invalid =
             || Code::InvalidMode.error("Invalid mode. Valid values are READWRITE, READONLY and IMPORT.");
+
+        // The mode IMPORT lets the caller choose ids, so it needs the right on the cluster, even for one
+        // subject.
         if Mode::parse(&name).ok_or_else(invalid)? == Mode::Import {
             self.caller.check_cluster(AclOperation::AlterConfigs)?;
             let is_entered = Mode::of(self.state, scope) != Mode::Import && !self.target.is_set("force");
-            if is_entered && self.state.in_scope(scope).any(|it| !it.is_deleted) {
+            if is_entered && self.state.in_scope(scope).any(|version| !version.is_deleted) {
                 return Err(Code::NotPermitted
                     .error("Cannot import since found existing subjects; force=true overrides that"));
             }
         }
+
+        // An active import makes READWRITE act as IMPORT, so setting the global mode must suspend it.
         if scope.is_empty() && name == "READWRITE" {
             self.suspend_imports();
         }
+
         self.store_setting(Setting::Mode, scope, json!({ "mode": name }))?;
         Ok(json!({ "mode": name }))
     }
 
+    /// Removes a setting, and returns the effective one before that. With `recursive`, the modes of all
+    /// subjects in the context are removed too.
     pub(super) fn delete_setting(&mut self, kind: Setting, scope: &str) -> Result<Value, ApiError> {
         self.check_scope(scope)?;
+
+        // A mode can be removed while it is read-only, but a config cannot.
         if kind == Setting::Config {
             Mode::of(self.state, scope).check_writable(scope)?;
         }
@@ -297,6 +329,7 @@ impl Call<'_> {
                 }
             }
         }
+
         Ok(effective(self.state, kind, scope))
     }
 
@@ -306,6 +339,7 @@ impl Call<'_> {
             "" => self.caller.check_cluster(AclOperation::AlterConfigs)?,
             _ => self.caller.check(AclOperation::AlterConfigs, scope)?,
         }
+
         if subject::is_valid(scope) {
             Ok(())
         } else {
@@ -322,10 +356,13 @@ impl Call<'_> {
         if !scope.is_empty() {
             value["subject"] = scope.into();
         }
-        // An operator must be able to make a full registry read-only.
+
+        // Only the setting of a subject counts against the limit, because an operator must be able to make a
+        // full registry read-only.
         if !subject::split(scope).1.is_empty() {
             self.reserve(scope.len() + memory_of_value(&value))?;
         }
+
         self.records.push(Key::Setting(kind, scope.into()).record(&value, &self.caller.user));
         Ok(())
     }
