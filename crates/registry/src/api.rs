@@ -1,8 +1,9 @@
 //! The REST API of Confluent's Schema Registry, as a function from a request and the state to a response and
 //! the records to append.
 //!
-//! The caller must append those at the offset at which the state ends, or decide again. That alone keeps ids
-//! unique, however many nodes write.
+//! The caller must append those records at the offset at which the state ends. If another node has appended
+//! there first, the caller must read on and decide again. That alone keeps ids unique, however many nodes
+//! write.
 
 mod candidate;
 mod delete;
@@ -43,7 +44,8 @@ pub const LIST_SIZE_MAX: usize = 16 << 20;
 
 /// The sender of a request, and the settings of the node that receives it.
 pub struct Caller<'a> {
-    /// The user's name.
+    /// The user's name, without `User:`. The records of the request count against this user's share of the
+    /// memory.
     pub user: Arc<str>,
     /// Returns `true` if the user's ACLs allow an operation on a resource.
     pub is_allowed: &'a dyn Fn(AclOperation, ResourceType, &str) -> bool,
@@ -53,7 +55,7 @@ pub struct Caller<'a> {
     pub recovery_count: i64,
     /// The time of the node's wall clock.
     pub now: Timestamp,
-    /// `ottla.registry.memory.max.bytes`
+    /// Maximum estimated size in bytes of the registry's state (`ottla.registry.memory.max.bytes`).
     pub memory_max: usize,
     /// Returns the reason why the node accepts no changes, with its remedy, or `None` if it accepts them.
     pub read_only_reason: &'a dyn Fn() -> Option<String>,
@@ -84,7 +86,7 @@ pub enum Needs {
     CurrentState,
 }
 
-/// Returns what `request` needs.
+/// Returns how current the state must be for a successful response to `request`.
 #[must_use]
 pub fn needs(request: &Request) -> Needs {
     let target = Target::parse(&request.path);
@@ -126,7 +128,10 @@ pub fn decide(state: &State, request: &Request, caller: &Caller<'_>, workers: &W
         skips_ids: state.is_just_promoted(),
         is_fallback: Cell::new(false),
     };
+
     let reply = target.check_parameters().and_then(|()| call.route(&request.method));
+
+    // The first write after a promotion or a recovery also stores the skip of ids, in the same batch.
     if (call.skips_ids || call.is_just_recovered()) && !call.records.is_empty() {
         call.skip_ids();
     }
@@ -149,8 +154,9 @@ impl Caller<'_> {
         self.check(AclOperation::Describe, subject)
     }
 
-    /// Returns `true` if the ACLs of the subject's topic allow `operation`. Everyone may see a shared
-    /// subject, and its other operations follow the ACLs for a topic of its own name.
+    /// Returns `true` if the ACLs of the subject's topic allow `operation`. A shared subject, such as
+    /// `com.example.Order`, has no topic. Everyone may see it, and its other operations follow the ACLs for a
+    /// topic of its own name.
     fn may(&self, operation: AclOperation, subject: &str) -> bool {
         match subject::topic_of(subject) {
             None if operation == AclOperation::Describe => true,
@@ -195,11 +201,13 @@ struct Target {
 impl Target {
     fn parse(path: &str) -> Self {
         let RequestPath { mut segments, parameters } = RequestPath::parse(path);
+
         let mut context = DEFAULT_CONTEXT.to_owned();
         if segments.len() > 2 && segments[0] == "contexts" {
             context += segments[1].trim_matches(':').trim_start_matches('.');
             segments.drain(..2);
         }
+
         Self { context, segments, parameters }
     }
 
@@ -219,7 +227,7 @@ impl Target {
         self.parameter(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
-    /// Errors: a parameter of Confluent's API asks for something that this registry lacks.
+    /// Checks the query. Errors: a parameter of Confluent's API asks for something that this registry lacks.
     fn check_parameters(&self) -> Result<(), ApiError> {
         for (name, value) in &self.parameters {
             let is_unsupported = match name.as_str() {
@@ -228,22 +236,25 @@ impl Target {
                 "resourceType" | "associationType" | "lifecycle" => self.segments == ["schemas"],
                 _ => false,
             };
+
             if is_unsupported && !value.is_empty() {
                 return Err(
                     Code::Unprocessable.error(format!("The parameter `{name}` is not supported: omit it"))
                 );
             }
         }
+
         Ok(())
     }
 
-    /// Applies `offset` and `limit`.
+    /// Returns the items that the parameters `offset` and `limit` select. An invalid value counts as missing.
     fn page<T>(&self, items: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
         let number = |name| self.parameter(name).and_then(|value| value.parse::<usize>().ok());
         items.skip(number("offset").unwrap_or(0)).take(number("limit").unwrap_or(usize::MAX))
     }
 }
 
+/// The body of a successful response.
 enum Reply {
     Json(Value),
     /// A body that is already encoded.
@@ -257,16 +268,20 @@ struct Call<'a> {
     target: &'a Target,
     body: &'a str,
     workers: &'a Workers,
+    /// The records that the request appends if it succeeds.
     records: Vec<Record>,
     /// `true` if a write must also skip the ids that a mirror's source may have assigned.
     skips_ids: bool,
-    /// [`Decision::is_fallback`]
+    /// The value of [`Decision::is_fallback`]. It is a cell, because the handlers of reads take `&self`.
     is_fallback: Cell<bool>,
 }
 
 impl<'a> Call<'a> {
+    /// Calls the handler of the request's method and path. Most handlers return a JSON value. Long lists and
+    /// bare schemas are already text, and are returned directly.
     fn route(&mut self, method: &str) -> Result<Reply, ApiError> {
         use crate::record::Setting::{Config, Mode};
+
         let value = match (method, &*self.target.segments()) {
             ("GET" | "POST", []) => json!({}),
             ("GET", ["associations", "resources", namespace, topic]) => {
@@ -279,10 +294,13 @@ impl<'a> Call<'a> {
             ("GET", ["v1", "metadata", "version"]) => {
                 json!({ "version": env!("CARGO_PKG_VERSION"), "commitId": "ottla" })
             }
+
+            // Only Ottla has these routes. They serve mirrors and restores.
             ("GET", ["ottla", "settings"]) => return self.list_settings().map(Reply::Text),
             ("GET", ["ottla", "id-floor"]) => json!({ "maxId": self.highest_id(subject::ALL_CONTEXTS) }),
             ("POST", ["ottla", "skip-ids"]) => self.skip_lost_ids()?,
             (_, ["ottla", "mirrors", name]) => self.route_import(method, name)?,
+
             ("GET", ["contexts"]) => self.list_contexts(),
             ("GET", ["schemas"]) => return self.list_schemas().map(Reply::Text),
             ("GET", ["schemas", "types"]) => json!(["JSON", "PROTOBUF", "AVRO"]),
@@ -292,6 +310,7 @@ impl<'a> Call<'a> {
             ("GET", ["schemas", "ids", id, list @ ("subjects" | "versions")]) => {
                 self.users_of_id(id, list)?
             }
+
             ("GET", ["subjects"]) => return self.list_subjects().map(Reply::Text),
             ("POST", ["subjects", subject]) => self.look_up(subject)?,
             ("DELETE", ["subjects", subject]) => self.delete_subject(subject)?,
@@ -308,12 +327,16 @@ impl<'a> Call<'a> {
             ("GET", ["subjects", subject, "versions", version, "referencedby"]) => {
                 self.referrers(subject, version)?
             }
+
             ("POST", ["compatibility", "subjects", subject, "versions", version @ ..])
                 if version.len() < 2 =>
             {
                 self.test_compatibility(subject, version.first().copied())?
             }
+
             (_, [kind @ ("config" | "mode"), scope @ ..]) if scope.len() < 2 => {
+                // Without a name, the scope is the request's context. For the default context it is empty,
+                // which stands for the global setting.
                 let scope = subject::qualify(&self.target.context, scope.first().unwrap_or(&""));
                 match (method, if *kind == "config" { Config } else { Mode }) {
                     ("GET", kind) => self.get_setting(kind, &scope)?,
@@ -323,6 +346,7 @@ impl<'a> Call<'a> {
                     _ => return Err(Code::MethodNotAllowed.error("HTTP 405 Method Not Allowed")),
                 }
             }
+
             (_, ["dek-registry", ..]) => {
                 let message =
                     "Ottla has no DEK Registry: rules that encrypt need a registry that stores their keys";
@@ -337,12 +361,14 @@ impl<'a> Call<'a> {
     fn subject(&self, name: &str, operation: AclOperation) -> Result<String, ApiError> {
         let subject = subject::qualify(&self.target.context, name);
         self.caller.check(operation, &subject)?;
+
         let Some(aliased) = self.state.alias(&subject) else { return Ok(subject) };
         self.caller.check(operation, &aliased).map(|()| aliased)
     }
 
     /// Like [`Self::subject`], for a serializer's read. A subject without versions in the default context
-    /// stands for the first of its name in another context, which has the same ACLs.
+    /// stands for the first subject of that name in another context, which has the same ACLs. For example,
+    /// `orders-value` may stand for `:.staging:orders-value`.
     fn subject_in_any_context(&self, name: &str) -> Result<String, ApiError> {
         let subject = self.subject(name, AclOperation::Describe)?;
         let exists = |subject: &String| self.state.versions(subject).next().is_some();
@@ -355,10 +381,11 @@ impl<'a> Call<'a> {
         Ok(found.unwrap_or(subject))
     }
 
-    /// Returns the versions of a subject. Errors: it has none.
+    /// Returns the versions of a subject, oldest first, including the soft-deleted ones if `has_deleted`.
+    /// Errors: it has none.
     fn versions(&self, subject: &str, has_deleted: bool) -> Result<Vec<&'a Version>, ApiError> {
         let versions: Vec<_> =
-            self.state.versions(subject).filter(|it| has_deleted || !it.is_deleted).collect();
+            self.state.versions(subject).filter(|version| has_deleted || !version.is_deleted).collect();
         if versions.is_empty() { Err(ApiError::no_subject(subject)) } else { Ok(versions) }
     }
 
@@ -375,14 +402,19 @@ impl<'a> Call<'a> {
                 )));
             }
         };
+
         let is_shown = |version: &&Version| has_deleted || !version.is_deleted;
         let latest =
             self.state.versions(subject).rfind(is_shown).ok_or_else(|| ApiError::no_subject(subject))?;
-        let found =
-            number.map_or(Some(latest), |number| self.state.version(subject, number).filter(is_shown));
+        let found = match number {
+            Some(number) => self.state.version(subject, number).filter(is_shown),
+            None => Some(latest),
+        };
         found.ok_or_else(|| Code::VersionNotFound.error(format!("Version {text} not found.")))
     }
 
+    /// Parses the request's body with `parse`. Errors: it has too many values, is no JSON, or has another
+    /// shape.
     fn parse_body<T>(&self, parse: fn(&[u8]) -> Result<T, serde_json::Error>) -> Result<T, ApiError> {
         if json::check_value_count(self.body.as_bytes(), BODY_VALUE_COUNT_MAX).is_err() {
             return Err(Code::TooLarge.error(format!("The body may have {BODY_VALUE_COUNT_MAX} JSON values")));
@@ -394,7 +426,7 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// Errors: the user may not store `size` more bytes.
+    /// Checks the memory limit. Errors: the user may not store `size` more bytes.
     fn reserve(&self, size: usize) -> Result<(), ApiError> {
         if self.state.admits(&self.caller.user, size, self.caller.memory_max) {
             return Ok(());
@@ -405,7 +437,8 @@ impl<'a> Call<'a> {
     }
 }
 
-/// Errors: the replay would skip a record. It can be larger than the request, because it inherits metadata.
+/// Errors: a record has so many JSON values that [`State::replay`] would skip it. A record can be larger than
+/// its request, because it inherits metadata.
 fn check_replayable(records: &[Record]) -> Result<(), ApiError> {
     for value in records.iter().filter_map(|record| record.value.as_deref()) {
         json::check_value_count(value, RECORD_VALUE_COUNT_MAX)
@@ -414,6 +447,7 @@ fn check_replayable(records: &[Record]) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// Returns only the field `schema` of a response, as a bare text.
 fn only_text(schema: Value) -> Reply {
     let Value::Object(mut fields) = schema else { return Reply::Json(schema) };
     Reply::Text(if let Some(Value::String(text)) = fields.remove("schema") { text } else { String::new() })

@@ -50,7 +50,8 @@ pub fn events(state: &State, records: &[Record], author: &Author, now: Timestamp
         }
     }
 
-    // Other operations store the highest id as a side effect.
+    // A deletion or a registration can store the highest id as a side effect. So that is an event only if the
+    // request does nothing else.
     if operations.is_empty() {
         operations = skipped_ids;
     }
@@ -62,6 +63,7 @@ pub fn events(state: &State, records: &[Record], author: &Author, now: Timestamp
     operations.into_iter().map(event).collect()
 }
 
+/// Returns the operation of a version's record. A tombstone is a permanent deletion.
 fn of_version(state: &State, subject: &str, number: i32, value: Option<&[u8]>) -> Option<Operation> {
     let operation =
         |action, changes, detail| Operation { action, subject: subject.to_owned(), changes, detail };
@@ -95,6 +97,7 @@ fn of_subject(state: &State, subject: &str) -> Operation {
     }
 }
 
+/// Returns the operation of a setting's record, or `None` if it changes no field.
 fn of_setting(state: &State, kind: Setting, scope: &str, value: Option<&[u8]>) -> Option<Operation> {
     let none = Map::new();
     let before = state.setting(kind, scope).and_then(Json::as_object).unwrap_or(&none);
@@ -103,6 +106,8 @@ fn of_setting(state: &State, kind: Setting, scope: &str, value: Option<&[u8]>) -
 
     let mut changes = Vec::new();
     for name in before.keys().chain(after.keys()).map(String::as_str).collect_set() {
+        // The fields `subject` and `OWNER_FIELD` only describe the record. The level is reported under the
+        // name that requests use.
         if name != "subject" && name != OWNER_FIELD && before.get(name) != after.get(name) {
             let key = if name == "compatibilityLevel" { "compatibility" } else { name };
             changes.push(Change::new(key, setting_value(before.get(name)), setting_value(after.get(name))));

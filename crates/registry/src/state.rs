@@ -30,6 +30,8 @@ type VersionKey = (Arc<str>, i32);
 /// The subjects, schemas and settings after some records. Clones share their memory, and take O(1).
 #[derive(Clone, Debug, Default)]
 pub struct State {
+    /// All versions, including the soft-deleted ones. Invariant: each key in the five indexes below is a key
+    /// of this map, apart from the referenced version in `referrers`.
     versions: OrdMap<VersionKey, Version>,
     by_id: OrdSet<(i32, VersionKey)>,
     by_guid: OrdSet<(Guid, VersionKey)>,
@@ -39,20 +41,21 @@ pub struct State {
     live_elsewhere: OrdSet<(SchemaId, Arc<str>, VersionKey)>,
     /// Each referenced version with each version that refers to it.
     referrers: OrdSet<(VersionKey, VersionKey)>,
-    /// By context, with the id floor under [`ALL_CONTEXTS`]. They never decrease.
+    /// The highest id of each context, with the id floor under [`ALL_CONTEXTS`]. They never decrease.
     highest_ids: OrdMap<Arc<str>, i32>,
     /// The values of [`Key::Recoveries`] by cluster id, because a mirror copies those of its source.
     recovery_counts: OrdMap<Arc<str>, i32>,
     /// `true` if the topic ends with its promotion, so the source may have assigned further ids.
     is_just_promoted: bool,
+    /// The configs and modes, by their kind and their subject or context.
     settings: OrdMap<(Setting, Arc<str>), StoredSetting>,
-    /// By the fields of [`Key::Association`].
+    /// The associations, by the fields of [`Key::Association`].
     associations: OrdMap<(Arc<str>, Bytes), StoredSetting>,
-    /// By the name of the mirror.
+    /// The imports, by the name of their mirror.
     imports: OrdMap<Arc<str>, Import>,
     /// The keys that were written in another form than Ottla's. Each needs its own tombstone.
     spellings: OrdSet<(Key, Bytes)>,
-    /// Estimated bytes, by user.
+    /// Estimated bytes of the versions, settings and associations, by user. A user without any has no entry.
     memory: OrdMap<Arc<str>, usize>,
 }
 
@@ -101,12 +104,14 @@ impl State {
         result
     }
 
-    /// Applies the batch that ends a mirror's copy of the topic. From then on a gap of ids counts as
-    /// assigned. The next write stores that, unless it states that the copy is complete.
+    /// Applies the batch that ends a mirror's copy of the topic. The source may have assigned ids that the
+    /// copy lacks, so the next [`ID_GAP`](crate::import::ID_GAP) ids count as assigned. The next write stores
+    /// that skip, unless it states that the copy is complete.
     pub fn replay_promotion(&mut self) {
         self.is_just_promoted = true;
     }
 
+    /// Applies a record, unless a part of it is too large. Errors: the record is skipped.
     fn replay_bounded(
         &mut self,
         key_bytes: &[u8],
@@ -124,57 +129,44 @@ impl State {
         }
 
         let Some(key) = Key::parse(key_bytes)? else { return Ok(()) };
+
+        // Compaction compares the bytes of keys. So a key that another registry has spelled differently is
+        // remembered, because a deletion must write a tombstone for that spelling too.
         if matches!(key, Key::Schema(..) | Key::Setting(..)) && key.to_bytes() != key_bytes {
             let spelling = (key.clone(), Bytes::copy_from_slice(key_bytes));
-            drop(if value.is_some() {
-                self.spellings.insert(spelling)
+            if value.is_some() {
+                self.spellings.insert(spelling);
             } else {
-                self.spellings.remove(&spelling)
-            });
+                self.spellings.remove(&spelling);
+            }
         }
+
+        // All entries of a user share one copy of the name.
         let user =
             self.memory.get_key_value(user).map_or_else(|| user.into(), |(known, _)| Arc::clone(known));
-        let number = |value: &[u8], name: &str| -> Result<i32, serde_json::Error> {
-            serde_json::from_value::<i32>(
-                json::parse(value, RECORD_VALUE_COUNT_MAX)?.get(name).cloned().unwrap_or_default(),
-            )
-        };
+
         match (key, value) {
             (Key::Schema(subject, number), None) => self.remove(&(subject, number)),
             (Key::Schema(subject, number), Some(value)) => {
                 self.insert(Version::parse(subject, number, value, user)?)?;
             }
-            (Key::Setting(kind, subject), value) => {
-                let value = value.map(|text| json::parse(text, RECORD_VALUE_COUNT_MAX)).transpose()?;
-                if let Some(old) = self.settings.remove(&(kind, Arc::clone(&subject))) {
-                    self.release(&old.user, old.size);
-                }
-                if let Some(value) = value.filter(Value::is_object) {
-                    let size = subject.len() + memory_of_value(&value);
-                    *self.memory.entry(Arc::clone(&user)).or_default() += size;
-                    self.settings
-                        .insert((kind, subject), StoredSetting { value: Arc::new(value), user, size });
-                }
-            }
+            (Key::Setting(kind, scope), value) => self.replay_setting(kind, scope, value, user)?,
             (Key::Association(topic, bytes), value) => {
                 self.replay_association((topic, bytes), value, user)?
             }
             (Key::DeleteSubject(subject), Some(value)) => {
-                let last = number(value, "version")?;
-                let numbers: Vec<_> =
-                    self.versions(&subject).map(|it| it.number).filter(|it| *it <= last).collect();
-                for number in numbers {
-                    let version = &mut self.versions[&(Arc::clone(&subject), number)];
-                    version.is_deleted = true;
-                    let entries = live_entries(version);
-                    self.remove_live(entries);
-                }
+                self.soft_delete_through(&subject, parse_number(value, "version")?);
             }
             (Key::ClearSubject(scope), Some(_)) => {
-                let cleared = self.in_scope(&scope).filter(|it| it.is_deleted).map(key_of);
-                cleared.collect::<Vec<_>>().iter().for_each(|key| self.remove(key));
+                let deleted = self.in_scope(&scope).filter(|version| version.is_deleted);
+                let cleared: Vec<_> = deleted.map(key_of).collect();
+                for version_key in &cleared {
+                    self.remove(version_key);
+                }
             }
-            (Key::HighestId(context), Some(value)) => self.raise_highest_id(&context, number(value, "id")?),
+            (Key::HighestId(context), Some(value)) => {
+                self.raise_highest_id(&context, parse_number(value, "id")?);
+            }
             (Key::Import(mirror), Some(value)) => {
                 self.imports.insert(mirror, serde_json::from_slice::<Import>(value)?);
             }
@@ -182,12 +174,46 @@ impl State {
                 self.imports.remove(&mirror);
             }
             (Key::Recoveries(cluster_id), Some(value)) => {
-                self.recovery_counts.insert(cluster_id, number(value, "count")?);
+                self.recovery_counts.insert(cluster_id, parse_number(value, "count")?);
             }
             (Key::DeleteSubject(_) | Key::ClearSubject(_) | Key::HighestId(_) | Key::Recoveries(_), None) => {
             }
         }
         Ok(())
+    }
+
+    /// Replaces a setting. A value that is no object removes it, like a tombstone.
+    fn replay_setting(
+        &mut self,
+        kind: Setting,
+        scope: Arc<str>,
+        value: Option<&[u8]>,
+        user: Arc<str>,
+    ) -> Result<(), ReplayError> {
+        let value = value.map(|text| json::parse(text, RECORD_VALUE_COUNT_MAX)).transpose()?;
+        if let Some(old) = self.settings.remove(&(kind, Arc::clone(&scope))) {
+            self.release(&old.user, old.size);
+        }
+
+        if let Some(value) = value.filter(Value::is_object) {
+            let size = scope.len() + memory_of_value(&value);
+            *self.memory.entry(Arc::clone(&user)).or_default() += size;
+            self.settings.insert((kind, scope), StoredSetting { value: Arc::new(value), user, size });
+        }
+        Ok(())
+    }
+
+    /// Soft-deletes the versions of `subject` up to and including the number `last`.
+    fn soft_delete_through(&mut self, subject: &Arc<str>, last: i32) {
+        let numbers: Vec<_> =
+            self.versions(subject).map(|version| version.number).filter(|number| *number <= last).collect();
+
+        for number in numbers {
+            let version = &mut self.versions[&(Arc::clone(subject), number)];
+            version.is_deleted = true;
+            let entries = live_entries(version);
+            self.remove_live(entries);
+        }
     }
 
     fn replay_association(
@@ -231,13 +257,15 @@ impl State {
     /// schema.
     #[must_use]
     pub fn count_lost_from(&self, earlier: &Self) -> usize {
-        let is_kept =
-            |old: &Version| self.with_id(old.context(), old.id).any(|it| it.schema.guid == old.schema.guid);
+        let is_kept = |old: &Version| {
+            self.with_id(old.context(), old.id).any(|version| version.schema.guid == old.schema.guid)
+        };
         earlier.all().filter(|old| !old.is_deleted && !is_kept(old)).count()
     }
 
-    /// Returns `true` if `user` may store `size` more bytes. Above `limit` the largest user is refused, and a
-    /// quarter above it everyone is.
+    /// Returns `true` if `user` may store `size` more bytes. If the total would exceed `limit`, the user who
+    /// would have the most is refused, so that one user cannot fill the registry for all. If it would exceed
+    /// `limit` by more than a quarter, everyone is.
     pub(crate) fn admits(&self, user: &str, size: usize, limit: usize) -> bool {
         let total = self.memory() + size;
         let own = self.memory.get(user).unwrap_or(&0) + size;
@@ -252,7 +280,10 @@ impl State {
 
     /// Returns the versions whose text Ottla has not printed.
     pub(crate) fn foreign(&self) -> impl Iterator<Item = &Version> {
-        self.memory.get("").into_iter().flat_map(|_| self.all()).filter(|it| it.user.is_empty())
+        // Such versions are counted under the empty user. Without that entry, no search is needed.
+        let has_foreign = self.memory.contains_key("");
+        let searched = if has_foreign { Some(self.all()) } else { None };
+        searched.into_iter().flatten().filter(|version| version.user.is_empty())
     }
 
     /// Returns the versions of a subject, oldest first.
@@ -267,7 +298,7 @@ impl State {
     pub(crate) fn in_scope<'a>(&'a self, scope: &'a str) -> Box<dyn Iterator<Item = &'a Version> + 'a> {
         match subject::split(scope) {
             _ if scope == GLOBAL_SCOPE => Box::new(self.all()),
-            (context, "") => Box::new(self.all().filter(move |it| it.context() == context)),
+            (context, "") => Box::new(self.all().filter(move |version| version.context() == context)),
             _ => Box::new(self.versions(scope)),
         }
     }
@@ -278,7 +309,7 @@ impl State {
 
     /// Returns the versions with this id in any context.
     pub(crate) fn with_id_anywhere(&self, id: i32) -> impl Iterator<Item = &Version> {
-        let keys = self.by_id.range((id, first_key())..).take_while(move |(it, _)| *it == id);
+        let keys = self.by_id.range((id, first_key())..).take_while(move |(found, _)| *found == id);
         keys.map(|(_, key)| &self.versions[key])
     }
 
@@ -287,12 +318,12 @@ impl State {
         context: &'c str,
         id: i32,
     ) -> impl Iterator<Item = &'a Version> + use<'a, 'c> {
-        self.with_id_anywhere(id).filter(move |it| it.context() == context)
+        self.with_id_anywhere(id).filter(move |version| version.context() == context)
     }
 
     /// Returns the versions with this GUID in any context.
     pub(crate) fn with_guid(&self, guid: Guid) -> impl Iterator<Item = &Version> {
-        let keys = self.by_guid.range((guid, first_key())..).take_while(move |(it, _)| *it == guid);
+        let keys = self.by_guid.range((guid, first_key())..).take_while(move |(found, _)| *found == guid);
         keys.map(|(_, key)| &self.versions[key])
     }
 
@@ -305,14 +336,19 @@ impl State {
     ) -> Box<dyn Iterator<Item = &'a Version> + 'a> {
         let first = (Arc::<str>::from(subject), i32::MIN);
         let name = Arc::clone(&first.0);
+
         let keys: Box<dyn Iterator<Item = &VersionKey>> = match id {
             SchemaId::Number(id) => {
-                Box::new(self.by_id.range((id, first)..).take_while(move |it| it.0 == id).map(|it| &it.1))
+                let entries = self.by_id.range((id, first)..).take_while(move |(found, _)| *found == id);
+                Box::new(entries.map(|(_, key)| key))
             }
-            SchemaId::Guid(id) => {
-                Box::new(self.by_guid.range((id, first)..).take_while(move |it| it.0 == id).map(|it| &it.1))
+            SchemaId::Guid(guid) => {
+                let entries =
+                    self.by_guid.range((guid, first)..).take_while(move |(found, _)| *found == guid);
+                Box::new(entries.map(|(_, key)| key))
             }
         };
+
         Box::new(keys.take_while(move |key| name.is_empty() || key.0 == name).map(|key| &self.versions[key]))
     }
 
@@ -323,7 +359,7 @@ impl State {
         let (found, key) = self.live.range((id, first)..).next()?;
 
         let is_match = *found == id && (subject.is_empty() || &*key.0 == subject);
-        is_match.then(|| &self.versions[key])
+        if is_match { Some(&self.versions[key]) } else { None }
     }
 
     /// Returns the live version with the schema `id` that a record of `subject` may have. O(log n).
@@ -338,13 +374,15 @@ impl State {
             return self.live_with_schema(id, &subject);
         }
 
+        // A subject of the default context has no version here, so its name counts in any other context. A
+        // subject that names its context must match exactly.
         let is_any_context = context == DEFAULT_CONTEXT;
         let first = if is_any_context { first_key() } else { (subject.as_str().into(), i32::MIN) };
         let (found_id, found_name, key) =
             self.live_elsewhere.range((id, Arc::<str>::from(name), first)..).next()?;
 
         let is_match = *found_id == id && **found_name == *name && (is_any_context || *key.0 == *subject);
-        is_match.then(|| &self.versions[key])
+        if is_match { Some(&self.versions[key]) } else { None }
     }
 
     /// Returns the subject that `subject` is an alias for.
@@ -357,7 +395,8 @@ impl State {
     /// Returns the versions that refer to `version`.
     pub(crate) fn referrers(&self, version: &Version) -> impl Iterator<Item = &Version> + use<'_> {
         let key = key_of(version);
-        let pairs = self.referrers.range((key.clone(), first_key())..).take_while(move |(it, _)| *it == key);
+        let pairs =
+            self.referrers.range((key.clone(), first_key())..).take_while(move |(target, _)| *target == key);
         pairs.map(|(_, referrer)| &self.versions[referrer])
     }
 
@@ -429,13 +468,16 @@ impl State {
         subject: &str,
     ) -> impl DoubleEndedIterator<Item = &Value> + use<'_> {
         let context = subject::qualify(subject::split(subject).0, "");
+
+        // The default context's setting applies to every subject, but not to the global context itself.
         let last = if subject == GLOBAL_SCOPE { GLOBAL_SCOPE } else { "" };
         [subject, &context, GLOBAL_SCOPE, last].map(|scope| self.setting(kind, scope)).into_iter().flatten()
     }
 
-    /// Returns the records that remove `key` for good.
+    /// Returns the records that remove `key` for good: one tombstone for each of its spellings.
     pub(crate) fn tombstones(&self, key: &Key) -> Vec<Record> {
-        let spellings = self.spellings.range((key.clone(), Bytes::new())..).take_while(|(it, _)| it == key);
+        let spellings =
+            self.spellings.range((key.clone(), Bytes::new())..).take_while(|(spelled, _)| spelled == key);
         let keys = spellings.map(|(_, bytes)| bytes.clone()).chain([key.to_bytes()]);
         keys.map(|key| Record { key, value: None, user: Arc::default() }).collect()
     }
@@ -449,6 +491,8 @@ impl State {
         HashedSource::new(source)
     }
 
+    /// Adds the references of `schema` to `source`, each after its own references. `names` has those that
+    /// were already visited.
     fn add_imports<'a>(
         &'a self,
         context: &str,
@@ -457,12 +501,14 @@ impl State {
         source: &mut Source,
     ) -> Result<(), Fault> {
         for reference in &schema.references {
+            // A name is added once, which also ends a cycle.
             if !names.insert(&reference.name) {
                 continue;
             }
             if names.len() > IMPORT_COUNT_MAX {
                 return Err(Fault::limit(format!("a schema may depend on {IMPORT_COUNT_MAX} references")));
             }
+
             let (subject, number) = referenced(context, reference);
             let missing =
                 || Fault::new(format!("the reference to version {number} of `{subject}` does not exist"));
@@ -473,19 +519,25 @@ impl State {
         Ok(())
     }
 
+    /// Adds a version, or replaces the one with its subject and number. Errors: its id has another text.
     fn insert(&mut self, mut version: Version) -> Result<(), ReplayError> {
         let known = self.with_id(version.context(), version.id).next();
         if let Some(known) = known {
             if known.schema.text != version.schema.text {
                 return Err(ReplayError::IdInUse(version.id));
             }
+
+            // The versions with one id share the schema's memory, and its cached fingerprints.
             if known.schema.guid == version.schema.guid && known.schema.has_same_attributes(&version.schema) {
                 version.schema = Arc::clone(&known.schema);
             }
         }
+
         let key = key_of(&version);
         self.remove(&key);
         self.raise_highest_id(version.context(), version.id);
+        debug_assert!(version.id <= self.highest_stored_id(version.context()));
+
         self.by_id.insert((version.id, key.clone()));
         self.by_guid.insert((version.schema.guid, key.clone()));
         if !version.is_deleted && version.context() == DEFAULT_CONTEXT {
@@ -496,23 +548,31 @@ impl State {
         for reference in &version.schema.references {
             self.referrers.insert((referenced(version.context(), reference), key.clone()));
         }
+
         *self.memory.entry(Arc::clone(&version.user)).or_default() += version.size;
         self.versions.insert(key, version);
+        debug_assert_eq!(self.by_id.len(), self.versions.len());
+        debug_assert_eq!(self.by_guid.len(), self.versions.len());
         Ok(())
     }
 
+    /// Removes a version from all indexes, if it exists. The highest id stays.
     fn remove(&mut self, key: &VersionKey) {
-        // A failed removal would copy shared nodes.
-        let Some(version) = self.versions.contains_key(key).then(|| self.versions.remove(key)).flatten()
-        else {
+        // A removal copies the nodes that it shares with clones of the state, even if the key is missing.
+        if !self.versions.contains_key(key) {
             return;
-        };
+        }
+        let Some(version) = self.versions.remove(key) else { return };
+
         self.by_id.remove(&(version.id, key.clone()));
         self.by_guid.remove(&(version.schema.guid, key.clone()));
         self.remove_live(live_entries(&version));
         for reference in &version.schema.references {
             self.referrers.remove(&(referenced(version.context(), reference), key.clone()));
         }
+        debug_assert_eq!(self.by_id.len(), self.versions.len());
+        debug_assert_eq!(self.by_guid.len(), self.versions.len());
+
         self.release(&version.user, version.size);
     }
 
@@ -524,7 +584,9 @@ impl State {
         }
     }
 
+    /// Subtracts `size` bytes from the memory of `user`.
     fn release(&mut self, user: &str, size: usize) {
+        debug_assert!(self.memory[user] >= size, "more memory is released than was counted");
         self.memory[user] -= size;
         if self.memory[user] == 0 {
             self.memory.remove(user);
@@ -532,9 +594,10 @@ impl State {
     }
 
     fn raise_highest_id(&mut self, context: &str, id: i32) {
-        match self.highest_ids.get_mut(context) {
-            Some(highest) => *highest = id.max(*highest),
-            None => drop(self.highest_ids.insert(context.into(), id)),
+        if let Some(highest) = self.highest_ids.get_mut(context) {
+            *highest = id.max(*highest);
+        } else {
+            self.highest_ids.insert(context.into(), id);
         }
     }
 }
@@ -553,6 +616,12 @@ fn with_name((id, key): (SchemaId, VersionKey)) -> (SchemaId, Arc<str>, VersionK
 
 fn first_key() -> VersionKey {
     (Arc::default(), i32::MIN)
+}
+
+/// Returns the field `name` of a record's value. Errors: it is missing, or is no 32-bit integer.
+fn parse_number(value: &[u8], name: &str) -> Result<i32, serde_json::Error> {
+    let fields = json::parse(value, RECORD_VALUE_COUNT_MAX)?;
+    serde_json::from_value::<i32>(fields.get(name).cloned().unwrap_or_default())
 }
 
 /// Returns the subject and the number that a reference in `context` names.
@@ -601,8 +670,8 @@ mod tests {
 
         let guid = state.version("d", 1).unwrap().schema.guid;
         for id in [SchemaId::Number(7), SchemaId::Guid(guid)] {
-            let found =
-                ["", "a", "d"].map(|subject| state.live_with_schema(id, subject).map(|it| &*it.subject));
+            let found = ["", "a", "d"]
+                .map(|subject| state.live_with_schema(id, subject).map(|found| &*found.subject));
             assert_eq!(found, [Some("d"), None, Some("d")]);
         }
         assert!(state.live_with_schema(SchemaId::Number(6), "").is_none());

@@ -32,16 +32,19 @@ pub fn qualify(context: &str, subject: &str) -> String {
     }
 }
 
-/// Returns the topic of `TOPIC-key`, `TOPIC-value` or `TOPIC-RECORD`. Record names have no `-`, and import
-/// paths with one have a `/` or end in `.proto`. Such subjects are *shared*, and have no topic.
+/// Returns the topic of `TOPIC-key`, `TOPIC-value` or `TOPIC-RECORD`, or `None` for a *shared* subject. That
+/// is a record name, which has no `-`, or an import path such as `my-team/order.proto`, which has a `/` or
+/// ends in `.proto`.
 #[must_use]
 pub fn topic_of(subject: &str) -> Option<&str> {
     let (topic, rest) = split(subject).1.rsplit_once('-')?;
-    (!topic.contains('/') && !rest.contains('/') && !rest.ends_with(".proto")).then_some(topic)
+    let is_import_path = topic.contains('/') || rest.contains('/') || rest.ends_with(".proto");
+    if is_import_path { None } else { Some(topic) }
 }
 
 /// Returns the subject in which a mirror keeps the schemas that have no version of `subject` any more, so
-/// that their ids resolve. They are soft-deleted, and numbered by their ids. It has the same readers.
+/// that their ids resolve. They are soft-deleted, and numbered by their ids. The name keeps its
+/// [topic](topic_of), so the same users may read both subjects.
 #[must_use]
 pub fn retired(subject: &str) -> String {
     match subject.strip_suffix(".proto") {

@@ -74,9 +74,10 @@ impl ApiError {
 
 impl From<Fault> for ApiError {
     fn from(fault: Fault) -> Self {
-        match fault.is_limit {
-            true => Code::TooLarge.error(format!("The schema is too large or too complex: {fault}")),
-            false => Code::InvalidSchema.error(format!("Invalid schema: {fault}")),
+        if fault.is_limit {
+            Code::TooLarge.error(format!("The schema is too large or too complex: {fault}"))
+        } else {
+            Code::InvalidSchema.error(format!("Invalid schema: {fault}"))
         }
     }
 }

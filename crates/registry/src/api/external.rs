@@ -73,7 +73,8 @@ struct VersionName {
 }
 
 impl Read<'_> {
-    /// Returns the body of the response.
+    /// Returns the body of the response. A route with a subject authorizes it before anything is sent. For an
+    /// id or a list, the subjects in the registry's response decide.
     async fn route(&self) -> Result<String, ApiError> {
         let segments = self.target.segments();
         match segments[..] {
@@ -133,8 +134,9 @@ impl Read<'_> {
         if self.sees(&version.subject) { Ok(body) } else { Err(hidden_schema()) }
     }
 
-    /// Returns a schema if a visible subject has it. The parameter `subject` is no evidence of that: a
-    /// registry uses it only to select the context.
+    /// Returns a schema if a subject that the user may see has it. This asks the registry for the versions
+    /// with the id. Checking the parameter `subject` would not be enough, because a registry uses it only to
+    /// select the context.
     async fn schema_by_id(&self, id: &str) -> Result<String, ApiError> {
         let mut path = RequestPath::new(&["schemas", "ids", id, "versions"]).with("deleted", true);
         path.parameters.extend(self.scope("subject"));
@@ -171,13 +173,14 @@ impl Read<'_> {
         self.send(&self.path(&["schemas", "ids", id]).with("subject", subject)).await
     }
 
-    /// Returns a page of the visible items of a list of subjects or versions. A page that the registry had
-    /// selected would reveal the positions of the hidden ones.
+    /// Returns a page of the visible items of a list of subjects or versions. The node selects the page
+    /// itself, because a page of the registry would reveal the positions of the hidden items.
     async fn list(&self, path: &RequestPath) -> Result<String, ApiError> {
         let body = self.send(path).await?;
 
         let mut visible = Vec::new();
         for item in parse::<Vec<&RawValue>>(&body)? {
+            // An item is the name of a subject, or an object with the field `subject`.
             let item = item.get();
             let subject: String =
                 if item.starts_with('"') { parse(item)? } else { parse::<VersionName>(item)?.subject };

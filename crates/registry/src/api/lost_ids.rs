@@ -41,13 +41,15 @@ impl Call<'_> {
 
     /// Adds the records that skip at least [`ID_GAP`] ids in every context.
     pub(super) fn skip_ids(&mut self) {
-        // The request's own records come last, because they may have a higher id under the same key.
+        // The request's own records come last. One of them may store a higher id under the same key, and
+        // compaction keeps only the last record of a key.
         let own = std::mem::take(&mut self.records);
 
         let floor = self.highest_id_after_skip(ALL_CONTEXTS);
         self.store_highest_id(ALL_CONTEXTS, floor);
 
-        // The floor ignores the contexts' own ids, so that one context cannot use up those of all.
+        // A context whose ids are above the floor gets its own record. If the floor covered those ids, one
+        // context with high ids could use up the ids of all others.
         let state = self.state;
         for context in state.contexts() {
             let id = self.highest_id_after_skip(context);
@@ -57,11 +59,13 @@ impl Call<'_> {
         }
 
         if self.is_just_recovered() {
-            // Earlier versions take every NOOP record for a highest id.
+            // Earlier versions of Ottla take every NOOP record for a highest id, so the value needs an id
+            // that has no effect.
             let value = json!({ "id": 0, "count": self.caller.recovery_count });
             self.records
                 .push(Key::Recoveries(self.caller.cluster_id.into()).record(&value, &self.caller.user));
         }
+
         self.records.extend(own);
     }
 
@@ -69,6 +73,7 @@ impl Call<'_> {
         self.records.push(Key::HighestId(context.into()).record(&json!({ "id": id }), &self.caller.user));
     }
 
+    /// Returns the id above which `context` assigns ids after a skip.
     fn highest_id_after_skip(&self, context: &str) -> i32 {
         let after_gap = self.state.highest_stored_id(context).saturating_add(ID_GAP);
 

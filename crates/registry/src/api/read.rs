@@ -16,27 +16,31 @@ use crate::state::referenced;
 use crate::subject::{self, DEFAULT_CONTEXT};
 
 impl<'a> Call<'a> {
+    /// Lists the default context, and each other context in which the user may see a version.
     pub(super) fn list_contexts(&self) -> Value {
         let used = self
             .state
             .all()
-            .filter(|it| it.context() != DEFAULT_CONTEXT && self.caller.sees(it))
+            .filter(|version| version.context() != DEFAULT_CONTEXT && self.caller.sees(version))
             .map(Version::context)
             .collect_set();
+
         let prefix = self.target.parameter("contextPrefix").unwrap_or_default();
         let visible =
             self.state.contexts().filter(|context| *context == DEFAULT_CONTEXT || used.contains(context));
         self.target.page(visible.filter(|context| context.starts_with(prefix))).collect()
     }
 
-    /// A serializer asks for these first. If there are none, it uses the subject that is named after `topic`.
-    /// The `namespace` is the id of a cluster, or `-` for any.
+    /// Lists the associations of `topic`, which tell a serializer its subject. A serializer asks for them
+    /// first, and if there are none, uses the subject that is named after `topic`. The `namespace` is the id
+    /// of a cluster, or `-` for any.
     pub(super) fn list_associations(&self, namespace: &str, topic: &str) -> Result<String, ApiError> {
         let is_visible = (self.caller.is_allowed)(Describe, ResourceType::Topic, topic);
         let has_field = |association: &Value, name: &str| {
             self.target.parameter(name).is_none()
                 || self.target.parameters(name).any(|value| association[name] == value)
         };
+
         let is_selected = |association: &&Value| {
             is_visible
                 && (namespace == "-" || association["resourceNamespace"] == namespace)
@@ -52,29 +56,40 @@ impl<'a> Call<'a> {
     pub(super) fn list_subjects(&self) -> Result<String, ApiError> {
         let has_deleted = self.target.is_set("deleted") || self.target.is_set("deletedOnly");
         let latest = self.latest_of_each(self.matching(has_deleted));
-        let has_live = |it: &Version| self.state.versions(&it.subject).any(|version| !version.is_deleted);
+        let has_live =
+            |latest: &Version| self.state.versions(&latest.subject).any(|version| !version.is_deleted);
+
         self.list(
             latest
-                .filter(|it| !self.target.is_set("deletedOnly") || !has_live(it))
-                .map(|it| json!(it.subject)),
+                .filter(|version| !self.target.is_set("deletedOnly") || !has_live(version))
+                .map(|version| json!(version.subject)),
         )
     }
 
-    /// With `brief`, which only Ottla has, the texts are omitted. With `owners`, the versions that a mirror
-    /// has written name it.
+    /// Lists the versions of all matching subjects. Only Ottla has two of the parameters: with `brief`, the
+    /// texts are omitted, and with `owners`, each version that a mirror has written names that mirror.
     pub(super) fn list_schemas(&self) -> Result<String, ApiError> {
         let versions = self.matching(self.target.is_set("deleted"));
-        let versions: Box<dyn Iterator<Item = _>> = match self.target.is_set("latestOnly") {
-            true => Box::new(self.latest_of_each(versions)),
-            false => Box::new(versions.filter(|it| self.caller.sees(it))),
+        let versions: Box<dyn Iterator<Item = _>> = if self.target.is_set("latestOnly") {
+            Box::new(self.latest_of_each(versions))
+        } else {
+            Box::new(versions.filter(|version| self.caller.sees(version)))
         };
+
         let rule_type = self.target.parameter("ruleType").unwrap_or_default();
         let has_rule = |rule_set: &Value| attributes::rules(rule_set).any(|rule| rule["type"] == rule_type);
         let versions = versions.filter(|version| {
             rule_type.is_empty() || version.schema.rule_set.as_deref().is_some_and(has_rule)
         });
 
-        let brief = |it: &Version| json!({ "subject": it.subject, "version": it.number, "id": it.id, "schemaType": it.schema.schema_type });
+        let brief = |version: &Version| {
+            json!({
+                "subject": version.subject,
+                "version": version.number,
+                "id": version.id,
+                "schemaType": version.schema.schema_type,
+            })
+        };
         let is_brief = self.target.is_set("brief");
         let has_owners = self.target.is_set("owners");
         self.list(versions.map(|version| {
@@ -96,27 +111,37 @@ impl<'a> Call<'a> {
     }
 
     pub(super) fn schema_by_guid(&self, text: &str) -> Result<Value, ApiError> {
-        let mut versions = text.parse().into_iter().flat_map(|guid| self.state.with_guid(guid)).peekable();
-        versions.peek().ok_or_else(|| no_schema(text))?;
-        // A GUID covers neither the format nor the context, so the subject decides between equal ones.
+        let guid = text.parse().map_err(|_| no_schema(text))?;
+        let mut versions = self.state.with_guid(guid).peekable();
+        if versions.peek().is_none() {
+            return Err(no_schema(text));
+        }
+
+        // A GUID covers neither the format nor the context, so different schemas can have the same one. The
+        // versions of the requested subject are preferred.
         let subject = self.target.parameter("subject").unwrap_or_default();
-        let own = text.parse().into_iter().filter(|_| !subject.is_empty());
-        let own = own.flat_map(|guid| self.state.with_schema(SchemaId::Guid(guid), subject));
-        let version =
-            own.chain(versions).find(|it| self.caller.sees(it)).ok_or_else(|| self.hidden_schema())?;
-        self.formatted(version)
+        let own = if subject.is_empty() {
+            None
+        } else {
+            Some(self.state.with_schema(SchemaId::Guid(guid), subject))
+        };
+
+        let visible = own.into_iter().flatten().chain(versions).find(|version| self.caller.sees(version));
+        self.formatted(visible.ok_or_else(|| self.hidden_schema())?)
     }
 
-    /// `list` is `subjects` or `versions`.
+    /// Lists the subjects or the versions that have an id. `list` is `subjects` or `versions`.
     pub(super) fn users_of_id(&self, id: &str, list: &str) -> Result<Value, ApiError> {
-        let versions = self.with_id(id)?.filter(|it| self.target.is_set("deleted") || !it.is_deleted);
-        let item = |it: &Version| {
+        let versions =
+            self.with_id(id)?.filter(|version| self.target.is_set("deleted") || !version.is_deleted);
+        let item = |version: &Version| {
             if list == "subjects" {
-                json!(it.subject)
+                json!(version.subject)
             } else {
-                json!({ "subject": it.subject, "version": it.number })
+                json!({ "subject": version.subject, "version": version.number })
             }
         };
+
         let mut items: Vec<_> = versions.map(item).collect();
         items.dedup();
         Ok(self.target.page(items.into_iter()).collect())
@@ -128,7 +153,7 @@ impl<'a> Call<'a> {
         let has_deleted = is_deleted_only || is_negated || self.target.is_set("deleted");
 
         let versions = self.versions(&self.subject(name, Describe)?, has_deleted)?;
-        let versions = versions.into_iter().filter(|it| it.is_deleted || !is_deleted_only);
+        let versions = versions.into_iter().filter(|version| version.is_deleted || !is_deleted_only);
         let number = |version: &Version| {
             if is_negated && version.is_deleted { version.number.saturating_neg() } else { version.number }
         };
@@ -141,18 +166,27 @@ impl<'a> Call<'a> {
         self.described(version)
     }
 
+    /// Returns the newest version whose metadata has all the properties that the parameters `key` and `value`
+    /// name.
     pub(super) fn version_with_metadata(&self, name: &str) -> Result<Value, ApiError> {
         let wanted: Vec<_> = self.target.parameters("key").zip(self.target.parameters("value")).collect();
         let versions = self.versions(&self.subject(name, Describe)?, self.target.is_set("deleted"))?;
-        let has = |it: &Value| wanted.iter().all(|(key, value)| it["properties"][key] == *value);
-        let found = versions.into_iter().rfind(|it| it.schema.metadata.as_deref().is_some_and(has));
+
+        let has = |metadata: &Value| wanted.iter().all(|(key, value)| metadata["properties"][key] == *value);
+        let found = versions.into_iter().rfind(|version| version.schema.metadata.as_deref().is_some_and(has));
         self.described(found.ok_or_else(|| Code::SchemaNotFound.error("Schema not found"))?)
     }
 
     pub(super) fn referrers(&self, name: &str, version: &str) -> Result<Value, ApiError> {
         let version = self.version(&self.subject(name, Describe)?, version, true)?;
-        let referrers = self.state.referrers(version).filter(|it| !it.is_deleted && self.caller.sees(it));
-        Ok(self.target.page(referrers.map(|it| it.id).collect::<BTreeSet<_>>().into_iter()).collect())
+        let referrers = self
+            .state
+            .referrers(version)
+            .filter(|referrer| !referrer.is_deleted && self.caller.sees(referrer));
+        Ok(self
+            .target
+            .page(referrers.map(|referrer| referrer.id).collect::<BTreeSet<_>>().into_iter())
+            .collect())
     }
 
     /// Returns a version with its subject, in the requested format.
@@ -188,12 +222,14 @@ impl<'a> Call<'a> {
         Ok(fields)
     }
 
-    /// Returns `None` if `format` leaves the stored text as it is.
+    /// Returns the schema of `version` in `format`, or `None` if that format leaves the stored text as it is.
     pub(super) fn text_in_format(&self, version: &Version, format: &str) -> Result<Option<String>, ApiError> {
         let source = || self.state.source(version.context(), &version.schema);
         match (format, version.schema.schema_type) {
             ("serialized", SchemaType::Protobuf) => {
-                // Stored records depend on the order in which the id's first registry has returned it.
+                // Ottla puts the type of a map or a group at its field, and other registries put it last.
+                // Stored records name their message by its position, so the descriptor keeps the order of the
+                // registry that first returned it.
                 let is_foreign = version.user.is_empty();
                 let position = if is_foreign { ImplicitPosition::Last } else { ImplicitPosition::AtField };
                 Ok(self.workers.serialized(&source()?, position)?)
@@ -202,6 +238,8 @@ impl<'a> Call<'a> {
                 Err(Code::Unprocessable.error("format=ignore_extensions is not supported: omit it"))
             }
             ("resolved", SchemaType::Avro) if !version.schema.references.is_empty() => {
+                // The result includes the definitions of the references, so the user must be allowed to see
+                // those.
                 self.check_references_visible(version)?;
                 Ok(self.workers.resolved(&source()?)?)
             }
@@ -227,12 +265,13 @@ impl<'a> Call<'a> {
         Ok(())
     }
 
-    /// Returns the visible versions with an id. Its context is the one in which the parameter `subject` has
-    /// the id, or else that of the subject itself.
+    /// Returns the visible versions with an id. Each context has its own ids, so the parameter `subject`
+    /// selects the context: the one in which that subject has the id, or else the subject's own context.
     fn with_id(&self, text: &str) -> Result<impl Iterator<Item = &'a Version> + use<'a>, ApiError> {
         let id = text.parse().map_err(|_| no_schema(text))?;
         let state = self.state;
         let caller = self.caller;
+
         let named =
             subject::qualify(&self.target.context, self.target.parameter("subject").unwrap_or_default());
         let subject = state.alias(&named).unwrap_or_else(|| named.clone());
@@ -240,11 +279,13 @@ impl<'a> Call<'a> {
 
         let mut found = None;
         if !name.is_empty() {
-            // Records from before an alias was set have the ids of the named subject.
+            // Copied records may have the id of a retired version. And records from before an alias was set
+            // have the ids of the named subject.
             let retired = subject::retired(&subject);
             let own = [&subject, &retired, &named];
             found = own.into_iter().find_map(|own| state.with_schema(SchemaId::Number(id), own).next());
 
+            // A name without a context may stand for the subject of that name in another context.
             if found.is_none() && context == DEFAULT_CONTEXT {
                 self.is_fallback.set(true);
                 found = state
@@ -270,13 +311,16 @@ impl<'a> Call<'a> {
             None if prefix.starts_with(":.") => (Some(subject::split(prefix).0), subject::split(prefix).1),
             None => (Some(&*self.target.context), prefix),
         };
-        self.state.all().filter(move |it| {
-            let (own, name) = subject::split(&it.subject);
-            (has_deleted || !it.is_deleted) && context.is_none_or(|it| it == own) && name.starts_with(prefix)
+
+        self.state.all().filter(move |version| {
+            let (own_context, name) = subject::split(&version.subject);
+            (has_deleted || !version.is_deleted)
+                && context.is_none_or(|wanted| wanted == own_context)
+                && name.starts_with(prefix)
         })
     }
 
-    /// Returns the last of `versions` for each visible subject.
+    /// Returns the last of `versions` for each visible subject. `versions` must be sorted by subject.
     fn latest_of_each(
         &self,
         versions: impl Iterator<Item = &'a Version>,
@@ -289,18 +333,24 @@ impl<'a> Call<'a> {
             }
             Some(latest)
         });
-        latest.filter(|it| self.caller.sees(it))
+        latest.filter(|version| self.caller.sees(version))
     }
 
+    /// Returns the requested page of `items` as a JSON array. Errors: it exceeds [`LIST_SIZE_MAX`].
     pub(super) fn list(&self, items: impl Iterator<Item = Value>) -> Result<String, ApiError> {
         let mut text = String::from('[');
         for item in self.target.page(items) {
-            text.extend([if text.len() > 1 { "," } else { "" }, &item.to_string()]);
+            if text.len() > 1 {
+                text.push(',');
+            }
+            text.push_str(&item.to_string());
+
             if text.len() > LIST_SIZE_MAX {
                 return Err(Code::Unprocessable
                     .error("The list is too long: read it in parts, with offset and limit"));
             }
         }
+
         Ok(text + "]")
     }
 }
