@@ -1,6 +1,6 @@
 //! The client of a registry: of a cluster's own through its Kafka connections, or of any through HTTP.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -8,7 +8,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ottla_client::BoxFuture;
 use ottla_protocol::budget::{Budget, Reservation};
-use ottla_protocol::collect::CollectTree;
 use ottla_reports::{Cluster, QueryError};
 use ottla_security::http::{Endpoint, HttpError, RequestPath};
 use ottla_security::json;
@@ -46,10 +45,20 @@ pub struct Registry {
     memory: Option<Arc<Memory>>,
 }
 
-/// The memory of all that one client has read.
+/// The reservation for all responses that one client has read.
 struct Memory {
     reserved: Mutex<Reservation>,
+    /// Maximum size in bytes up to which `reserved` may grow in its budget.
     limit: usize,
+}
+
+/// A registry that is reached through HTTP.
+struct Remote {
+    endpoint: Endpoint,
+    /// The URL without its user and password, for messages.
+    url: String,
+    /// The value of the header `authorization`, if the URL has a user or a password.
+    authorization: Option<String>,
 }
 
 /// The references of one schema that have been requested so far.
@@ -64,21 +73,21 @@ struct Imports {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Entry {
-    /// The subject.
+    /// The subject, with its context unless that is the default one.
     pub subject: String,
-    /// The version.
+    /// The number of the version within its subject, from 1.
     pub version: i32,
-    /// The id.
+    /// The id of the schema within its context.
     pub id: i32,
     /// The GUID, if the registry reports one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub guid: Option<String>,
-    /// The format.
+    /// The format. A response without one means Avro.
     pub schema_type: SchemaType,
-    /// The references.
+    /// The versions that the text refers to directly.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "or_default")]
     pub references: Vec<Reference>,
-    /// The text.
+    /// The text of the schema. Ottla omits it from a list with `brief=true`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub schema: String,
     /// `metadata`, or null.
@@ -131,49 +140,38 @@ impl Registry {
     /// Errors: the URL or the file is invalid. The message does not contain the password.
     pub fn at_url(url: &str, ca_file: Option<&Path>) -> Result<Self, String> {
         let invalid = || "the registry's URL must look like http://HOST:8081 or https://HOST".to_owned();
-        let mut url = url::Url::parse(url)
-            .ok()
-            .filter(|it| matches!(it.scheme(), "http" | "https"))
-            // Such a URL has an unescaped password, which errors would show as a part of the address.
-            .filter(|it| it.fragment().or(it.query()).is_none() && !it.path().contains('@'))
-            .ok_or_else(invalid)?;
+        let mut url = url::Url::parse(url).map_err(|_| invalid())?;
+        if !matches!(url.scheme(), "http" | "https") {
+            return Err(invalid());
+        }
+
+        // A password with an unescaped `#`, `?` or `/` is parsed as a part of the address, which errors show.
+        if url.fragment().is_some() || url.query().is_some() || url.path().contains('@') {
+            return Err(invalid());
+        }
+
+        // The user and the password move from the URL to a header.
         let login = format!("{}:{}", url.username(), url.password().unwrap_or_default());
-        let login = (login != ":")
-            .then(|| format!("Basic {}", STANDARD.encode(percent_decode_str(&login).collect::<Vec<_>>())));
+        let mut authorization = None;
+        if login != ":" {
+            let decoded: Vec<_> = percent_decode_str(&login).collect();
+            authorization = Some(format!("Basic {}", STANDARD.encode(decoded)));
+        }
         url.set_username("").and(url.set_password(None)).map_err(|()| invalid())?;
-        let trust = ca_file.into_iter().flat_map(|path| {
-            [
-                ("ssl.truststore.type", "PEM".to_owned()),
-                ("ssl.truststore.location", path.display().to_string()),
-            ]
-        });
-        let trust = trust.map(|(key, value)| (key.to_owned(), value)).collect_map();
+
+        let mut trust = BTreeMap::new();
+        if let Some(path) = ca_file {
+            trust.insert("ssl.truststore.type".to_owned(), "PEM".to_owned());
+            trust.insert("ssl.truststore.location".to_owned(), path.display().to_string());
+        }
+
         let url = url.as_str().trim_end_matches('/').to_owned();
-        let remote = Arc::new((Endpoint::new(&url, &trust).map_err(|error| error.to_string())?, url, login));
+        let endpoint = Endpoint::new(&url, &trust).map_err(|error| error.to_string())?;
+        let remote = Arc::new(Remote { endpoint, url, authorization });
+
         Ok(Self::with_transport(move |request| {
             let remote = Arc::clone(&remote);
-            let sending = tokio::task::spawn_blocking(move || {
-                let (endpoint, url, login) = &*remote;
-                let mut headers = vec![("content-type", MEDIA_TYPE)];
-                headers.extend(login.as_deref().map(|login| ("authorization", login)));
-                match endpoint.send(
-                    &request.method,
-                    &request.path,
-                    &headers,
-                    &request.body,
-                    LIST_SIZE_MAX as u64,
-                ) {
-                    Ok((status, body)) => {
-                        Response { status, body: String::from_utf8_lossy(&body).into_owned() }
-                    }
-                    Err(error @ HttpError::AmbiguousPath) => {
-                        Code::InvalidSubject.error(error.to_string()).into()
-                    }
-                    Err(error) => Code::Forwarding
-                        .error(format!("cannot reach the schema registry {url}: {error}"))
-                        .into(),
-                }
-            });
+            let sending = tokio::task::spawn_blocking(move || remote.send(&request));
             Box::pin(async {
                 sending.await.unwrap_or_else(|error| Code::Forwarding.error(error.to_string()).into())
             })
@@ -232,12 +230,16 @@ impl Registry {
     ) -> Result<T, RegistryError> {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let request = Outbound { method: method.to_owned(), path: path.clone(), body };
-        // Jobs block on this future, and a timer that they polled would panic at shutdown.
+
+        // The request runs as a task of its own. Jobs block on this future, and a timer that they polled
+        // would panic at shutdown.
         let sending = tokio::spawn((self.transport)(request));
         let Response { status, body } =
             sending.await.map_err(|error| Code::Forwarding.error(error.to_string()))?;
+
         if status == 200 {
-            // The result of a change must not be replaced with an error.
+            // Only reads count against the budget. A change has already happened, so its result must not be
+            // replaced with an error.
             if method == "GET" {
                 self.reserve(RESPONSE_FACTOR * body.len())?;
             }
@@ -245,11 +247,15 @@ impl Registry {
                 Code::Forwarding.error(format!("invalid response of the schema registry: {error}"))
             });
         }
+
         let error = Value::parse(&body).unwrap_or_default();
         let message = error["message"].as_str().map_or_else(
             || format!("the schema registry returned the status {status}: check its URL and its log"),
             str::to_owned,
         );
+
+        // A code is used only if its first three digits are the status, because `ApiError::status` is derived
+        // from it.
         let code = error["error_code"]
             .as_u64()
             .and_then(|code| u32::try_from(code).ok())
@@ -283,7 +289,7 @@ impl Registry {
         self.entry(&RequestPath::new(&["subjects", subject, "versions", version])).await
     }
 
-    /// Returns `true` if `subject` has a live version. Errors: the registry does not tell.
+    /// Returns `true` if `subject` has a live version. Errors: the registry neither confirms nor denies that.
     pub async fn has_subject(&self, subject: &str) -> Result<bool, RegistryError> {
         // Any other 404 may come from a wrong URL.
         let missing = [Code::SubjectNotFound as u32, Code::VersionNotFound as u32];
@@ -339,6 +345,7 @@ impl Registry {
         Ok(source)
     }
 
+    /// Adds the references of `entry` to `source`, each after its own references.
     fn add_imports<'a>(
         &'a self,
         entry: &'a Entry,
@@ -347,12 +354,15 @@ impl Registry {
     ) -> BoxFuture<'a, Result<(), RegistryError>> {
         Box::pin(async move {
             for Reference { name, subject, version } in &entry.references {
+                // A name is fetched once, which also ends a cycle.
                 if !imports.names.insert(name.clone()) {
                     continue;
                 }
                 if imports.names.len() > IMPORT_COUNT_MAX || imports.size > SOURCE_SIZE_MAX {
                     return Err(Code::TooLarge.error("the schema has too many references"));
                 }
+
+                // A reference without a context is in that of its referrer. It may be soft-deleted.
                 let subject = subject::qualify(subject::split(&entry.subject).0, subject);
                 let path = RequestPath::new(&["subjects", &subject, "versions", &version.to_string()]);
                 let import = self.entry(&path.with("deleted", true)).await?;
@@ -363,6 +373,26 @@ impl Registry {
             }
             Ok(())
         })
+    }
+}
+
+impl Remote {
+    /// Sends a request, and blocks until its response. A failure of the connection becomes an error response.
+    fn send(&self, request: &Outbound) -> Response {
+        let mut headers = vec![("content-type", MEDIA_TYPE)];
+        if let Some(authorization) = &self.authorization {
+            headers.push(("authorization", authorization.as_str()));
+        }
+
+        let size_max = LIST_SIZE_MAX as u64;
+        match self.endpoint.send(&request.method, &request.path, &headers, &request.body, size_max) {
+            Ok((status, body)) => Response { status, body: String::from_utf8_lossy(&body).into_owned() },
+            Err(error @ HttpError::AmbiguousPath) => Code::InvalidSubject.error(error.to_string()).into(),
+            Err(error) => {
+                let url = &self.url;
+                Code::Forwarding.error(format!("cannot reach the schema registry {url}: {error}")).into()
+            }
+        }
     }
 }
 

@@ -14,9 +14,9 @@ use crate::schema::{Fault, SchemaType, read_indexes};
 /// The key or the value of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// The key.
+    /// The record's key, whose subject is `TOPIC-key`.
     Key,
-    /// The value.
+    /// The record's value, whose subject is `TOPIC-value`.
     Value,
 }
 
@@ -86,7 +86,7 @@ impl fmt::Display for SchemaId {
 /// A key or a value that names a schema.
 #[derive(Clone, Copy, Debug)]
 pub struct Framed<'a> {
-    /// The schema.
+    /// The id or the GUID of the schema.
     pub id: SchemaId,
     /// The bytes after the id, in the header or in the field.
     rest: &'a [u8],
@@ -95,7 +95,8 @@ pub struct Framed<'a> {
 }
 
 impl<'a> Framed<'a> {
-    /// Returns `None` if `field` names no schema. `header` is the last one named [`Part::header`].
+    /// Returns `None` if `field` names no schema. `header` is the value of the record's last header named
+    /// [`Part::header`]. If there is one, it names the schema, and `field` is only the payload.
     #[inline]
     #[must_use]
     pub fn parse(field: &'a [u8], header: Option<&'a [u8]>) -> Option<Self> {
@@ -108,7 +109,9 @@ impl<'a> Framed<'a> {
             }
             _ => return None,
         };
-        Some(Self { id, rest, bare: header.map(|_| field) })
+
+        let bare = if header.is_some() { Some(field) } else { None };
+        Some(Self { id, rest, bare })
     }
 
     /// Returns the payload, if no indexes precede it.

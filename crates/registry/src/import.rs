@@ -36,7 +36,8 @@ pub struct Import {
     pub generation: u32,
     /// `true` while the registry assigns no ids, because the source may assign them next.
     pub is_active: bool,
-    /// `true` if an operator has overridden that with the mode READWRITE, which has skipped [`ID_GAP`] ids.
+    /// `true` if an operator has suspended the import with the mode READWRITE, which has skipped [`ID_GAP`]
+    /// ids.
     #[serde(default)]
     pub was_suspended: bool,
     /// The [identity](identity_of) of the source's registry, once it has reported one.
@@ -51,7 +52,7 @@ impl Import {
     }
 
     /// Returns `true` if a registry with this [identity](identity_of) may be the one that was imported so
-    /// far. Another one would confirm the absence of every version.
+    /// far. Another registry would report every imported version as missing, and so have them all retired.
     #[must_use]
     pub fn is_from(self, identity: Option<u32>) -> bool {
         self.source.is_none() || self.source == identity
@@ -79,8 +80,8 @@ pub fn setting_path(kind: Setting, scope: &str) -> RequestPath {
     if scope.is_empty() { RequestPath::new(&[kind.name()]) } else { RequestPath::new(&[kind.name(), scope]) }
 }
 
-/// Returns `true` if `error` is a registry's statement that something does not exist. A proxy's bare 404 is
-/// none.
+/// Returns `true` if `error` is a registry's statement that something does not exist. A 404 without one of
+/// these codes may come from a proxy.
 fn is_absence(error: &ApiError) -> bool {
     let codes = [Code::SubjectNotFound, Code::VersionNotFound, Code::ConfigNotFound, Code::ModeNotFound];
     codes.into_iter().any(|code| code as u32 == error.code)
@@ -111,7 +112,7 @@ pub struct ListedVersion {
 /// One setting of [`Contents`], and an item of `GET /ottla/settings`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ListedSetting {
-    /// Its kind.
+    /// Whether it is a config or a mode.
     pub kind: Setting,
     /// A subject or a context; empty for the global setting.
     pub scope: String,
@@ -139,11 +140,11 @@ pub enum Change {
     Store(Box<ListedVersion>, Vec<i32>),
     /// Moves a version that the source has deleted permanently to its [retired subject](subject::retired).
     Retire {
-        /// The subject.
+        /// The subject from which the version is removed.
         subject: String,
-        /// The version.
+        /// The number of the version.
         number: i32,
-        /// Its id.
+        /// The id that the version has here. A version with another id is left alone.
         id: i32,
     },
     /// Replaces a setting, or removes it if its value is null.
@@ -153,7 +154,8 @@ pub enum Change {
 impl Change {
     /// Returns the `GET` request with which the source must confirm this change, if it is a removal.
     ///
-    /// A list is no evidence: it omits what the mirror's user may not see, and its pages can shift.
+    /// That the item is missing from a list is no evidence: a list omits what the mirror's user may not see,
+    /// and its pages can shift.
     #[must_use]
     pub fn confirmation(&self) -> Option<RequestPath> {
         let version_path = |subject: &str, number: i32| {
@@ -182,6 +184,8 @@ impl Change {
         let is_alias =
             |subject: &str, found: &Value| found["subject"].as_str().is_some_and(|other| other != subject);
 
+        // Apart from "not found", a response confirms the removal if it shows that the item was replaced: by
+        // an alias, by another schema, or by a setting with nothing to copy.
         match (self, response) {
             (_, Err(error)) => is_absence(error),
             (Self::Store(version, _), Ok(found)) => is_alias(&version.entry.subject, found),

@@ -44,11 +44,11 @@ pub enum Guessing {
 /// The parts of a record that decide how its key or its value is decoded.
 #[derive(Clone, Copy, Debug)]
 pub struct RecordFields<'a> {
-    /// The topic.
+    /// The name of the record's topic, from which the subject is derived.
     pub topic: &'a str,
-    /// The key.
+    /// The bytes of the key, or `None` if it is null.
     pub key: Option<&'a [u8]>,
-    /// The value.
+    /// The bytes of the value, or `None` if it is null.
     pub value: Option<&'a [u8]>,
     /// The last header named [`Part::header`], for the part to decode.
     pub header: Option<&'a [u8]>,
@@ -98,6 +98,7 @@ pub struct Decoder {
     schemas: BTreeMap<SchemaKey, Fetched>,
     /// The JSON texts of the last [`Self::decode_ahead`], by payload.
     ahead: BTreeMap<MessageType, BTreeMap<Vec<u8>, Bytes>>,
+    /// The schemas that cannot be used, each with the reason.
     misses: BTreeMap<SchemaKey, String>,
     /// The last failure of the registry itself, or of the workers. No more schemas are fetched after it.
     outage: Option<RegistryError>,
@@ -133,6 +134,7 @@ impl Decoder {
     pub async fn decode_ahead(&mut self, fields: &[(Part, RecordFields<'_>)]) {
         self.ahead.clear();
 
+        // One call to a worker takes the payloads of one schema and message.
         let mut groups = BTreeMap::<MessageType, Vec<&[u8]>>::new();
         for (part, record) in fields {
             let Some(framed) = record.framed(*part) else { continue };
@@ -144,6 +146,7 @@ impl Decoder {
             }
         }
 
+        // This stops at the first error, and at the limit on memory.
         let mut size = 0;
         for ((key, indexes), payloads) in groups {
             let Some(schema) = self.schemas.get(&key) else { continue };
@@ -169,29 +172,41 @@ impl Decoder {
         let Some(field) = record.field(part) else {
             return Ok(None);
         };
-        let plain = |format, text| Some(Decoded { format, schema_id: None, text });
-        if let Some(text) = internal::decode(record.topic, record.key, (part == Part::Value).then_some(field))
-        {
-            return Ok(plain("Kafka record", text));
+        let plain = |format, text| Decoded { format, schema_id: None, text };
+
+        let value = if part == Part::Value { Some(field) } else { None };
+        if let Some(text) = internal::decode(record.topic, record.key, value) {
+            return Ok(Some(plain("Kafka record", text)));
         }
+
         let is_guessing = self.guessing == Guessing::On && !is_text(field);
-        let integer = match (<[u8; 4]>::try_from(field), <[u8; 8]>::try_from(field)) {
-            _ if !is_guessing || part == Part::Value => None,
-            (Ok(bytes), _) => plain("32-bit integer", i32::from_be_bytes(bytes).to_string()),
-            (_, Ok(bytes)) => plain("64-bit integer", i64::from_be_bytes(bytes).to_string()),
-            _ => None,
-        };
+        let mut integer = None;
+        if is_guessing && part == Part::Key {
+            if let Ok(bytes) = <[u8; 4]>::try_from(field) {
+                integer = Some(plain("32-bit integer", i32::from_be_bytes(bytes).to_string()));
+            } else if let Ok(bytes) = <[u8; 8]>::try_from(field) {
+                integer = Some(plain("64-bit integer", i64::from_be_bytes(bytes).to_string()));
+            }
+        }
+
         let Some(framed) = record.framed(part) else {
-            let guess = || plain("Protobuf without a schema", without_schema(field)?.to_string());
-            return Ok(integer.or_else(|| is_guessing.then(guess).flatten()));
+            if integer.is_some() || !is_guessing {
+                return Ok(integer);
+            }
+            let guess = without_schema(field);
+            return Ok(guess.map(|fields| plain("Protobuf without a schema", fields.to_string())));
         };
 
         let key = (framed.id, part.subject(record.topic));
         let schema = self.schema(&key).await;
         let decoded = schema.and_then(|schema| self.decode_framed(&key, &schema, framed));
+
+        // An integer key can start with a zero byte, like a schema id. So the guess replaces an error.
         decoded.or_else(|reason| integer.ok_or(reason)).map(Some)
     }
 
+    /// Decodes a field with the schema that it names. Errors: the reason why it cannot be decoded, for
+    /// people.
     fn decode_framed(
         &mut self,
         key: &SchemaKey,
@@ -203,7 +218,8 @@ impl Decoder {
         let mut result = parts
             .and_then(|(indexes, payload)| self.decode_payload(schema, &(key.clone(), indexes), payload));
 
-        // The serializer of KafkaJS omits the indexes of a Protobuf message.
+        // The serializer of KafkaJS omits the indexes of a Protobuf message, so a payload that does not match
+        // is tried again without them. If that fails too, the first error is kept.
         let is_mismatch = matches!(&result, Err(WorkError::Input(fault)) if !fault.is_limit);
         if is_mismatch && schema.schema_type() == SchemaType::Protobuf {
             match self.decode_payload(schema, &(key.clone(), Vec::new()), framed.unindexed_payload()) {
@@ -223,6 +239,8 @@ impl Decoder {
             }
             Err(WorkError::Input(fault)) => Err(format!("it does not match the schema {id}: {fault}")),
             Err(error) => {
+                // The schema is unusable or no worker is available, so this is not tried again for each
+                // record.
                 self.schemas.remove(key);
                 Err(self.record_failure(key, error.into()))
             }
@@ -243,18 +261,21 @@ impl Decoder {
         self.workers.decode(schema, indexes, self.style, vec![payload]).next_output()
     }
 
+    /// Returns a schema, and fetches it on its first use. Errors: the reason why it is unavailable.
     async fn schema(&mut self, key: &SchemaKey) -> Result<HashedSource, String> {
         let (id, subject) = key;
         if let Some(schema) = self.schemas.get(key) {
             return Ok(schema.source.clone());
         }
-        if let Some(reason) = self.misses.get(key).or(self.outage.as_ref().map(|it| &it.message)) {
+
+        if let Some(reason) = self.misses.get(key).or(self.outage.as_ref().map(|outage| &outage.message)) {
             return Err(reason.clone());
         }
         if self.misses.len() >= MISS_COUNT_MAX {
             return Err(format!("the schema {id} was not looked up, because too many ids were unknown"));
         }
 
+        // With a reservation of its own, the schema's memory is released when the decoder forgets it.
         let loading = async {
             let registry = self.registry.with_own_reservation();
             let entry = registry.schema(*id, subject).await?;
@@ -264,7 +285,7 @@ impl Decoder {
         let schema = loading.await.map_err(|error| self.record_failure(key, error))?;
 
         while self.schemas.len() >= SCHEMA_COUNT_MAX
-            || self.schemas.values().map(|it| it.source.size()).sum::<usize>() > SCHEMAS_SIZE_MAX
+            || self.schemas.values().map(|known| known.source.size()).sum::<usize>() > SCHEMAS_SIZE_MAX
         {
             self.schemas.pop_first();
         }
@@ -272,7 +293,8 @@ impl Decoder {
         Ok(schema.source)
     }
 
-    /// Remembers why a schema cannot be used, and returns the message.
+    /// Remembers why a schema cannot be used, and returns the message. A failure that would affect any schema
+    /// is an outage.
     fn record_failure(&mut self, key: &SchemaKey, error: RegistryError) -> String {
         if error.status() >= 500 || matches!(error.status(), 401 | 429) {
             return self.outage.insert(error).message.clone();
@@ -337,8 +359,10 @@ impl EncodedFields<'_> {
 }
 
 fn is_text(bytes: &[u8]) -> bool {
-    // The first field of Protobuf often has the tag of a line feed.
+    // A leading line feed does not count as text, because it is also the tag of field 1 of a Protobuf
+    // message, if that is a string or a message.
     str::from_utf8(bytes).is_ok_and(|text| {
-        !text.starts_with('\n') && !text.contains(|it: char| it.is_control() && !it.is_ascii_whitespace())
+        !text.starts_with('\n')
+            && !text.contains(|character: char| character.is_control() && !character.is_ascii_whitespace())
     })
 }

@@ -49,6 +49,8 @@ impl Review {
         let mut consumer = Consumer::builder(client).options(options).build();
         consumer.assign(partition.clone(), StartOffset::Earliest);
 
+        // The state is bounded separately from the records, because parsed JSON can be much larger than its
+        // text.
         let mut review = Self::default();
         let mut size = 0;
         while consumer.position(&partition).unwrap_or(Offset::ZERO) < end {
@@ -63,6 +65,7 @@ impl Review {
                 }
             }
         }
+
         consumer.close().await;
         Ok(review)
     }
@@ -92,7 +95,8 @@ impl Review {
                 break;
             }
 
-            // This is the cheapest operation that parses the schema.
+            // Only the parsing matters, and this is the cheapest operation that parses the schema. So an
+            // error of its input is none of the schema.
             let source = self.state.source(version.context(), &version.schema).map_err(WorkError::Schema);
             match source.and_then(|source| workers.record_names(&source, &[0])) {
                 Ok(_) | Err(WorkError::Input(_)) => {}
@@ -122,7 +126,8 @@ impl Review {
         }
     }
 
-    /// Omits those that only name the topic's usual subject.
+    /// Returns a remark for each association that Ottla itself does not follow. It omits those that only name
+    /// the topic's usual subject.
     fn ignored_associations(&self) -> impl Iterator<Item = String> {
         self.state.associations_from("").filter_map(|(topic, association)| {
             let subject = association["subject"].as_str()?;
@@ -138,6 +143,7 @@ impl Review {
         })
     }
 
+    /// Returns a remark for each field of a config that has no effect in Ottla.
     fn ignored_configs(&self) -> impl Iterator<Item = String> {
         let configs = self.state.all_settings().filter(|(kind, ..)| *kind == Setting::Config);
         configs.flat_map(|(kind, scope, config)| {

@@ -34,16 +34,24 @@ pub struct RowDecoder {
     /// `TOPIC-value`.
     subject: String,
     schemas: BTreeMap<SchemaId, HashedSource>,
-    /// By the variant that a row names in its first byte.
+    /// The types of rows, by message type and variant. A worker names the variant in the first byte of its
+    /// output.
     row_types: BTreeMap<(MessageType, u8), Arc<RowType>>,
     /// Estimated bytes of `schemas` and `row_types`.
     cache_size: usize,
     /// Number of row types that were ever created.
     row_type_count: u64,
-    /// The time of the last check of `subject`, and its result.
-    subject_check: Option<(Instant, bool)>,
+    /// The last check of whether `subject` exists.
+    subject_check: Option<SubjectCheck>,
     /// Maximum number of values that the next call decodes. See [`Self::adapt_window`].
     window: usize,
+}
+
+/// A check of whether the topic's subject has a live version.
+#[derive(Clone, Copy)]
+struct SubjectCheck {
+    checked_at: Instant,
+    exists: bool,
 }
 
 /// The registry as one table uses it.
@@ -124,6 +132,9 @@ impl RowDecoder {
         // An id that is unknown now may be registered for a later record, so a miss counts only for this
         // call.
         let mut misses = BTreeMap::<SchemaId, Rejection>::new();
+
+        // Once an id was unknown, this is the highest id that the registry has read. Any higher id is unknown
+        // without a request.
         let mut highest_id = i32::MAX;
 
         let registry = &lookup.registry;
@@ -138,6 +149,7 @@ impl RowDecoder {
             };
 
             if !self.schemas.contains_key(&framed.id) && !misses.contains_key(&framed.id) {
+                // The remaining values are left to the next call.
                 if self.cache_size > CACHE_SIZE_MAX || (!prepared.is_empty() && Instant::now() > deadline) {
                     break;
                 }
@@ -155,17 +167,27 @@ impl RowDecoder {
                     misses.insert(framed.id, rejection);
                 }
             }
-            prepared.push(misses.get(&framed.id).cloned().map_or(Ok(framed), Err));
+
+            match misses.get(&framed.id) {
+                Some(rejection) => prepared.push(Err(rejection.clone())),
+                None => prepared.push(Ok(framed)),
+            }
         }
 
+        // `classify` needs to know whether the subject exists. Only its absence is checked again.
         let is_fresh =
-            |(checked_at, exists): (Instant, bool)| exists || checked_at.elapsed() < SUBJECT_CHECK_INTERVAL;
+            |check: SubjectCheck| check.exists || check.checked_at.elapsed() < SUBJECT_CHECK_INTERVAL;
         if !self.subject_check.is_some_and(is_fresh) {
-            self.subject_check = Some((Instant::now(), registry.has_subject(&self.subject).await?));
+            let checked_at = Instant::now();
+            let exists = registry.has_subject(&self.subject).await?;
+            self.subject_check = Some(SubjectCheck { checked_at, exists });
         }
+
         Ok(Prepared { values: prepared })
     }
 
+    /// Fetches the schema `id` into `schemas`. The inner error is a final result for the values with this id,
+    /// and the outer one means that the caller must wait.
     async fn load(
         &mut self,
         id: SchemaId,
@@ -187,14 +209,15 @@ impl RowDecoder {
             Err(error) => error,
         };
 
-        // Any other 404 may come from a wrong URL.
+        // Only these codes say that the schema is missing. Any other 404 may come from a wrong URL.
         let missing = [Code::SchemaNotFound, Code::SubjectNotFound, Code::VersionNotFound];
         if missing.into_iter().any(|code| error.code == code as u32) {
             return Ok(Err(Rejection::unknown(id)));
         }
 
-        // The user may read the topic's own subject. If that is denied too, an external registry denies the
-        // node, and says nothing about this record.
+        // The user may read the topic's own subject, so this tests whether only this schema is denied. If the
+        // subject is denied too, an external registry denies the node itself. That is an outage, and says
+        // nothing about this record.
         if error.status() == 403 {
             registry.has_subject(&self.subject).await?;
         }
@@ -214,6 +237,7 @@ impl RowDecoder {
         workers: &Workers,
         size_max: usize,
     ) -> Result<Vec<Decoded>, String> {
+        // One call to a worker takes the payloads of one schema and message.
         let mut results = vec![None; prepared.values.len()];
         let mut groups = BTreeMap::<MessageType, Vec<(usize, &[u8])>>::new();
         for (index, value) in prepared.values.iter().enumerate() {
@@ -241,11 +265,15 @@ impl RowDecoder {
                 }
 
                 // After an error of the schema, no further output may be taken.
-                let output = schema_error.clone().map_or_else(|| outputs.next_output(), Err);
+                let output = match &schema_error {
+                    Some(error) => Err(WorkError::clone(error)),
+                    None => outputs.next_output(),
+                };
                 if let Err(error @ WorkError::Schema(_)) = &output {
                     schema_error = Some(error.clone());
                 }
 
+                // A new type of rows counts against `size_max` too.
                 let cache_size_before = self.cache_size;
                 let result = self.finish(&message_type, output, workers)?;
                 size +=
@@ -256,6 +284,8 @@ impl RowDecoder {
 
         self.adapt_window(&results);
 
+        // Only the values before the first one without a result are returned. A value that does not match its
+        // schema is tried again without its message indexes, within limits of its own.
         let mut decoded = Vec::new();
         let deadline = Instant::now() + CALL_TIME_MAX;
         let mut unindexed_size = 0;
@@ -298,7 +328,8 @@ impl RowDecoder {
         Ok(((framed.id, indexes), payload))
     }
 
-    /// The serializer of KafkaJS omits the indexes of a Protobuf message.
+    /// Decodes a Protobuf value as if it had no message indexes, which the serializer of KafkaJS omits.
+    /// Returns `None` for other formats, and if that fails too.
     fn decode_unindexed(&mut self, framed: Framed<'_>, workers: &Workers) -> Result<Option<Row>, String> {
         let schema = self.schemas[&framed.id].clone();
         if schema.schema_type() != SchemaType::Protobuf {
@@ -330,6 +361,7 @@ impl RowDecoder {
         }
     }
 
+    /// Returns the type of the rows of one `variant`, and asks a worker for it on its first use.
     fn row_type(
         &mut self,
         message_type: &MessageType,
@@ -351,8 +383,10 @@ impl RowDecoder {
         Ok(row_type)
     }
 
+    /// Returns the result for the table. A mismatch is a failure only in a topic that has a subject, because
+    /// other topics need not use schemas at all.
     fn classify(&self, result: Result<Row, Rejection>) -> Decoded {
-        let has_subject = self.subject_check.is_some_and(|(_, exists)| exists);
+        let has_subject = self.subject_check.is_some_and(|check| check.exists);
         match result {
             Ok((row_type, row)) => Decoded::Row(row_type, row),
             Err(Rejection::Mismatch(reason)) if !has_subject => Decoded::NoSchema(reason),

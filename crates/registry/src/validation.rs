@@ -29,7 +29,7 @@ pub fn check(
     records: &mut dyn Iterator<Item = RecordView<'_>>,
     workers: &dyn Fn() -> Workers,
 ) -> Verdict {
-    let workers = (!rules.needs_only_ids()).then(|| workers().with_timeout(workers::TIMEOUT));
+    let workers = if rules.needs_only_ids() { None } else { Some(workers().with_timeout(workers::TIMEOUT)) };
     let mut checkers = [(Part::Key, rules.key), (Part::Value, rules.value)].map(|(part, rule)| Checker {
         state,
         topic: &rules.topic,
@@ -41,10 +41,12 @@ pub fn check(
 
     let mut records = records.zip(0..).peekable();
     while records.peek().is_some() {
+        // The ids of a group of records are checked first, up to the first failure.
         let mut first_failure = records.by_ref().take(PENDING_COUNT_MAX).find_map(|(record, index)| {
             checkers.iter_mut().find_map(|checker| checker.add(&record, index).err())
         });
 
+        // The payload of an earlier record may fail too, and the verdict then names that record.
         if let Some(workers) = &workers {
             for checker in &mut checkers {
                 checker.check_pending(workers, &mut first_failure);
@@ -131,6 +133,7 @@ impl<'a> Checker<'a> {
         let field = if self.part == Part::Key { record.key } else { record.value };
         let Some(field) = field else { return Ok(()) };
 
+        // The record's last header of this name may have the schema id instead.
         let name = self.part.header().as_bytes();
         let header = record.headers.into_iter().filter(|header| header.key == name).last();
         let framed = Framed::parse(field, header.and_then(|header| header.value));
@@ -138,6 +141,7 @@ impl<'a> Checker<'a> {
         self.add_framed(framed, index).map_err(|rejection| Failure { index, part: self.part, rejection })
     }
 
+    /// Finds the version that a field names, and adds the payload to `pending` if a worker must check it.
     fn add_framed(&mut self, framed: Option<Framed<'a>>, index: i32) -> Result<(), Rejection> {
         let Some(framed) = framed else {
             return Err(Rejection::Invalid(format!(
@@ -146,6 +150,8 @@ impl<'a> Checker<'a> {
             )));
         };
 
+        // With the other strategies, the subject depends on the record's name, which only a worker can find.
+        // So any subject passes here, and `check_record_names` checks the subject later.
         let id = framed.id;
         let version = match self.last_id {
             Some((last_id, version)) if last_id == id => version,
@@ -155,6 +161,7 @@ impl<'a> Checker<'a> {
             _ => self.find(id, "")?,
         };
         self.last_id = Some((id, version));
+
         if self.rule.needs_only_id() {
             return Ok(());
         }
@@ -189,6 +196,8 @@ impl<'a> Checker<'a> {
         }
     }
 
+    /// Has the workers check the fields of one schema and message. A failure of the schema or of its subject
+    /// is reported for the group's first record.
     fn check_group(
         &self,
         workers: &Workers,
@@ -209,6 +218,7 @@ impl<'a> Checker<'a> {
             self.check_record_names(id, names).map_err(|rejection| failure(first, rejection))?;
         }
 
+        // A correct payload may not match its schema if a rule has changed it, for example by encrypting it.
         if self.rule.level == ValidationLevel::Payload && !version.schema.prevents_validation() {
             let mut outputs = workers.validate(&schema, message_indexes, payloads);
             for index in record_indexes {

@@ -59,6 +59,7 @@ impl<'a> Planner<'a> {
         Self { owner, source, local, local_subjects, plan: Plan::default() }
     }
 
+    /// Plans to raise the highest id of each context to that of the source.
     fn reserve_ids(&mut self) {
         let mut highest_ids = self.source.highest_ids.clone();
         for version in self.source.versions.values() {
@@ -66,6 +67,7 @@ impl<'a> Planner<'a> {
             let highest = highest_ids.entry(context.to_owned()).or_default();
             *highest = id.max(*highest);
         }
+
         self.plan.changes.push(Change::Reserve(highest_ids));
     }
 
@@ -90,8 +92,9 @@ impl<'a> Planner<'a> {
         true
     }
 
+    /// Plans to retire each of the mirror's versions that the source lacks, or has with another id.
     fn retire_versions(&mut self) {
-        // A schema is retired before its references.
+        // The highest id comes first, because a schema must be retired before its references.
         for ListedVersion { entry, .. } in by_id(self.local).rev() {
             let is_kept = counterpart(self.source, entry).is_some_and(|theirs| theirs.entry.id == entry.id);
             if entry.owner == self.owner && !is_kept && !subject::is_retired(&entry.subject) {
@@ -101,6 +104,7 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// Plans to add the source's versions that are missing here, and to follow their soft deletions.
     fn store_versions(&mut self) {
         for version in by_id(self.source) {
             let entry = &version.entry;
@@ -119,7 +123,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Makes the id of a version resolve, although its subject belongs to this cluster.
+    /// Makes the id of a version resolve, although its subject belongs to this cluster. Copied records have
+    /// that id, so the schema is stored in the retired subject.
     fn keep_only_id(&mut self, entry: &Entry) {
         let text = format!(
             "the subject {} has other versions here, and is left alone: delete it permanently in one registry",
@@ -133,6 +138,8 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// Plans to store `version`, with the ids of its references. With those, the registry checks that each
+    /// reference names the same schema here.
     fn store(&mut self, version: ListedVersion) {
         let entry = &version.entry;
         let (context, _) = id_of(entry);
@@ -147,9 +154,11 @@ impl<'a> Planner<'a> {
             };
             reference_ids.push(referenced.entry.id);
         }
+
         self.plan.changes.push(Change::Store(Box::new(version), reference_ids));
     }
 
+    /// Plans to copy the source's configs and modes, and to remove the copies of those that it lacks.
     fn follow_settings(&mut self) {
         let theirs = settings_of(self.source);
         let ours = settings_of(self.local);
@@ -169,6 +178,8 @@ impl<'a> Planner<'a> {
                 continue;
             }
 
+            // The mirror changes only its own settings. It adds one only if that does not affect a subject of
+            // this cluster.
             let is_owned = stored[OWNER_FIELD] == self.owner;
             if is_owned || (stored.is_null() && !self.applies_to_local_subject(scope)) {
                 let setting = ListedSetting { kind, scope: scope.to_owned(), value: wanted };
@@ -183,6 +194,7 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// Adds a remark for each field of the source's setting that has an effect there, but is not copied.
     fn name_unsupported_fields(&mut self, kind: Setting, scope: &str, offered: &Value) {
         for (key, value) in offered.as_object().into_iter().flatten() {
             let has_effect = !value.is_null() && *value != false && key != "subject" && key != OWNER_FIELD;
@@ -205,8 +217,10 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Returns the fields of a setting that a mirror copies, or null if they change nothing. A global default
-/// changes something only if the setting `overridden` has another value.
+/// Returns the fields of a setting that a mirror copies, or null if they change nothing.
+///
+/// A global setting with the default value changes something only if the other global setting, `overridden`,
+/// has another value. For example, BACKWARD is the default, but must be copied if it overrides FULL.
 pub(super) fn followed(kind: Setting, scope: &str, setting: &Value, overridden: &Value) -> Value {
     // A registry returns its defaults for a global setting that it does not store.
     let defaults = if subject::is_global(scope) { default_setting(kind) } else { json!({}) };

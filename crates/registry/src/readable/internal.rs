@@ -10,8 +10,14 @@ use serde_json::json;
 /// Returns the value if there is one, and otherwise the key. Returns `None` for other topics and unknown
 /// types.
 pub(super) fn decode(topic: &str, key: Option<&[u8]>, value: Option<&[u8]>) -> Option<String> {
-    let (record_type, key) = key.filter(|_| topic.starts_with("__"))?.split_first_chunk()?;
+    if !topic.starts_with("__") {
+        return None;
+    }
+
+    // A key starts with the type of its record, and a value with its version.
+    let (record_type, key) = key?.split_first_chunk()?;
     let record_type = i16::from_be_bytes(*record_type);
+
     macro_rules! decode_as {
         ($($topic:literal: $($key:ty, $value:ty;)*)*) => {$($(
             if topic == $topic && record_type == <$key>::RECORD_TYPE {
@@ -21,6 +27,7 @@ pub(super) fn decode(topic: &str, key: Option<&[u8]>, value: Option<&[u8]>) -> O
             }
         )*)*};
     }
+
     decode_as! {
         "__consumer_offsets":
             consumer_group_current_member_assignment_key::ConsumerGroupCurrentMemberAssignmentKey,
@@ -80,18 +87,20 @@ fn to_json<M: Message + Debug>(bytes: &[u8], version: i16) -> Option<String> {
     Some(format!(r#"{{"record":"{}",{}"#, M::NAME, fields.strip_prefix('{')?))
 }
 
-/// Converts the derived `Debug` text of a generated message. Deriving `Serialize` too would add a dependency
-/// and code to `protocol`, which everything else waits for.
+/// Converts the derived `Debug` text of a generated message: `Key { id: Some(1) }` becomes `{"id":1}`.
+///
+/// Deriving `Serialize` too would add a dependency and code to `protocol`, which everything else waits for.
 fn debug_to_json(mut text: &str) -> Option<String> {
     let mut json = String::new();
     while let Some(first) = text.chars().next() {
-        let is_word = |it: char| it.is_ascii_alphanumeric() || it == '_' || it == '-';
+        let is_word =
+            |character: char| character.is_ascii_alphanumeric() || character == '_' || character == '-';
         if let Some(rest) = text.strip_prefix('"').or_else(|| text.strip_prefix("b\"")) {
             let (string, rest) = read_string(rest)?;
             json = json + &json!(string).to_string();
             text = rest;
         } else if is_word(first) {
-            let (word, rest) = text.split_at(text.find(|it| !is_word(it))?);
+            let (word, rest) = text.split_at(text.find(|character| !is_word(character))?);
             text = rest;
             match word {
                 // The name of a struct, or `Some`.
@@ -103,7 +112,10 @@ fn debug_to_json(mut text: &str) -> Option<String> {
                 _ => json += &json!(word).to_string(),
             }
         } else {
-            json.extend(Some(first).filter(|it| !" ()".contains(*it)));
+            // Braces, brackets, colons and commas are the same in JSON.
+            if !" ()".contains(first) {
+                json.push(first);
+            }
             text = &text[first.len_utf8()..];
         }
     }
@@ -124,7 +136,7 @@ fn read_string(text: &str) -> Option<(String, &str)> {
                 't' => '\t',
                 '0' => '\0',
                 'x' => hex(&rest.by_ref().take(2).collect::<String>())?,
-                'u' => hex(&rest.by_ref().skip(1).take_while(|it| *it != '}').collect::<String>())?,
+                'u' => hex(&rest.by_ref().skip(1).take_while(|digit| *digit != '}').collect::<String>())?,
                 other => other,
             },
             other => other,
