@@ -40,7 +40,7 @@ impl Decimal {
     }
 
     /// Returns the sign and the digits of the number × 10^`scale`, or `None` if that product has a fraction
-    /// or more than `digit_count_max` digits.
+    /// or more than `digit_count_max` digits. For example, -1.5 with the scale 3 gives `-1500`.
     pub fn unscaled(&self, scale: i64, digit_count_max: usize) -> Option<String> {
         let significant = self.significant_digits();
         if significant.is_empty() {
@@ -93,11 +93,15 @@ impl Decimal {
     /// significant digits exceed 64 bits.
     pub fn is_multiple_of(&self, factor: &Self) -> Option<bool> {
         let divisor: u64 = factor.significant_digits().parse().ok()?;
+
+        // If the factor ends at a higher power of ten than the number, only zero is a multiple. For example,
+        // no multiple of 0.1 ends like 0.25.
         let Ok(zero_count) = usize::try_from(self.exponent() - factor.exponent()) else {
             return Some(self.signum() == 0);
         };
 
-        // A zero adds the prime factors 2 and 5, and the divisor has fewer than 64 of each.
+        // This divides the significant digits, followed by `zero_count` zeros. Each zero adds only the prime
+        // factors 2 and 5, and the divisor has fewer than 64 of each. So more than 64 zeros change nothing.
         let zeros = std::iter::repeat_n(0, zero_count.min(64));
         let digits = self.significant_digits().bytes().map(|digit| u128::from(digit - b'0')).chain(zeros);
         let remainder = digits.fold(0, |remainder, digit| (remainder * 10 + digit) % u128::from(divisor));

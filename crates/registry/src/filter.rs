@@ -28,7 +28,7 @@ const NUMBER_SIZE_MAX: usize = 4 << 10;
 pub struct Fields<'a> {
     /// The partition's index.
     pub partition: i32,
-    /// The offset.
+    /// The record's offset in its partition.
     pub offset: i64,
     /// Unix time in milliseconds.
     pub timestamp: i64,
@@ -136,8 +136,8 @@ impl FieldPath {
 impl Condition {
     fn holds(&self, record: &Fields<'_>) -> bool {
         match self {
-            Self::Any(conditions) => conditions.iter().any(|it| it.holds(record)),
-            Self::All(conditions) => conditions.iter().all(|it| it.holds(record)),
+            Self::Any(conditions) => conditions.iter().any(|condition| condition.holds(record)),
+            Self::All(conditions) => conditions.iter().all(|condition| condition.holds(record)),
             Self::Not(condition) => !condition.holds(record),
             Self::Exists(path) => path.get(record).is_some(),
             Self::Contains(path, text) => path.get(record).is_some_and(|field| contains(&field, text)),
@@ -149,14 +149,18 @@ impl Condition {
     }
 }
 
-/// Returns `true` if `field` in lower case contains `text`. The windows overlap by the length of `text`.
+/// Returns `true` if `field` in lower case contains `text`. To bound the memory, it copies one window of
+/// `field` at a time. The windows overlap by the length of `text`, so that no match is divided.
 fn contains(field: &[u8], text: &str) -> bool {
-    text.is_empty()
-        || (0..field.len()).step_by(WINDOW_SIZE).any(|start| {
-            let end = field.len().min(start + WINDOW_SIZE + text.len());
-            let window = field[start..end].to_ascii_lowercase();
-            window.utf8_chunks().any(|chunk| chunk.valid().contains(text))
-        })
+    if text.is_empty() {
+        return true;
+    }
+
+    (0..field.len()).step_by(WINDOW_SIZE).any(|start| {
+        let end = field.len().min(start + WINDOW_SIZE + text.len());
+        let window = field[start..end].to_ascii_lowercase();
+        window.utf8_chunks().any(|chunk| chunk.valid().contains(text))
+    })
 }
 
 impl Literal {
@@ -177,7 +181,8 @@ impl Literal {
         match self {
             Self::Number(_) if field == b"Infinity" => Some(Ordering::Greater),
             Self::Number(_) if field == b"-Infinity" => Some(Ordering::Less),
-            // As text, every object and every word would be later than any time.
+            // A field that does not start like a time or a number has no order. If it were compared as text,
+            // every object and every word would be later than any time.
             Self::Time(..) | Self::TimeOfDay(..) if !matches!(field.first(), Some(b'0'..=b'9' | b'-')) => {
                 None
             }

@@ -72,7 +72,7 @@ pub(crate) fn parse_time_of_day(text: &str) -> Option<i128> {
 /// Returns the date at a time since 1970, or `None` outside the years 1 to 9999.
 pub(crate) fn format_date(time: i128) -> Option<String> {
     let date = EPOCH.checked_add(SignedDuration::try_from_nanos_i128(time)?).ok()?.date();
-    (date.year() >= 1).then(|| date.to_string())
+    if date.year() >= 1 { Some(date.to_string()) } else { None }
 }
 
 /// Returns a time since midnight with `digit_count` digits after the point, or `None` outside a day.
@@ -109,8 +109,11 @@ fn parse_offset(text: &str) -> Option<i128> {
     let (hours, rest) = text.split_at_checked(2)?;
     let hours = digits(hours, 2)?;
     let minutes = if rest.is_empty() { 0 } else { digits(rest.strip_prefix(':').unwrap_or(rest), 2)? };
+    if hours >= 24 || minutes >= 60 {
+        return None;
+    }
 
-    (hours < 24 && minutes < 60).then(|| i128::from(hours * 60 + minutes) * 60 * SECOND)
+    Some(i128::from(hours * 60 + minutes) * 60 * SECOND)
 }
 
 /// Parses exactly `count` digits.

@@ -10,7 +10,9 @@ use crate::api::{ApiError, Code};
 
 /// A queue in which a tenant's many requests wait behind each other, and not in front of other tenants.
 pub struct Turns {
+    /// One permit for each turn that may be held at a time.
     all: Arc<Semaphore>,
+    /// The lock behind which the requests of each tenant wait. It is freed when none of them is left.
     by_tenant: Mutex<BTreeMap<Tenant, Weak<tokio::sync::Mutex<()>>>>,
 }
 
@@ -30,11 +32,13 @@ impl Turns {
             let mut by_tenant = self.by_tenant.lock().unwrap_or_else(PoisonError::into_inner);
             by_tenant.get(tenant).and_then(Weak::upgrade).unwrap_or_else(|| {
                 let new = Arc::default();
-                by_tenant.retain(|_, it| it.strong_count() > 0);
+                by_tenant.retain(|_, lock| lock.strong_count() > 0);
                 by_tenant.insert(tenant.clone(), Arc::downgrade(&new));
                 new
             })
         };
+
+        // The tenant's lock comes first, so that only one of its requests waits for a permit.
         let own = own.lock_owned().await;
         (Arc::clone(&self.all).acquire_owned().await.ok(), own)
     }
@@ -56,6 +60,10 @@ pub async fn run_in<T: Send + 'static>(
     turn: Arc<Turn>,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
-    let job = tokio::task::spawn_blocking(move || (work(), turn).0);
+    let job = tokio::task::spawn_blocking(move || {
+        let output = work();
+        drop(turn);
+        output
+    });
     job.await.map_err(|_| Code::Store.error("the node is stopping"))
 }

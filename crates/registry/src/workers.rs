@@ -66,6 +66,8 @@ impl HashedSource {
     pub fn new(source: Source) -> Result<Self, Fault> {
         source.check_size()?;
 
+        // Each text is preceded by its length, so that different divisions of the same bytes have different
+        // hashes.
         let mut hash = Sha256::new_with_prefix([source.schema_type as u8]);
         let imports = source.imports.iter().flat_map(|(name, text)| [&**name, text]);
         for text in imports.chain([&*source.text]) {
@@ -98,7 +100,7 @@ pub struct Workers {
     tenant: Tenant,
     /// The time after which no call to a worker starts.
     deadline: Option<Instant>,
-    /// By [`Outputs::operation_hash`].
+    /// The outputs of the operations without a payload, by [`Outputs::operation_hash`].
     results: Arc<Mutex<BTreeMap<Hash, Bytes>>>,
 }
 

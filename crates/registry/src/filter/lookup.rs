@@ -17,8 +17,14 @@ pub(crate) fn find<'a>(document: &'a [u8], steps: &[String]) -> Option<Cow<'a, [
             return None;
         }
     }
-    let string = field.starts_with(b"\"").then(|| serde_json::from_slice::<String>(field).ok()).flatten();
-    Some(string.map_or(Cow::Borrowed(field), |string| string.into_bytes().into()))
+
+    // A JSON string loses its quotes and escapes.
+    if field.starts_with(b"\"")
+        && let Ok(string) = serde_json::from_slice::<String>(field)
+    {
+        return Some(string.into_bytes().into());
+    }
+    Some(Cow::Borrowed(field))
 }
 
 /// The remaining steps of a lookup. They bound its recursion, because `serde_json` skips values iteratively.
@@ -70,12 +76,16 @@ impl<'de> Visitor<'de> for Container<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Self::Value, A::Error> {
+        // A step that is no index skips all elements.
         for _ in 0..self.step.parse().unwrap_or(usize::MAX) {
             if elements.next_element::<IgnoredAny>()?.is_none() {
                 return Ok(None);
             }
         }
+
         let Some(found) = elements.next_element_seed(Lookup(self.rest))? else { return Ok(None) };
+
+        // The deserializer reports an error unless the array is read to its end.
         while elements.next_element::<IgnoredAny>()?.is_some() {}
         Ok(found)
     }

@@ -19,7 +19,8 @@ const SIZE_MAX: usize = 1_000;
 const COMPARISON_COUNT_MAX: usize = 16;
 /// Maximum nesting of conditions, and maximum number of steps of a path.
 const DEPTH_MAX: usize = 16;
-/// The operators other than `!=`, each before its prefixes.
+/// The operators other than `!=`, with the orders that each accepts. The first match is taken, so `<=` must
+/// precede `<`.
 const OPERATORS: [(&str, &[Ordering]); 6] = [
     ("<=", &[Less, Equal]),
     (">=", &[Greater, Equal]),
@@ -79,10 +80,13 @@ impl<'a> Parser<'a> {
         Ok(Condition::All(conditions))
     }
 
+    /// Parses a negation, a condition in parentheses, or a comparison. A path without an operator tests that
+    /// the field exists.
     fn term(&mut self, depth: usize) -> Result<Condition, String> {
         if depth > DEPTH_MAX {
             return Err(format!("it has more than {DEPTH_MAX} levels of `not` and parentheses"));
         }
+
         if self.keyword("not") {
             return Ok(Condition::Not(self.term(depth + 1)?.into()));
         }
@@ -90,15 +94,19 @@ impl<'a> Parser<'a> {
             let condition = self.any(depth + 1)?;
             return if self.symbol(")") { Ok(condition) } else { Err(self.expected("`)`")) };
         }
+
         self.comparison_count += 1;
         if self.comparison_count > COMPARISON_COUNT_MAX {
             return Err(format!("it has more than {COMPARISON_COUNT_MAX} comparisons"));
         }
+
         let path = self.path()?;
         if self.keyword("contains") {
             let text = self.quoted()?.map_or_else(|| self.word().map(str::to_owned), Ok)?;
             return Ok(Condition::Contains(path, text.to_ascii_lowercase()));
         }
+
+        // As a negation of `=`, this also holds for a field that is missing.
         if self.symbol("!=") {
             return Ok(Condition::Not(self.comparison(path, &[Equal])?.into()));
         }
@@ -108,6 +116,8 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// Parses the literal that `path` is compared with. `accepted` are the orders for which the comparison
+    /// holds.
     fn comparison(&mut self, path: FieldPath, accepted: &'static [Ordering]) -> Result<Condition, String> {
         let literal = match self.quoted()? {
             Some(text) => Literal::from_text(text),
@@ -118,6 +128,8 @@ impl<'a> Parser<'a> {
             },
         };
 
+        // A key, a value or a header may hold anything. The other fields are numbers, so another literal is a
+        // mistake.
         let expected = match (&path.source, &literal) {
             (Source::Key(_) | Source::Value(_) | Source::Header(_), _)
             | (_, Literal::Number(_))
@@ -130,18 +142,22 @@ impl<'a> Parser<'a> {
         Err(format!("`{}` can only be compared with {expected}", path.text))
     }
 
+    /// Parses a path such as `value.items[0].sku`.
     fn path(&mut self) -> Result<FieldPath, String> {
         self.rest = self.rest.trim_start();
         let start = self.rest;
         let root = self.take(is_in_name).ok_or_else(|| self.expected("a field such as `value.id`"))?;
+
         let mut steps = Vec::new();
         while let Some(step) = self.step()? {
             steps.push(step);
         }
+
         let text = &start[..start.len() - self.rest.len()];
         if steps.len() > DEPTH_MAX {
             return Err(format!("`{text}` has more than {DEPTH_MAX} levels"));
         }
+
         let source = match (root, steps.is_empty()) {
             ("key", _) => Source::Key(steps),
             ("value", _) => Source::Value(steps),
@@ -161,15 +177,18 @@ impl<'a> Parser<'a> {
         Ok(FieldPath { text: text.to_owned(), source })
     }
 
+    /// Takes `.name`, `[0]` or `["name"]`. Returns `None` at the end of the path.
     fn step(&mut self) -> Result<Option<String>, String> {
         if let Some(rest) = self.rest.strip_prefix('.') {
             self.rest = rest;
             let name = self.take(is_in_name).ok_or_else(|| self.expected("the name of a field"))?;
             return Ok(Some(name.to_owned()));
         }
+
         let Some(rest) = self.rest.strip_prefix('[') else { return Ok(None) };
         self.rest = rest;
-        let step = self.quoted()?.or_else(|| self.take(|it| it.is_ascii_digit()).map(str::to_owned));
+        let step =
+            self.quoted()?.or_else(|| self.take(|character| character.is_ascii_digit()).map(str::to_owned));
         let step = step.ok_or_else(|| self.expected("an index or a quoted name"))?;
         if self.symbol("]") { Ok(Some(step)) } else { Err(self.expected("`]`")) }
     }
@@ -188,6 +207,7 @@ impl<'a> Parser<'a> {
         } else {
             return Ok(None);
         };
+
         self.rest = rest;
         Ok(Some(text))
     }
@@ -208,14 +228,17 @@ impl<'a> Parser<'a> {
 
     fn symbol(&mut self, symbol: &str) -> bool {
         self.rest = self.rest.trim_start();
-        self.rest.strip_prefix(symbol).map(|rest| self.rest = rest).is_some()
+        let Some(rest) = self.rest.strip_prefix(symbol) else { return false };
+        self.rest = rest;
+        true
     }
 
     /// Takes one or more characters that `accepts`.
     fn take(&mut self, accepts: fn(char) -> bool) -> Option<&'a str> {
-        let (taken, rest) = self.rest.split_at(self.rest.find(|it| !accepts(it)).unwrap_or(self.rest.len()));
+        let (taken, rest) =
+            self.rest.split_at(self.rest.find(|character| !accepts(character)).unwrap_or(self.rest.len()));
         self.rest = rest;
-        (!taken.is_empty()).then_some(taken)
+        if taken.is_empty() { None } else { Some(taken) }
     }
 
     fn expected(&self, what: &str) -> String {
@@ -255,8 +278,8 @@ fn resembles_time(word: &str) -> bool {
     is_date || is_time_of_day
 }
 
-/// Returns `true` if `character` needs no quotes. The symbols of other languages' operators do, so that those
-/// are rejected instead of being compared as text.
+/// Returns `true` if `character` needs no quotes. The symbols of other languages' operators need them. So
+/// `value.a = 1&&b` is rejected, instead of comparing the field with the text `1&&b`.
 fn is_in_word(character: char) -> bool {
     !character.is_whitespace() && !"()=!<>~&|,'\"".contains(character)
 }

@@ -43,7 +43,8 @@ pub struct Outputs<'a> {
 /// The reason why a turn has produced no result.
 enum Setback {
     InvalidSchema(Fault),
-    /// The worker has failed. The culprit is set if the worker had nothing else.
+    /// The worker has failed. The culprit is set only if the worker was new and had one schema or one input,
+    /// so that nothing else can be the cause.
     Failed(Failure, Option<Culprit>),
 }
 
@@ -83,7 +84,8 @@ impl<'a> Outputs<'a> {
         result.map_err(WorkError::Input)
     }
 
-    /// Returns the results of the next inputs, and at least one.
+    /// Returns the results of the next inputs, and at least one. After a failure of a worker, it tries again
+    /// in a new one.
     fn run_slice(&mut self) -> Result<Vec<Result<Bytes, Fault>>, WorkError> {
         let Workers { pool, tenant, deadline, .. } = self.workers;
         let deadline = deadline.unwrap_or_else(|| Instant::now() + TIMEOUT);
@@ -91,6 +93,7 @@ impl<'a> Outputs<'a> {
         let mut external_failures = 0;
 
         loop {
+            // What has exceeded a limit alone in a new worker is refused without a call.
             for schema in &self.schemas {
                 if let Some(fault) = pool.refusal_of(Culprit::Schema(schema.hash)) {
                     return Err(WorkError::Schema(fault));
@@ -107,11 +110,13 @@ impl<'a> Outputs<'a> {
                         pool.give_up(tenant, "the records take too long together, so send fewer at once")
                     );
                 }
-                // This is no problem of the pool: the caller may only want the results that are known.
+                // This is not recorded as a problem of the pool: with a timeout of zero, the caller only
+                // wants the results that are already known.
                 return Err(WorkError::Unavailable(
                     "the schema workers did not finish in time; try again".to_owned(),
                 ));
             }
+
             let Some(lease) = pool.lease(tenant, choice, deadline) else {
                 return Err(pool.give_up(tenant, "the schema workers are busy"));
             };
@@ -124,6 +129,8 @@ impl<'a> Outputs<'a> {
                     pool.refuse(tenant, culprit, limit)
                 }
                 Err(Setback::Failed(Failure::Limit(_), None)) => {
+                    // Any input of the slice may be the cause, or an earlier call. So these inputs are
+                    // repeated one at a time.
                     self.suspects_end = self.suspects_end.max(slice_end);
                 }
                 Err(Setback::Failed(Failure::External(reason), _)) => {
@@ -133,6 +140,7 @@ impl<'a> Outputs<'a> {
                     }
                 }
             }
+
             choice = Choice::New;
         }
     }
@@ -148,6 +156,7 @@ impl<'a> Outputs<'a> {
             return Err(fault);
         }
 
+        // A suspect is sent alone, so that a failure identifies it.
         let mut end = self.next_index + 1;
         if self.next_index < self.suspects_end {
             return Ok(end);
@@ -164,9 +173,13 @@ impl<'a> Outputs<'a> {
         Ok(end)
     }
 
+    /// Has the leased worker load the schemas, and run the operation on `slice`.
     fn take_turn(&self, mut lease: Lease<'_>, slice: &[&[u8]]) -> Result<Vec<Result<Bytes, Fault>>, Setback> {
         let is_input_alone = lease.has_new_worker() && slice.len() == 1;
-        let blame_input = |failure| Setback::Failed(failure, is_input_alone.then(|| self.culprit(slice[0])));
+        let blame_input = |failure| {
+            let culprit = if is_input_alone { Some(self.culprit(slice[0])) } else { None };
+            Setback::Failed(failure, culprit)
+        };
 
         for schema in &self.schemas {
             // The second schema of a comparison is never alone. If it were blamed, a tenant could have

@@ -55,6 +55,7 @@ impl PoolSize {
     /// `ottla.registry.workers.memory.max.bytes`, if that is set.
     #[must_use]
     pub fn for_node(budget_bytes: Option<usize>, node_memory_bytes: usize, cpu_count: usize) -> Self {
+        // By default, the workers get a quarter of the node's memory, but no more than they can use.
         let useful_count = (cpu_count + 1).clamp(WORKER_COUNT_MIN, WORKER_COUNT_MAX);
         let default_budget = (node_memory_bytes / 4).clamp(BUDGET_MIN, useful_count * MEMORY_PER_WORKER);
         let budget = budget_bytes.unwrap_or(default_budget);
@@ -81,6 +82,7 @@ struct State {
     /// Number of leases that have a worker, or are starting one.
     /// Invariant: together with `idle`, at most the size of the pool. That keeps the workers in their budget.
     lent_count: usize,
+    /// `true` while the thread of [`end_idle_workers`] runs.
     has_idle_checker: bool,
     refusals: Refusals,
     /// The time and the reason of the last operation that was given up.
@@ -160,6 +162,8 @@ impl WorkerPool {
         let timeout = deadline.saturating_duration_since(now);
         let waited = granted.wait_timeout_while(state, timeout, |state| state.waiters.contains_key(&ticket));
         let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+
+        // A grant removes the waiter, so one that is still there has timed out.
         if state.waiters.remove(&ticket).is_some() {
             state.scheduler.cancel(tenant, ticket);
             return None;
@@ -211,13 +215,15 @@ impl WorkerPool {
 }
 
 impl State {
+    /// Wakes the waiters that the scheduler gives a turn.
     fn grant(&mut self, now: Instant) {
         while let Some(ticket) = self.scheduler.poll_grant(now) {
             self.waiters.remove(&ticket).expect("every ticket has a waiter").notify_one();
         }
     }
 
-    /// Returns the idle worker to use, or for [`Choice::New`] the one that must make room.
+    /// Returns the idle worker to use. For [`Choice::New`], it returns the one that must end to make room, if
+    /// the pool is full.
     fn take_idle(&mut self, choice: Choice<'_>, worker_count_max: usize) -> Option<Worker> {
         // Taking the one that was used last lets the others reach their timeout.
         let newest = self.idle.len().checked_sub(1)?;
@@ -267,12 +273,15 @@ impl Drop for Lease<'_> {
         let now = Instant::now();
         let duration = now - self.granted_at;
 
+        assert!(state.lent_count > 0);
         state.lent_count -= 1;
         state.idle.extend(self.worker.take().map(|worker| (now, worker)));
         state.report.busy_time += duration;
         state.scheduler.finish(self.tenant, duration, now);
         state.grant(now);
 
+        // The thread that ends idle workers runs only while there are workers. If it cannot be started, the
+        // next lease tries again.
         if !state.has_idle_checker {
             let shared = Arc::downgrade(&self.pool.state);
             let builder = thread::Builder::new().name("idle-workers".to_owned());
@@ -288,8 +297,8 @@ fn end_idle_workers(shared: &Weak<Mutex<State>>) {
         let Some(shared) = shared.upgrade() else { return };
         let mut state = lock(&shared);
 
-        // The lock keeps a new worker from starting before this one has released its memory. So only one is
-        // ended at a time.
+        // The worker is ended under the lock, so that no new one starts before it has released its memory.
+        // That blocks the pool, so only one is ended at a time.
         if state.idle.first().is_some_and(|(since, _)| since.elapsed() >= IDLE_TIMEOUT) {
             state.idle.remove(0);
         }

@@ -36,6 +36,7 @@ impl Refusals {
         self.expire(now);
     }
 
+    /// Forgets the refusals that have expired, and the oldest ones beyond [`COUNT_MAX`].
     pub fn expire(&mut self, now: Instant) {
         while let Some(&(expiry, culprit)) = self.expiries.front()
             && (expiry <= now || self.expiries.len() > COUNT_MAX)
@@ -43,6 +44,7 @@ impl Refusals {
             self.expiries.pop_front();
             self.limits.remove(&culprit);
         }
+        debug_assert_eq!(self.limits.len(), self.expiries.len());
     }
 
     pub fn get(&self, culprit: Culprit) -> Option<Limit> {

@@ -29,8 +29,11 @@ pub(super) struct Scheduler {
 struct Usage {
     /// The sum of the tenant's calls, on the scale of `Scheduler::virtual_time`.
     time: Duration,
+    /// The requests that wait for a worker, oldest first.
     waiting: VecDeque<Ticket>,
+    /// Number of requests that were granted and have not finished.
     running_count: usize,
+    /// The time until which the tenant counts as slow.
     slow_until: Instant,
     last_active: Instant,
 }
@@ -48,6 +51,7 @@ impl Scheduler {
 
     /// Queues a request for a worker.
     pub fn request(&mut self, tenant: &Tenant, now: Instant) -> Ticket {
+        // The usage of a tenant that has been idle for a while is forgotten.
         self.tenants.retain(|_, usage| {
             usage.running_count > 0 || !usage.waiting.is_empty() || now < usage.last_active + RETENTION
         });
@@ -93,6 +97,8 @@ impl Scheduler {
             return None;
         }
 
+        // One worker stays free for the others. A tenant may have all the rest, but the slow tenants only
+        // together.
         let is_slow = |usage: &Usage| now < usage.slow_until;
         let slow_tenants = self.tenants.values().filter(|usage| is_slow(usage));
         let slow_count: usize = slow_tenants.map(|usage| usage.running_count).sum();
@@ -102,6 +108,8 @@ impl Scheduler {
             let share = if is_slow(usage) { slow_count } else { usage.running_count };
             !usage.waiting.is_empty() && share < share_max
         });
+
+        // The tenant that has used the least time goes first, and of equal ones the one that asked first.
         let usage = eligible.min_by_key(|usage| (usage.time, usage.waiting[0]))?;
 
         self.virtual_time = self.virtual_time.max(usage.time);

@@ -60,10 +60,11 @@ pub fn run_if_worker(arguments: &[OsString]) -> Option<ExitCode> {
     Some(exit_code(run_process(memory_bytes)).into())
 }
 
+/// Restricts this process, and serves requests until the node closes the pipe.
 fn run_process(memory_bytes: u64) -> io::Result<()> {
     close_inherited_descriptors()?;
 
-    // The standard output of Rust is buffered by lines.
+    // Rust's standard output is buffered by lines, so the responses use a copy of its descriptor.
     let mut responses = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     restrict(memory_bytes)?;
 
@@ -110,7 +111,8 @@ fn close_inherited_descriptors() -> io::Result<()> {
 }
 
 fn restrict(memory_bytes: u64) -> io::Result<()> {
-    // Both are optional: the name for `top`, and the first place in the line of the OOM killer.
+    // Both may fail without harm: the name for `top`, and the score that makes the OOM killer choose a worker
+    // first.
     let _ = fs::write("/proc/self/comm", ARGUMENT);
     let _ = fs::write("/proc/self/oom_score_adj", "1000");
 
@@ -118,10 +120,11 @@ fn restrict(memory_bytes: u64) -> io::Result<()> {
     lower_limit(Resource::Data, memory_bytes)?;
     // Unlike 0, the value 1 also prevents a core dump that is piped to a program.
     lower_limit(Resource::Core, 1)?;
-    // All of these are in use, so the worker cannot open a file or a socket.
+    // The descriptors 0 to 3 are all in use, so the worker cannot open a file or a socket.
     lower_limit(Resource::Nofile, 4)
 }
 
+/// Sets the soft and the hard limit to `requested`, or to the inherited hard limit if that is lower.
 fn lower_limit(resource: Resource, requested: u64) -> io::Result<()> {
     let inherited = getrlimit(resource).maximum.unwrap_or(u64::MAX);
     let limit = Some(requested.min(inherited));
@@ -130,6 +133,7 @@ fn lower_limit(resource: Resource, requested: u64) -> io::Result<()> {
 
 /// Has the kernel end this process with `SIGXCPU` after [`CPU_SECONDS_MAX`] more seconds of CPU time.
 fn renew_cpu_limit() -> io::Result<()> {
+    // The kernel's limit is in whole seconds, so the time used so far is rounded to the nearest one.
     let used = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
     let used_seconds = (used + Duration::from_millis(500)).as_secs();
 
@@ -182,6 +186,8 @@ fn run_slice(operation: &Operation, schemas: &[&Parsed], inputs: &[Bytes], respo
             Some(converter) => converter.convert(input),
             None => run(operation, schemas, input),
         };
+
+        // A result that does not fit is dropped, and the node sends its input again.
         let size = result.as_ref().map_or(0, Vec::len);
         if index > 0 && response.size() + size > SLICE_SIZE_MAX {
             break;
@@ -197,6 +203,7 @@ fn run_slice(operation: &Operation, schemas: &[&Parsed], inputs: &[Bytes], respo
     }
 }
 
+/// Applies `operation` to one input. A comparison has the reader's schema first, and the writer's second.
 fn run(operation: &Operation, schemas: &[&Parsed], input: &[u8]) -> Result<Vec<u8>, Fault> {
     let schema = schemas[0];
 

@@ -144,7 +144,8 @@ pub(super) fn malformed() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "malformed message")
 }
 
-/// An input is a part of one record batch or one line of input, so its size fits.
+/// Returns the prefix for `size` bytes. An input is a part of one record batch or one line of input, so its
+/// size fits into 32 bits.
 fn prefix(size: usize) -> [u8; PREFIX_SIZE] {
     (size as u32).to_be_bytes()
 }

@@ -109,6 +109,8 @@ impl Worker {
     pub fn start(isolation: Isolation, memory_bytes: usize) -> io::Result<Self> {
         let (mut worker_input, requests) = io::pipe()?;
         let (responses, mut worker_output) = io::pipe()?;
+
+        // A worker that stops reading must not block the node beyond the deadline of its call.
         ioctl_fionbio(&requests, true)?;
 
         let process = match isolation {
@@ -174,6 +176,7 @@ impl Worker {
         self.pipes.write_all(&request.into_bytes())?;
         let entries = wire::read_message(&mut self.pipes, RESPONSE_SIZE_MAX)?;
 
+        // A worker may stop early, but it responds to at least one input.
         if entries.is_empty() || entries.len() > inputs.len() {
             return Err(wire::malformed());
         }
@@ -182,10 +185,13 @@ impl Worker {
 
     /// Ends the worker after an error of its pipes, and returns the cause.
     fn end_after(&mut self, error: &io::Error) -> Failure {
+        // After any other error, such as a timeout, the worker may still run. Dropping it ends it.
         let has_ended = matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::BrokenPipe);
         if !has_ended {
             return Failure::External(format!("a schema worker did not respond: {error}"));
         }
+
+        // A thread closes its pipes only if it panics.
         let Some(process) = &mut self.process else { return Failure::Limit(Limit::Panic) };
 
         // A process whose pipes are closed is exiting, and a signal no longer changes its status.
@@ -197,6 +203,7 @@ impl Worker {
             }
         };
 
+        // Only the standard error says why a process has aborted.
         let mut report = String::new();
         if let Some(stderr) = process.stderr.take() {
             let _ = stderr.take(REPORT_SIZE_MAX).read_to_string(&mut report);
