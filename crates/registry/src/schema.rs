@@ -72,14 +72,17 @@ pub enum JsonStyle {
     Avro,
 }
 
-/// The order of the elements in a printed schema.
+/// The order of the elements in a printed schema. Only Protobuf distinguishes the forms other than
+/// `Declared`, because clients differ in whether the hidden types of maps and groups have a message index
+/// (docs/design/schemas.md#protobuf).
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Form {
     /// The order of the source.
     Declared,
     /// A fixed order, wherever the order has no meaning. Every Protobuf message keeps its index.
     Sorted,
-    /// Sorted, and the entries of Protobuf's maps have no index. Java counts so with `normalize.schemas`.
+    /// Sorted, and the entries of Protobuf's maps have no index. That is how Java counts with
+    /// `normalize.schemas`.
     Normalized,
     /// Sorted, and Protobuf's messages have the indexes that `protoc` gives them. If Java would read one of
     /// those as another message, the schema equals no class. It serves only to compare.
@@ -101,11 +104,11 @@ pub(crate) enum ImplicitPosition {
 /// The text of a schema, with those of all schemas that it refers to.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Source {
-    /// The format.
+    /// The format of the text, and of all imports.
     pub schema_type: SchemaType,
     /// The text. For Protobuf it may also be a `FileDescriptorProto` in base64.
     pub text: Arc<str>,
-    /// The name and the text of each import, after those that it refers to itself.
+    /// The name and the text of each import. An import comes after those that it refers to.
     pub imports: Vec<(String, Arc<str>)>,
 }
 
@@ -205,7 +208,8 @@ impl Parsed {
         if let Format::Avro(schema) = &self.0 { schema.resolved_text().map(Some) } else { Ok(None) }
     }
 
-    /// Returns the text that all schemas share which are equal in `form`.
+    /// Returns a text that two schemas share exactly if they are equal in `form`. Its hash is the
+    /// fingerprint.
     pub(crate) fn identity(&self, form: Form) -> Result<String, Fault> {
         match &self.0 {
             Format::Avro(schema) => schema.identity(),
@@ -262,6 +266,7 @@ impl Parsed {
                 writer.schema_type().name()
             )],
         };
+
         problems.truncate(MESSAGE_COUNT_MAX);
         Ok(problems)
     }
@@ -330,7 +335,8 @@ impl Parsed {
             Format::Avro(schema) => schema.encode(&Document::parse(text)?, style, out),
             Format::Protobuf(schema) => schema.encode(message, &Document::parse(text)?, out),
             Format::Json(schema) => {
-                // Validation accepts Python's `NaN`, which most consumers cannot read.
+                // Validation accepts Python's `NaN`, which most consumers cannot read. So the syntax is
+                // checked first, and strictly.
                 json::check_syntax(text)?;
                 schema.validate(text)?;
                 out.extend(compact_json(&String::from_utf8_lossy(text)).bytes());
@@ -395,6 +401,7 @@ fn read_varint(bytes: &mut &[u8]) -> Result<u64, Fault> {
     Err(Fault::new("a number has more than 10 bytes"))
 }
 
+/// Reads a signed integer in the zigzag encoding, in which 0, 1, 2 and 3 stand for 0, -1, 1 and -2.
 fn read_zigzag(bytes: &mut &[u8]) -> Result<i64, Fault> {
     read_varint(bytes).map(|value| (value >> 1).cast_signed() ^ -(value & 1).cast_signed())
 }

@@ -60,7 +60,7 @@ enum Node {
 
 struct Name {
     full: String,
-    /// Full names.
+    /// The other full names under which a reader accepts this type.
     aliases: Vec<String>,
     doc: Option<String>,
 }
@@ -69,7 +69,7 @@ struct Field {
     name: String,
     aliases: Vec<String>,
     doc: Option<String>,
-    /// It need not fit the type.
+    /// The default as it was written. It need not fit the type, because not every registry checks that.
     default: Option<Document>,
     order: Order,
     properties: Vec<Member>,
@@ -95,7 +95,8 @@ impl Avro {
         self.nodes[self.root].name().map(|name| &*name.full)
     }
 
-    /// Returns `true` if JSON in the plain style must name the branch of this union.
+    /// Returns `true` if this union has several branches besides null, so that JSON in the plain style must
+    /// name the branch.
     fn is_ambiguous(&self, branches: &[NodeId]) -> bool {
         branches.iter().filter(|branch| !matches!(self.nodes[**branch], Node::Null)).nth(1).is_some()
     }

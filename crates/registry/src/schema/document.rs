@@ -93,7 +93,7 @@ impl Document {
 /// Returns the nearest `f32` or `f64`, if that is finite.
 pub(super) fn parse_finite<T: FromStr + Into<f64> + Copy>(text: &str) -> Option<T> {
     let number: T = text.parse().ok()?;
-    number.into().is_finite().then_some(number)
+    if number.into().is_finite() { Some(number) } else { None }
 }
 
 /// Compact JSON text that is being written.
@@ -157,6 +157,7 @@ enum RepeatedNames {
     KeepLast,
 }
 
+/// Keeps one member for each name: at the position of the first, with the value of the last.
 fn keep_last_values(members: Vec<Member>) -> Vec<Member> {
     let names: Vec<String> = members.iter().map(|(name, _)| name.clone()).collect();
     let mut last_values = BTreeMap::new();
@@ -187,6 +188,8 @@ impl Reader<'_> {
             return self.string().map(Document::String);
         }
 
+        // The syntax is valid, so anything else is a word or a number, which ends before the next
+        // punctuation.
         let (word, rest) = self.rest.split_at(self.rest.find([',', ']', '}']).unwrap_or(self.rest.len()));
         self.rest = rest;
         Ok(match word.trim_ascii_end() {

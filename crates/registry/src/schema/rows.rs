@@ -36,7 +36,9 @@ pub(super) fn convert(conversion: &dyn Conversion, variant: u8, payload: &[u8]) 
     conversion.write(payload, &mut row)?;
     let mut bytes = row.into_bytes();
 
-    // A row has the fields of a struct without the struct's own first byte. If that is null, so are they.
+    // The result has the variant in its first byte, and then the fields. A struct starts with a byte of its
+    // own, which the variant replaces; if the struct is null, so is each field. Any other value is the only
+    // field.
     match conversion.value_type() {
         Type::Struct(fields) if bytes == RowWriter::NULL => {
             bytes.extend(RowWriter::NULL.repeat(fields.len()))
@@ -48,7 +50,8 @@ pub(super) fn convert(conversion: &dyn Conversion, variant: u8, payload: &[u8]) 
     Ok(bytes)
 }
 
-/// Errors: the row is too large already. A few bytes can stand for a long symbol, many times.
+/// Errors: the row is already too large. A small payload can have a large row: one byte of an Avro enum
+/// stands for a long symbol, and may be repeated many times.
 pub(super) fn check_size(row: &RowWriter) -> Result<(), Fault> {
     if row.size() > PAYLOAD_SIZE_MAX {
         return Err(Fault::limit(format!("as a row it has more than {PAYLOAD_SIZE_MAX} bytes")));

@@ -33,8 +33,10 @@ pub(super) struct Decoder<'a> {
     pub schema: &'a Avro,
     /// The rest of the payload.
     pub bytes: &'a [u8],
+    /// The style of the output, or `None` if the payload is only read.
     style: Option<JsonStyle>,
     out: JsonText,
+    /// Number of items so far that took no bytes. See [`EMPTY_ITEM_COUNT_MAX`].
     empty_item_count: usize,
 }
 
@@ -60,6 +62,7 @@ impl<'a> Decoder<'a> {
         std::mem::take(&mut self.out).finish()
     }
 
+    /// Reads one value of the type `node`, and prints it if there is a style.
     fn value(&mut self, node: NodeId, depth: usize) -> Result<(), Fault> {
         check_depth(depth)?;
         self.out.check_size()?;
@@ -77,6 +80,7 @@ impl<'a> Decoder<'a> {
                 take(&mut self.bytes, *size).map(|bytes| self.print_bytes(node, bytes))?
             }
             Node::Enum { symbols, .. } => self.select(symbols, "symbol").map(|symbol| self.print(symbol))?,
+
             Node::Array(item) => self.blocks(["[", "]"], |this, index| {
                 this.value(*item, depth + 1).map_err(|fault| fault.within(index))
             })?,
@@ -84,8 +88,11 @@ impl<'a> Decoder<'a> {
                 let key = this.string()?;
                 this.member(key, *item, depth)
             })?,
+
             Node::Union(branches) => {
                 let branch = *self.select(branches, "branch")?;
+
+                // A branch is named as `{"branch": value}`. Null is never named.
                 let is_named = self.style == Some(JsonStyle::Avro) || self.schema.is_ambiguous(branches);
                 if is_named && !matches!(self.schema.nodes[branch], Node::Null) {
                     self.push("{");
@@ -95,6 +102,7 @@ impl<'a> Decoder<'a> {
                     self.value(branch, depth + 1)?;
                 }
             }
+
             Node::Record { fields, .. } => {
                 self.push("{");
                 for (index, field) in fields.iter().enumerate() {
@@ -132,6 +140,8 @@ impl<'a> Decoder<'a> {
     pub fn items(&mut self, mut item: impl FnMut(&mut Self, u64) -> Result<(), Fault>) -> Result<u64, Fault> {
         let mut index = 0;
         loop {
+            // The items come in blocks, each after its count, and the count 0 ends them. A negative count is
+            // followed by the block's size in bytes, which only serves to skip it.
             let count = read_zigzag(&mut self.bytes)?;
             if count == 0 {
                 return Ok(index);
@@ -139,6 +149,7 @@ impl<'a> Decoder<'a> {
             if count < 0 {
                 let _block_size = read_zigzag(&mut self.bytes)?;
             }
+
             for _ in 0..count.unsigned_abs() {
                 let size_before = self.bytes.len();
                 item(self, index)?;
@@ -163,6 +174,7 @@ impl<'a> Decoder<'a> {
         read_zigzag(&mut self.bytes)?.try_into().map_err(|_| Fault::new("an int has more than 32 bits"))
     }
 
+    /// Reads an index, and returns that one of `items`. `what` names such an item in the error.
     pub fn select<'b, T>(&mut self, items: &'b [T], what: &str) -> Result<&'b T, Fault> {
         let index = read_zigzag(&mut self.bytes)?;
         let item = usize::try_from(index).ok().and_then(|index| items.get(index));
@@ -173,6 +185,7 @@ impl<'a> Decoder<'a> {
         take(&mut self.bytes, N)?.try_into().map_err(Fault::new)
     }
 
+    /// Reads a length, and then that many bytes.
     pub fn sized(&mut self) -> Result<&'a [u8], Fault> {
         let size = usize::try_from(read_zigzag(&mut self.bytes)?);
         take(&mut self.bytes, size.map_err(|_| Fault::new("a length is negative"))?)
@@ -210,6 +223,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
+    /// Prints bytes as their logical type if the style shows that, and otherwise with one character for each.
     fn print_bytes(&mut self, node: NodeId, bytes: &[u8]) {
         if let Some(Logical::Binary(binary_type)) = self.shown_type(node)
             && let Some(json) = binary_type.format(bytes)

@@ -11,8 +11,9 @@ use crate::schema::{Fault, JsonStyle, check_depth, write_zigzag};
 /// The origin of a JSON value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Input {
+    /// A payload to encode.
     Data(JsonStyle),
-    /// A default never names a branch, and may have unknown fields.
+    /// The default of a field that the payload lacks. It never names a branch, and may have unknown fields.
     /// It has the form of the underlying type, not that of a logical type.
     Default,
     /// A default that is only checked, and as leniently as in Java. The output is discarded.
@@ -42,6 +43,7 @@ impl Avro {
         encoder.value(self.root, value, input, 0)
     }
 
+    /// Errors: a default of any record, also in the imports, does not fit its field.
     pub fn check_defaults(&self) -> Result<(), Fault> {
         for node in &self.nodes {
             let Node::Record { fields, .. } = node else { continue };
@@ -58,22 +60,27 @@ impl Avro {
 struct Encoder<'a> {
     schema: &'a Avro,
     out: &'a mut Vec<u8>,
-    /// The rounding within the branch that is being tried, or `None` if no union depends on it.
+    /// The coarsest rounding so far within the branch that is being tried, or `None` if no union depends on
+    /// it. See [`Self::union`].
     rounding: Option<Rounding>,
 }
 
 impl Encoder<'_> {
+    /// Appends `value` as the type of the node `id`. Errors: it does not fit.
     fn value(&mut self, id: NodeId, value: &Document, input: Input, depth: usize) -> Result<(), Fault> {
         check_depth(depth)?;
         let node = &self.schema.nodes[id];
         let mismatch = || value.mismatch(node.label());
 
         match (node, value) {
+            // Of these defaults, Java checks only the JSON type.
             (Node::Bytes | Node::Fixed { .. } | Node::Enum { .. }, Document::String(_))
             | (Node::Float | Node::Double, Document::Number(_))
                 if input == Input::CheckedDefault => {}
             (Node::Null, Document::Null) => {}
             (Node::Boolean, Document::Bool(flag)) => self.out.push(u8::from(*flag)),
+
+            // Only data may have a date or a time as text.
             (Node::Int | Node::Long, Document::String(text)) => {
                 let (Some(Logical::Time(time_type)), Input::Data(_)) =
                     (self.schema.logical_types.get(&id), input)
@@ -94,7 +101,9 @@ impl Encoder<'_> {
                 self.track_rounding(value, input, number, Rounding::Double);
                 self.out.extend(number.to_le_bytes());
             }
+
             (Node::String, Document::String(text)) => {
+                // The text is only checked to be a UUID, and is stored as it is.
                 if let (Some(Logical::UuidText), Input::Data(_)) = (self.schema.logical_types.get(&id), input)
                 {
                     BinaryType::Uuid.parse(value)?;
@@ -109,11 +118,13 @@ impl Encoder<'_> {
                 }
                 self.out.extend(bytes);
             }
+
             (Node::Enum { symbols, .. }, Document::String(symbol)) => {
-                let index = symbols.iter().position(|it| it == symbol);
+                let index = symbols.iter().position(|known| known == symbol);
                 let unknown = || Fault::new(format!("{symbol:?} is not a symbol of {}", node.label()));
                 write_zigzag(index.ok_or_else(unknown)? as i64, self.out);
             }
+
             (Node::Array(item), Document::Array(items)) => {
                 self.count(items.len());
                 for (index, value) in items.iter().enumerate() {
@@ -129,6 +140,7 @@ impl Encoder<'_> {
                 }
                 self.out.push(0);
             }
+
             (Node::Union(branches), _) => self.union(branches, value, input, depth + 1)?,
             (Node::Record { fields, .. }, Document::Object(members)) => {
                 self.record(fields, members, input, depth + 1)?
@@ -171,6 +183,7 @@ impl Encoder<'_> {
         }
     }
 
+    /// Appends the fields in the order of the schema. A field that `members` lack gets its default.
     fn record(
         &mut self,
         fields: &[Field],
@@ -178,6 +191,7 @@ impl Encoder<'_> {
         input: Input,
         depth: usize,
     ) -> Result<(), Fault> {
+        // An unknown member of data is an error, because its value would be lost.
         let mut unmatched = BTreeMap::new();
         unmatched.extend(members.iter().map(|(name, value)| (name, value)));
         let values: Vec<_> = fields.iter().map(|field| unmatched.remove(&field.name)).collect();
@@ -197,6 +211,8 @@ impl Encoder<'_> {
         Ok(())
     }
 
+    /// Appends the index of a branch, and `value` as that branch. JSON does not always name the branch, so
+    /// this encodes the value with each branch in turn, and removes the output of those that are not chosen.
     fn union(
         &mut self,
         branches: &[NodeId],
@@ -207,7 +223,7 @@ impl Encoder<'_> {
         let nodes = &self.schema.nodes;
         let label = |index: usize| nodes[branches[index]].label();
 
-        // A default belongs to the first branch that it fits.
+        // A default belongs to the first branch that it fits. For data, the order depends on the value.
         let mut attempts: Vec<_> = (0..branches.len()).map(|index| (index, value)).collect();
         let mut named = None;
         if matches!(input, Input::Data(_)) {
@@ -216,12 +232,16 @@ impl Encoder<'_> {
         }
 
         // The plain style does not name the branch of an optional value, whose own key may look like a name.
+        // For example, `{"map": 1}` may be a map with one entry. So the key is taken for a name only if
+        // nothing else fits.
         let is_named_first = input != Input::Data(JsonStyle::Plain) || self.schema.is_ambiguous(branches);
         if let Some(named) = named {
             attempts.insert(if is_named_first { 0 } else { attempts.len() }, named);
         }
 
-        // Without a name, the branch that rounds least wins. The number may lie deep within a record.
+        // If the value names none of several branches, the one that rounds its numbers least wins. For
+        // example, in `["float", "double"]`, 0.1 is a double. The number may lie deep within a record, so
+        // `self.rounding` collects the rounding of each attempt.
         let is_choice =
             matches!(input, Input::Data(_)) && named.is_none() && self.schema.is_ambiguous(branches);
         let outer_rounding = self.rounding;
@@ -235,6 +255,8 @@ impl Encoder<'_> {
 
             match (self.value(branches[index], value, input, depth), self.rounding) {
                 (Ok(()), _) if !is_choice => return Ok(()),
+
+                // No other branch can be better than an exact one.
                 (Ok(()), None | Some(Rounding::Exact)) => {
                     self.rounding = outer_rounding;
                     return Ok(());
@@ -246,14 +268,18 @@ impl Encoder<'_> {
                 }
                 (Err(fault), _) if fault.is_limit => return Err(fault),
                 (Err(fault), _) => {
+                    // The error of one branch is reported only if it is clear that the value meant that
+                    // branch.
                     if label(index) != "null" && (named.is_some() || !self.schema.is_ambiguous(branches)) {
                         closest.get_or_insert(fault);
                     }
                 }
             }
+
             self.out.truncate(start);
         }
 
+        // Every branch that fits has rounded a number, which counts for an enclosing union too.
         if let Some((rounding, bytes)) = best {
             self.rounding = outer_rounding.map(|outer| outer.max(rounding));
             self.out.extend(bytes);
@@ -280,6 +306,7 @@ impl Encoder<'_> {
         self.out.extend_from_slice(bytes);
     }
 
+    /// Appends the count of the one block of an array or a map. An empty one has no block.
     fn count(&mut self, count: usize) {
         if count > 0 {
             write_zigzag(count as i64, self.out);

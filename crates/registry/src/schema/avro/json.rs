@@ -27,6 +27,7 @@ fn replace_lone_surrogates(json: &mut [u8]) {
     let mut index = 0;
     while index < json.len() {
         match escaped_unit(json, index) {
+            // A complete pair is skipped as a whole, so that its second half is not taken for a lone one.
             Some(0xD800..=0xDBFF)
                 if matches!(escaped_unit(json, index + ESCAPE_SIZE), Some(0xDC00..=0xDFFF)) =>
             {
@@ -55,6 +56,7 @@ fn without_comments(text: &str) -> Result<Vec<u8>, Fault> {
     let mut is_in_string = false;
     let mut is_escaped = false;
 
+    // The output has one byte for each byte of the text, so its length is the position in the text.
     while let Some(byte) = text.as_bytes().get(out.len()) {
         match byte {
             _ if is_escaped => is_escaped = false,
@@ -72,6 +74,7 @@ fn without_comments(text: &str) -> Result<Vec<u8>, Fault> {
     Ok(out)
 }
 
+/// Returns the comment at the start of `text`, without a line break that ends it.
 fn leading_comment(text: &str) -> Result<&str, Fault> {
     if text.starts_with("//") {
         return Ok(&text[..text.find(['\n', '\r']).unwrap_or(text.len())]);

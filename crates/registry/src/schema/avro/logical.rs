@@ -123,12 +123,14 @@ impl TimeType {
 }
 
 impl BinaryType {
+    /// Returns the decimal that `object` defines, or `None` if its precision, its scale or its size is
+    /// invalid.
     fn decimal(object: &Document, size: usize) -> Option<Self> {
         let precision = integer::<usize>(object.get("precision")?)?.min(DECIMAL_LENGTH_MAX);
         let scale = object.get("scale").map_or(Some(0), integer)?;
 
         let is_valid = precision > 0 && scale <= precision && size <= DECIMAL_LENGTH_MAX;
-        is_valid.then_some(Self::Decimal { precision, scale, size })
+        if is_valid { Some(Self::Decimal { precision, scale, size }) } else { None }
     }
 
     pub const fn is_decimal(self) -> bool {
@@ -192,11 +194,13 @@ pub(in crate::schema) fn format_decimal(bytes: &[u8], scale: i64) -> Option<Stri
         return None;
     }
 
+    // A negative or a huge scale is written as an exponent.
     let unscaled = BigInt::from_signed_bytes_be(bytes);
     let Ok(fraction_length @ ..=DECIMAL_LENGTH_MAX) = usize::try_from(scale) else {
         return Some(format!("{unscaled}e{}", -scale));
     };
 
+    // Leading zeros make sure that a digit precedes the point, as in `0.05`.
     let digits = format!("{:01$}", unscaled.magnitude(), fraction_length + 1);
     let (whole, fraction) = digits.split_at(digits.len() - fraction_length);
     let sign = if unscaled.sign() == Sign::Minus { "-" } else { "" };
@@ -243,7 +247,9 @@ fn format_uuid(uuid: u128) -> String {
 fn parse_uuid(value: &Document) -> Option<Vec<u8>> {
     let Document::String(text) = value else { return None };
     let uuid = u128::from_str_radix(&text.replace('-', ""), 16).ok()?;
-    format_uuid(uuid).eq_ignore_ascii_case(text).then(|| uuid.to_be_bytes().to_vec())
+
+    // The parser above also accepts other lengths and places of the hyphens.
+    if format_uuid(uuid).eq_ignore_ascii_case(text) { Some(uuid.to_be_bytes().to_vec()) } else { None }
 }
 
 fn format_duration(bytes: &[u8]) -> String {

@@ -55,7 +55,7 @@ enum Stage {
 #[derive(Default)]
 struct Parser {
     schema: Avro,
-    /// By full name.
+    /// The node and the stage of each named type, by its full name.
     named: BTreeMap<String, (NodeId, Stage)>,
 }
 
@@ -65,6 +65,7 @@ impl Parser {
         let first_id = self.schema.nodes.len();
         let root = self.node(&json::parse(text)?, "", 0)?;
 
+        // A name may be used before its definition, so an unknown one is found only at the end of the text.
         if let Some((name, _)) = self.named.iter().find(|(_, (_, stage))| *stage != Stage::Defined) {
             return Err(Fault::new(format!("unknown type `{name}`: define it, or add a reference")));
         }
@@ -93,6 +94,7 @@ impl Parser {
         }
     }
 
+    /// Parses a type that is written as an object. Its `type` may also be the name of another type.
     fn object(&mut self, object: &Document, namespace: &str, depth: usize) -> Result<NodeId, Fault> {
         let node = match required_string(object, "type")? {
             kind @ ("record" | "error" | "enum" | "fixed") => {
@@ -111,6 +113,7 @@ impl Parser {
         Ok(id)
     }
 
+    /// Returns the node of a type that is written as a name. An unknown name gets a placeholder.
     fn reference(&mut self, name: &str, namespace: &str) -> Result<NodeId, Fault> {
         if let Some(primitive) = Node::primitive(name) {
             return Ok(self.add(primitive));
@@ -138,6 +141,8 @@ impl Parser {
         declared
     }
 
+    /// Parses the definition of a record, an error, an enum or a fixed. `enclosing` is the namespace around
+    /// it.
     fn define(
         &mut self,
         kind: &str,
@@ -158,6 +163,7 @@ impl Parser {
             Stage::Defined => self.add(Node::Null),
         };
 
+        // The name is known while its fields are parsed, so that a record can contain itself.
         self.named.insert(full.clone(), (id, Stage::Open));
         self.schema.nodes[parsed_id] = match kind {
             "enum" => self.enumeration(name, object)?,
@@ -208,7 +214,8 @@ impl Parser {
     ) -> Result<Field, Fault> {
         let node = self.node(required(object, "type")?, namespace, depth + 1)?;
 
-        // Java converts such a string while it parses, even if it does not validate defaults.
+        // The default of a float or a double may be a string, such as `"NaN"`. Java converts that while it
+        // parses, even if it does not validate defaults.
         let mut default = object.get("default").cloned();
         if let (Node::Float | Node::Double, Some(text)) =
             (&self.schema.nodes[node], string(object, "default"))
@@ -263,6 +270,7 @@ impl Parser {
         }
     }
 
+    /// Records a violation, unless there is an earlier one.
     fn violate(&mut self, fault: Fault) {
         self.schema.violation.get_or_insert(fault);
     }
@@ -278,10 +286,14 @@ impl Parser {
                 self.is_same_type(*own, *other)
             }
             (Node::Union(own), Node::Union(other)) => {
-                own.len() == other.len() && zip(own, other).all(|(a, b)| self.is_same_type(*a, *b))
+                own.len() == other.len()
+                    && zip(own, other)
+                        .all(|(own_branch, other_branch)| self.is_same_type(*own_branch, *other_branch))
             }
             (Node::Record { fields: own, .. }, Node::Record { fields: other, .. }) => {
-                own.len() == other.len() && zip(own, other).all(|(a, b)| self.is_same_field(a, b))
+                own.len() == other.len()
+                    && zip(own, other)
+                        .all(|(own_field, other_field)| self.is_same_field(own_field, other_field))
             }
             (Node::Enum { symbols: own, .. }, Node::Enum { symbols: other, .. }) => own == other,
             (Node::Fixed { size: own, .. }, Node::Fixed { size: other, .. }) => own == other,
@@ -323,6 +335,7 @@ fn check_node(node: &Node, nodes: &[Node]) -> Result<(), Fault> {
         name.aliases.iter().try_for_each(|alias| check_name(split_name(alias).1))?;
     }
 
+    // The fields of a record and the symbols of an enum must be valid names, and differ.
     let members: Vec<&str> = match node {
         Node::Record { fields, .. } => fields.iter().map(|field| field.name.as_str()).collect(),
         Node::Enum { symbols, .. } => symbols.iter().map(String::as_str).collect(),
@@ -368,6 +381,7 @@ fn check_name(name: &str) -> Result<(), Fault> {
     )))
 }
 
+/// Parses the name, the aliases and the doc of a definition. `enclosing` is the namespace around it.
 fn parse_name(object: &Document, enclosing: &str) -> Result<Name, Fault> {
     let full = full_name(required_string(object, "name")?, string(object, "namespace").unwrap_or(enclosing))?;
     if Node::primitive(&full).is_some() {

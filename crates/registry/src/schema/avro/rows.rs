@@ -45,6 +45,8 @@ impl Avro {
         Ok(AvroRows { schema: self, plan, value_type })
     }
 
+    /// Returns how to read the node `id`, and the type of its column. A value that cannot be nested columns
+    /// becomes JSON text: an empty record, a record that contains itself, or one that is too deep.
     fn plan(&self, id: NodeId, walk: &mut Walk<NodeId>) -> Result<(Plan, Type), Fault> {
         let nested = match &self.nodes[id] {
             Node::Record { fields, .. } if fields.is_empty() => None,
@@ -66,6 +68,7 @@ impl Avro {
                 Ok((Plan::Array(Box::new(plan)), Type::List(Box::new(item_type))))
             })?,
             Node::Map(value) => walk.within(None, |walk| {
+                // The key counts as a column.
                 walk.leaf(Primitive::String)?;
                 let (plan, value_type) = self.plan(*value, walk)?;
                 Ok((Plan::Map(Box::new(plan)), Type::Map(Primitive::String, Box::new(value_type))))
@@ -74,6 +77,8 @@ impl Avro {
                 let (plans, fields) = self.plan_branches(branches, walk)?;
                 Ok((Plan::Union(plans), Type::Struct(fields)))
             })?,
+
+            // This union has at most one branch besides null, and has the type of that branch.
             Node::Union(branches) => {
                 let (plans, mut fields) = self.plan_branches(branches, walk)?;
                 let value_type =
@@ -85,7 +90,11 @@ impl Avro {
                 Some((Plan::Primitive(id, logical), walk.leaf(primitive_of(node, logical))?))
             }
         };
-        nested.map_or_else(|| Ok((Plan::Text(id), walk.leaf(Primitive::String)?)), Ok)
+
+        match nested {
+            Some(planned) => Ok(planned),
+            None => Ok((Plan::Text(id), walk.leaf(Primitive::String)?)),
+        }
     }
 
     /// Returns the plan of each branch, and a field for each but null.
@@ -103,7 +112,8 @@ impl Avro {
                 continue;
             }
 
-            // Two named types may differ only in their namespaces.
+            // A field has the simple name of its type. Two named types may differ only in their namespaces,
+            // so the tag has the full name.
             let (plan, branch_type) = self.plan(branch, walk)?;
             let tag = node.name().map(|name| name.full.clone());
             plans.push(Some(plan));
@@ -155,6 +165,7 @@ impl Conversion for AvroRows<'_> {
     }
 }
 
+/// Reads one value by its `plan`, and appends it to `row`.
 fn write(plan: &Plan, decoder: &mut Decoder<'_>, row: &mut RowWriter) -> Result<(), Fault> {
     check_size(row)?;
 
@@ -203,6 +214,7 @@ fn write(plan: &Plan, decoder: &mut Decoder<'_>, row: &mut RowWriter) -> Result<
                 return Ok(());
             };
 
+            // The struct has a field for each branch besides null, and only the selected one has a value.
             row.start_struct();
             for branch in branches.iter().flatten() {
                 if std::ptr::eq(branch, selected) { write(branch, decoder, row)? } else { row.null() }
@@ -252,6 +264,7 @@ fn write_time(number: i64, time_type: TimeType, row: &mut RowWriter) -> Result<(
     Ok(())
 }
 
+/// Appends bytes or a fixed as the type that [`primitive_of`] gives it.
 fn write_bytes(bytes: &[u8], logical: Option<Logical>, row: &mut RowWriter) -> Result<(), Fault> {
     match logical {
         Some(Logical::Binary(BinaryType::Decimal { precision, .. })) if precision <= PRECISION_MAX.into() => {

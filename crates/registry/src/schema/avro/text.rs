@@ -87,6 +87,8 @@ impl Avro {
             (Node::Double, Document::Number(text)) if json::is_integer(text) => {
                 Document::Number(format!("{text}.0"))
             }
+
+            // The default of a union is taken to be of its first branch.
             (Node::Union(branches), _) if !branches.is_empty() => self.normalized_default(branches[0], value),
             (Node::Array(item), Document::Array(items)) => {
                 Document::Array(items.iter().map(|value| self.normalized_default(*item, value)).collect())
@@ -125,11 +127,13 @@ struct Printer<'a> {
 }
 
 impl Printer<'_> {
+    /// Returns the JSON of the type `id`, as it is written within `namespace`.
     fn node(&mut self, id: NodeId, namespace: &str, depth: usize) -> Result<Document, Fault> {
         if depth > self.nesting_max {
             return Err(Fault::limit(format!("types may be nested {} levels deep", self.nesting_max)));
         }
 
+        // A named type is defined at its first use, and is only named afterwards.
         let node = &self.schema.nodes[id];
         if let Some(name) = node.name() {
             let is_first_use = self.defined.insert(&name.full);
@@ -173,6 +177,8 @@ impl Printer<'_> {
                 self.add_header(&mut object, "fixed", name, namespace);
                 object.add("size", Document::Number(size.to_string()));
             }
+
+            // A primitive type needs an object only for its properties.
             _ if self.schema.properties_of(id).is_empty() => {
                 return Ok(Document::String(node.label().to_owned()));
             }
@@ -188,6 +194,7 @@ impl Printer<'_> {
         Ok(object.finish())
     }
 
+    /// Returns the JSON of a field, with its members in the order in which Java writes them.
     fn field(&mut self, field: &Field, namespace: &str, depth: usize) -> Result<Document, Fault> {
         let mut object = Object::default();
         object.add_string("name", &field.name);
@@ -214,9 +221,10 @@ impl Printer<'_> {
         Ok(object.finish())
     }
 
+    /// Returns the name under which a parser finds the type `full` from within `namespace`.
     fn reference(&self, full: &str, namespace: &str) -> String {
-        // Java does not resolve a leading dot here. So a type without a namespace gets one only if a type of
-        // the enclosing namespace hides it.
+        // A type without a namespace could be written with a leading dot, but Java does not resolve that
+        // here. So it gets the dot only if a type of the enclosing namespace has the same name, and hides it.
         if !full.contains('.') && !self.defined.contains(qualify(full, namespace).as_str()) {
             return full.to_owned();
         }
