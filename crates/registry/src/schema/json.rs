@@ -75,6 +75,7 @@ impl JsonSchema {
     pub fn read_problems(&self, writer: &Self, policy: Policy) -> Result<Vec<String>, Fault> {
         let mut problems = compatibility::read_problems(&self.graph, &writer.graph, policy)?;
 
+        // A schema that names no draft is also compared as Python reads it, with the newest keywords.
         // Pydantic, for example, writes `prefixItems` but no `$schema`.
         let graphs = [self.python_graph(), writer.python_graph()];
         if problems.is_empty() && graphs.iter().any(|graph| graph.draft == Draft::Mixed) {
@@ -89,6 +90,8 @@ impl JsonSchema {
         let check =
             |graph: &Graph, reading| self.validators.borrow_mut().validate(graph, reading, &payload.value);
 
+        // A payload is valid if any serializer accepts it. The first reading is Go's, and only its error is
+        // reported.
         let plain = Reading { asserts_formats: false, dialect: Dialect::Go, loss: payload.loss };
         let Err(fault) = check(&self.graph, plain) else { return Ok(()) };
 
@@ -118,7 +121,7 @@ impl JsonSchema {
         }
 
         let mixed = compile::compile(&root, &parse_imports(&self.source).ok()?, Draft::Mixed).ok()?;
-        (mixed.nodes != self.graph.nodes).then_some(mixed)
+        if mixed.nodes == self.graph.nodes { None } else { Some(mixed) }
     }
 }
 
@@ -158,23 +161,23 @@ pub fn compact_json(text: &str) -> String {
     if !text.bytes().any(|byte| byte.is_ascii_whitespace()) {
         return text.to_owned();
     }
-    scan(text)
-        .filter(|(_, it, is_syntax)| !(*is_syntax && it.is_ascii_whitespace()))
-        .map(|(_, it, _)| it)
-        .collect()
+
+    let is_kept = |scanned: &Scanned| !(scanned.is_syntax && scanned.character.is_ascii_whitespace());
+    scan(text).filter(is_kept).map(|scanned| scanned.character).collect()
 }
 
 /// Spreads JSON over several lines. An object or a list that is short stays on one. So does the whole
 /// text if the result would exceed 2 MiB, because deep nesting multiplies its size.
 pub(crate) fn indent_json(text: &str) -> String {
-    const LINE_SIZE_MAX: usize = 80;
     const INDENTED_SIZE_MAX: usize = 2 << 20;
 
     let text = compact_json(text);
     let mut out = String::new();
     let mut depth = 0_usize;
+    // The end of the object or list that is being written on one line, if the position is before it.
     let mut inline_end = 0;
-    for (at, character, is_syntax) in scan(&text) {
+
+    for Scanned { position, character, is_syntax } in scan(&text) {
         if out.len() > INDENTED_SIZE_MAX {
             return format!("{text}\n");
         }
@@ -183,23 +186,20 @@ pub(crate) fn indent_json(text: &str) -> String {
         match character {
             _ if !is_syntax => out.push(character),
             ':' => out += ": ",
-            ',' if at < inline_end => out += ", ",
-            _ if at < inline_end => out.push(character),
+            ',' if position < inline_end => out += ", ",
+            _ if position < inline_end => out.push(character),
             ',' => out.extend([",", &new_line(depth)]),
             '{' | '[' => {
                 out.push(character);
-                let mut open = 0;
-                let end = scan(&text[at..]).take(LINE_SIZE_MAX).find(|&(_, it, is_syntax)| {
-                    open +=
-                        i32::from(is_syntax) * (i32::from("{[".contains(it)) - i32::from("}]".contains(it)));
-                    open == 0
-                });
-                match end.filter(|_| at > 0) {
-                    Some((end, ..)) => inline_end = at + end + 1,
-                    None => {
-                        depth += 1;
-                        out += &new_line(depth);
-                    }
+
+                // The outermost value is always spread.
+                if position > 0
+                    && let Some(size) = short_value_size(&text[position..])
+                {
+                    inline_end = position + size;
+                } else {
+                    depth += 1;
+                    out += &new_line(depth);
                 }
             }
             '}' | ']' => {
@@ -212,13 +212,42 @@ pub(crate) fn indent_json(text: &str) -> String {
     out + "\n"
 }
 
-/// Returns each character with its position, and `true` unless it is in a string.
-fn scan(text: &str) -> impl Iterator<Item = (usize, char, bool)> {
+/// Returns the size in bytes of the object or list at the start of `text`, if it is short enough for a line.
+fn short_value_size(text: &str) -> Option<usize> {
+    const LINE_SIZE_MAX: usize = 80;
+
+    let mut open_count = 0;
+    for Scanned { position, character, is_syntax } in scan(text).take(LINE_SIZE_MAX) {
+        match character {
+            '{' | '[' if is_syntax => open_count += 1,
+            '}' | ']' if is_syntax => open_count -= 1,
+            _ => {}
+        }
+        if open_count == 0 {
+            return Some(position + 1);
+        }
+    }
+    None
+}
+
+/// One character of a JSON text.
+struct Scanned {
+    /// Its offset in bytes.
+    position: usize,
+    character: char,
+    /// `false` for the opening quote of a string and for its content.
+    is_syntax: bool,
+}
+
+fn scan(text: &str) -> impl Iterator<Item = Scanned> {
     let mut is_in_string = false;
     let mut is_escaped = false;
-    text.char_indices().map(move |(at, character)| {
-        is_in_string ^= character == '"' && !is_escaped;
+
+    text.char_indices().map(move |(position, character)| {
+        if character == '"' && !is_escaped {
+            is_in_string = !is_in_string;
+        }
         is_escaped = character == '\\' && !is_escaped;
-        (at, character, !is_in_string)
+        Scanned { position, character, is_syntax: !is_in_string }
     })
 }

@@ -50,11 +50,14 @@ pub(super) fn read_problems(reader: &Graph, writer: &Graph, policy: Policy) -> P
 /// The exceptions that apply, from the fewest to the most.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rules {
-    /// Not even that for `format`, which can tell the branches of a `oneOf` apart.
+    /// No exception applies, not even that for `format`, which can tell the branches of a `oneOf` apart.
     WithFormats,
-    /// Not that for defaults. This is for the schemas of `not` and `if`, which only test a document.
+    /// `format` is ignored, but a property with a default may not become required. This is for the schemas of
+    /// `not` and `if`, which only test a document.
     Exact,
+    /// The exceptions that the module's comment lists.
     Strict,
+    /// Also the exceptions of [`Policy::Lenient`].
     Lenient,
 }
 
@@ -90,13 +93,15 @@ struct Comparison<'a> {
     assumed_in_order: Vec<Claim>,
     /// The lowest index of an assumed claim that the current proof has used.
     oldest_used: usize,
-    /// The first problem of the other claims.
+    /// The claims that are false, each with its first problem.
     refuted: BTreeMap<Claim, Fault>,
     /// The index of the branch that has matched last, for each union of the reader.
     last_branches: BTreeMap<*const Union, usize>,
 }
 
 impl<'a> Comparison<'a> {
+    /// Returns the reasons why the reader's node may reject a document of `written`. Each result is
+    /// remembered.
     fn compare(&mut self, reader: NodeId, written: &Conjunction) -> Problems {
         if reader == ANYTHING || written.types == Types::NONE {
             return Ok(Vec::new());
@@ -114,6 +119,8 @@ impl<'a> Comparison<'a> {
             return Ok(vec![problem.clone()]);
         }
 
+        // A recursive schema leads back to this claim. So the claim is assumed while it is being proved, as
+        // in an induction over the depth of a document.
         let assumed_count = self.assumed_in_order.len();
         self.assumed_in_order.push(claim.clone());
         self.assumed.insert(claim.clone(), assumed_count);
@@ -124,13 +131,16 @@ impl<'a> Comparison<'a> {
         let problems = self.compare_requirements(reader, written)?;
         self.depth -= 1;
 
-        // A proof that has used an outer claim stays an assumption until that claim is decided.
+        // A proof that has used an outer claim stays an assumption until that claim is decided. For example,
+        // if A contains B and B contains A, the proof of B within that of A is void if A fails.
         let oldest_used = mem::replace(&mut self.oldest_used, outer_oldest_used);
         if problems.is_empty() && oldest_used < assumed_count {
             self.oldest_used = outer_oldest_used.min(oldest_used);
             return Ok(problems);
         }
 
+        // This claim is decided. If it holds, so do the inner ones that relied on it. Otherwise those are
+        // forgotten, and are proved again if they are needed.
         let decided = self.assumed_in_order.split_off(assumed_count);
         for dependent in &decided {
             self.assumed.remove(dependent);
@@ -143,6 +153,7 @@ impl<'a> Comparison<'a> {
         Ok(problems)
     }
 
+    /// Proves each requirement of the reader's node, and of the nodes in its `all_of`.
     fn compare_requirements(&mut self, reader: NodeId, written: &Conjunction) -> Problems {
         let mut problems = Vec::new();
 
@@ -164,6 +175,8 @@ impl<'a> Comparison<'a> {
             Requirement::Union(union) => self.find_branch(union, written)?,
         };
 
+        // A requirement that does not follow from the writer's keywords may follow from each branch of one of
+        // its unions.
         for union_id in &written.open_unions {
             if problems.is_empty() {
                 break;

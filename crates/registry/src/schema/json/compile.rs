@@ -24,6 +24,7 @@ const NODE_COUNT_MAX: usize = 10_000;
 ///
 /// Errors: a keyword has the wrong type, a reference has no target, or the schema exceeds a limit.
 pub(super) fn compile(root: &Json, imports: &[(&str, Json)], draft: Draft) -> Result<Graph, Fault> {
+    // The first two nodes are `ANYTHING` and `NOTHING`.
     let mut compiler = Compiler {
         resources: Resources::new(root, imports, draft),
         nodes: vec![Node::default(), Node { types: Types::NONE, ..Node::default() }],
@@ -40,6 +41,7 @@ pub(super) fn compile(root: &Json, imports: &[(&str, Json)], draft: Draft) -> Re
         depth: 0,
     })?;
 
+    // A node is filled after it has got its id, so references can form cycles, and nothing recurses.
     while let Some((id, site)) = compiler.pending.pop() {
         compiler.nodes[id] = compiler.read_node(&site)?;
     }
@@ -74,6 +76,8 @@ impl<'a> Compiler<'a> {
             return Err(Fault::limit(format!("schemas may be nested {NESTING_MAX} levels deep")));
         }
 
+        // A schema with an id starts another resource. Its dynamic anchors join the scope, unless an outer
+        // resource has already defined them.
         site.resource = self.resources.owner(site.value).unwrap_or(site.resource);
         let resource = self.resources.get(site.resource);
         site.draft = resource.draft;
@@ -129,6 +133,7 @@ impl<'a> Compiler<'a> {
         Ok(node)
     }
 
+    /// Adds the targets of the references of `site` to the node's `all_of`.
     fn read_references(&mut self, site: &Site<'a>, node: &mut Node) -> Result<(), Fault> {
         for keyword in ["$ref", "$dynamicRef", "$recursiveRef"] {
             let Some(reference) = site.read(keyword, Site::string)? else { continue };
@@ -162,6 +167,7 @@ impl<'a> Compiler<'a> {
         node.has_unique_items = site.read("uniqueItems", Site::boolean)?.unwrap_or(false);
         node.unevaluated_items = self.child(site, "unevaluatedItems")?;
 
+        // Before draft 2020-12, a tuple is a list under `items`.
         let is_old_tuple = matches!(site.value.get("items"), Some(Json::Array(_)));
         let [prefix, rest] =
             if is_old_tuple { ["items", "additionalItems"] } else { ["prefixItems", "items"] };
@@ -190,6 +196,7 @@ impl<'a> Compiler<'a> {
             node.pattern_properties.push((self.pattern(text), self.enqueue(schema)?));
         }
 
+        // A list of names becomes a node that requires them, so that all dependencies are schemas.
         for keyword in ["dependencies", "dependentRequired", "dependentSchemas"] {
             for (name, dependency) in site.members_of(keyword)? {
                 let id = match dependency.value {
@@ -269,6 +276,7 @@ fn read_types(site: &Site<'_>) -> Result<Types, Fault> {
     Ok(types)
 }
 
+/// Returns the values that both `enum` and `const` allow, or `None` if the schema has neither.
 fn read_values(site: &Site<'_>) -> Result<Option<BTreeSet<Json>>, Fault> {
     let listed = site.read("enum", Site::array)?;
     let allowed = match site.keyword("const") {

@@ -32,9 +32,12 @@ pub(super) struct Reading {
 pub(super) fn print(graph: &Graph, reading: Reading) -> Value {
     let mut parents = vec![Vec::new(); graph.nodes.len()];
     for (id, node) in graph.nodes.iter().enumerate() {
-        node.children().into_iter().for_each(|child| parents[child].push(id));
+        for child in node.children() {
+            parents[child].push(id);
+        }
     }
 
+    // A node is relaxed if it has a relaxed keyword, or contains a node that is relaxed.
     let mut relaxed = BTreeSet::new();
     let mut pending =
         Vec::from_iter((0..graph.nodes.len()).filter(|id| has_relaxed_keyword(&graph[*id], reading)));
@@ -54,6 +57,8 @@ pub(super) fn print(graph: &Graph, reading: Reading) -> Value {
         pattern_indexes: BTreeMap::new(),
         definitions: Map::new(),
     };
+
+    // Printing a definition can refer to further nodes, which then need definitions too.
     let mut document = printer.reference(graph.root);
     while let Some(id) = printer.referenced.pop() {
         if !printer.definitions.contains_key(&id.to_string()) {
@@ -73,20 +78,22 @@ fn has_relaxed_keyword(node: &Node, reading: Reading) -> bool {
     let is_format_unsupported =
         node.format.as_deref().is_some_and(|name| UNSUPPORTED_FORMATS.contains(&name));
 
-    node.meta_schema.is_some()
+    // The validator lacks the meta-schemas, some formats and some patterns.
+    let is_unsupported = node.meta_schema.is_some()
         || (reading.asserts_formats && is_format_unsupported)
         || node.pattern.iter().any(|pattern| pattern.for_strings(reading.dialect).is_none())
-        || node.pattern_properties.iter().any(|(pattern, _)| pattern.for_names(reading.dialect).is_none())
-        || (is_only_integer && reading.loss >= Loss::Notation)
+        || node.pattern_properties.iter().any(|(pattern, _)| pattern.for_names(reading.dialect).is_none());
+    if is_unsupported {
+        return true;
+    }
+
+    // These keywords depend on numbers that may have been rounded, in the schema or in the payload.
+    let mut non_strings = node.values.iter().flatten().filter(|value| Types::of(value) != Types::STRING);
+    (is_only_integer && reading.loss >= Loss::Notation)
         || node.minimum.iter().chain(&node.maximum).any(|bound| !is_exact_bound(bound, reading))
         || node.multiple_of.iter().any(|factor| !is_small_factor(factor) || reading.loss >= Loss::Arithmetic)
         || (node.has_unique_items && reading.loss >= Loss::Digits)
-        || node
-            .values
-            .iter()
-            .flatten()
-            .filter(|value| Types::of(value) != Types::STRING)
-            .any(may_confuse_values)
+        || non_strings.any(may_confuse_values)
 }
 
 /// Returns `true` if no other number is rounded to the limit.
@@ -94,7 +101,8 @@ fn is_exact_bound(bound: &Bound, reading: Reading) -> bool {
     rounded(&bound.limit).loss < Loss::Arithmetic && reading.loss < Loss::Digits
 }
 
-/// Returns `true` if the validator can check the factor. It finds that 19.99 is no multiple of 0.01.
+/// Returns `true` if the validator can check the factor, which takes a small integer. With a fraction, it
+/// finds that 19.99 is no multiple of 0.01.
 fn is_small_factor(factor: &Number) -> bool {
     factor.is_integer() && (1.0..LARGE_INTEGER_MIN).contains(&factor.to_f64().abs())
 }
@@ -119,7 +127,8 @@ struct Printer<'a> {
 }
 
 impl<'a> Printer<'a> {
-    /// Prints a nested schema in place if possible, because compiling takes quadratic time in their number.
+    /// Prints a nested schema in place if possible, because compiling takes quadratic time in the number of
+    /// schemas, and a reference is one more.
     fn child(&mut self, id: NodeId) -> Value {
         let node = &self.graph[id];
         if id == ANYTHING || node.types == Types::NONE {
@@ -144,6 +153,7 @@ impl<'a> Printer<'a> {
         json!({ "$ref": format!("#/$defs/{id}") })
     }
 
+    /// Returns the schema of `node`, with its nested schemas in place or as references.
     fn node(&mut self, node: &'a Node) -> Value {
         let has_no_value = node.values.as_ref().is_some_and(BTreeSet::is_empty);
         let has_no_branch = node.unions.iter().any(|union| union.branches.is_empty());
@@ -184,10 +194,14 @@ impl<'a> Printer<'a> {
             [(&node.minimum, "minimum", "exclusiveMinimum"), (&node.maximum, "maximum", "exclusiveMaximum")]
         {
             let Some(bound) = bound else { continue };
+
+            // A number that is within an exclusive bound may be rounded to the limit, so the bound becomes
+            // inclusive.
             let keyword =
                 if bound.is_exclusive && is_exact_bound(bound, self.reading) { exclusive } else { inclusive };
             let limit = rounded(&bound.limit).value;
 
+            // In Python, `NaN` is within every bound.
             if self.reading.loss == Loss::NotANumber {
                 add_part(out, json!({ "if": { "const": NAN_STAND_IN }, "else": { keyword: limit } }));
             } else {
@@ -196,6 +210,8 @@ impl<'a> Printer<'a> {
         }
 
         let Some(factor) = node.multiple_of.as_ref().filter(|factor| is_small_factor(factor)) else { return };
+
+        // If the payload has numbers that are too large to divide exactly, only the small ones are checked.
         let multiple = json!({ "multipleOf": factor.to_f64().abs() as u64 });
         if self.reading.loss < Loss::Arithmetic {
             add_part(out, multiple);
@@ -278,11 +294,14 @@ impl<'a> Printer<'a> {
         }
     }
 
+    /// Adds `allOf`, the unions, `not` and the condition. A relaxed schema accepts too much, which must not
+    /// make the schema around it reject more.
     fn add_combinations(&mut self, node: &Node, out: &mut Value) {
         for part in &node.all_of {
             add_part(out, self.child(*part));
         }
 
+        // A value could wrongly match a second, relaxed branch, so such a `oneOf` becomes an `anyOf`.
         for union in &node.unions {
             let is_relaxed = union.branches.iter().any(|branch| self.relaxed.contains(branch));
             let keyword = if union.is_exclusive && !is_relaxed { "oneOf" } else { "anyOf" };
@@ -293,6 +312,7 @@ impl<'a> Printer<'a> {
             out["not"] = self.child(excluded);
         }
 
+        // A value could wrongly meet a relaxed condition. So it passes with `if` and `then`, or with `else`.
         let Some(Conditional { condition, then, otherwise }) = node.conditional else { return };
         if self.relaxed.contains(&condition) {
             let if_met = json!({ "allOf": self.children(&[condition, then]) });

@@ -188,6 +188,8 @@ impl Types {
         Self::NAMES.into_iter().find(|(known, _)| *known == name).map(|(_, types)| types)
     }
 
+    /// Returns the names of the types for the keyword `type`. `number` includes `integer`, so only one of the
+    /// two is returned.
     pub fn names(self) -> Vec<&'static str> {
         let omitted = if self.contains(Self::FRACTION) { Self::INTEGER } else { Self::NUMBER };
         let shown = Self::NAMES.into_iter().filter(|(_, types)| self.overlaps(*types) && *types != omitted);

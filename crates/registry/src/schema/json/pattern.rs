@@ -77,7 +77,9 @@ impl Pattern {
             let translated = translate(&self.text, dialect)?;
             let alternatives = split_off_count(&translated, dialect)
                 .unwrap_or_else(|| vec![(translated, Counts::default())]);
-            alternatives.iter().all(|(text, _)| compile(text).is_some()).then_some(alternatives)
+
+            let is_supported = alternatives.iter().all(|(text, _)| compile(text).is_some());
+            if is_supported { Some(alternatives) } else { None }
         });
         form.as_deref()
     }
@@ -106,6 +108,7 @@ impl Pattern {
             return "";
         }
 
+        // A quantifier can make the last literal optional: `^ab?` only requires the start `a`.
         let is_literal = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_".contains(byte);
         let size = anchored.bytes().take_while(is_literal).count();
         let is_last_optional = anchored[size..].starts_with(['?', '*', '{']);
@@ -214,7 +217,8 @@ fn translate_escape(token: &str, dialect: Dialect) -> Option<String> {
             }
 
             let negation = if *letter == b'P' { "^" } else { "" };
-            ClassAsciiKind::from_name(&name).is_some().then(|| format!("[[:{negation}{name}:]]"))
+            ClassAsciiKind::from_name(&name)?;
+            Some(format!("[[:{negation}{name}:]]"))
         }
         _ => CLASSES
             .iter()
@@ -226,12 +230,14 @@ fn translate_escape(token: &str, dialect: Dialect) -> Option<String> {
 /// Splits a pattern that only repeats one class of characters, because a large count compiles to megabytes.
 /// For example, `^[a-z]{1,500}$` becomes `^[a-z]*$` and the lengths 1 to 500.
 fn split_off_count(pattern: &str, dialect: Dialect) -> Option<Vec<Alternative>> {
+    // The pattern must be `^`, one repetition with a count, and the dialect's translation of `$`.
     let before_end = pattern.strip_suffix(end_anchor(dialect).as_str())?;
     let tree = ast::parse::Parser::new().parse(before_end).ok()?;
     let Ast::Concat(concat) = &tree else { return None };
     let [Ast::Assertion(start), Ast::Repetition(repetition)] = &*concat.asts else {
         return None;
     };
+
     let (count_min, count_max) = match repetition.op.kind {
         RepetitionKind::Range(RepetitionRange::Bounded(count_min, count_max)) => (count_min, count_max),
         RepetitionKind::Range(RepetitionRange::Exactly(count)) => (count, count),
@@ -248,6 +254,8 @@ fn split_off_count(pattern: &str, dialect: Dialect) -> Option<Vec<Alternative>> 
         return None;
     }
 
+    // `$` may be followed by a line break, which adds to the string's length. So each ending of the dialect
+    // gets its own lengths.
     let before_count = &pattern[..repetition.op.span.start.offset];
     let alternatives = dialect.endings().iter().enumerate().map(|(length, ending)| {
         let lengths = Counts { min: count_min as usize + length, max: count_max as usize + length };

@@ -73,7 +73,8 @@ impl Payload {
     }
 }
 
-/// Returns a number of JSON for `NaN`, `Infinity` or `-Infinity`. Its spaces keep `1NaN` malformed.
+/// Returns a number of JSON for `NaN`, `Infinity` or `-Infinity`. It has spaces around it, so that a
+/// malformed text such as `1NaN` does not become a number.
 fn stand_in(token: &str) -> String {
     match token {
         "NaN" => format!(" {NAN_STAND_IN:e} "),
@@ -97,10 +98,12 @@ fn round(text: &str) -> (Value, Loss) {
     let double = nearest.clamp(f64::MIN, f64::MAX);
     let is_large = double.abs() >= LARGE_INTEGER_MIN;
 
+    // An integer of 64 bits is kept exactly.
     if let Some(integer) = text.parse().ok().and_then(serde_json::Number::from_i128) {
         return (integer.into(), if is_large { Loss::Arithmetic } else { Loss::None });
     }
 
+    // Any other number becomes a double, which keeps it only if its shortest text has the same value.
     let is_preserved = match (Decimal::parse(text), Decimal::parse(&format!("{double:e}"))) {
         (Some(written), Some(printed)) => written.compare(&printed).is_eq(),
         _ => false,

@@ -100,6 +100,7 @@ impl<'a> Resources<'a> {
         resources.add(root, ROOT_URL, &root_url, draft, Self::ROOT);
         resources.index(root, Self::ROOT);
 
+        // The name of an import is relative to the id of the root, if that has one.
         let base = resources.get(resources.owner(root).unwrap_or(Self::ROOT)).url.clone();
         for (name, document) in imports {
             let id = resources.all.len();
@@ -135,6 +136,7 @@ impl<'a> Resources<'a> {
         self.resolve_in(reference, from)
     }
 
+    /// Returns the target of a reference whose base URL is that of the resource `from`.
     fn resolve_in(&self, reference: &str, from: ResourceId) -> Option<&'a Json> {
         let (name, fragment) = reference.split_once('#').unwrap_or((reference, ""));
         let origin = self.get(from);
@@ -149,6 +151,7 @@ impl<'a> Resources<'a> {
         names.filter_map(|name| self.by_name.get(name)).find_map(|id| self.find(*id, fragment))
     }
 
+    /// Returns the schema that `fragment` names within the resource `id`, as a JSON pointer or as an anchor.
     fn find(&self, id: ResourceId, fragment: &str) -> Option<&'a Json> {
         // The anchors of a document with an id belong to the resource of that id.
         let root = self.get(id).root;
@@ -164,6 +167,7 @@ impl<'a> Resources<'a> {
             .or_else(|| follow_pointer(root.get("definitions")?, pointer.strip_prefix("/$defs")?))
     }
 
+    /// Adds a resource under its URL and under `name` as it was written. An earlier resource keeps its names.
     fn add(
         &mut self,
         root: &'a Json,
@@ -192,7 +196,9 @@ impl<'a> Resources<'a> {
     /// too.
     fn index(&mut self, value: &'a Json, parent: ResourceId) {
         if let Json::Array(items) = value {
-            items.iter().for_each(|item| self.index(item, parent));
+            for item in items {
+                self.index(item, parent);
+            }
         }
 
         let Json::Object(keywords) = value else { return };
@@ -204,6 +210,7 @@ impl<'a> Resources<'a> {
 
         for (keyword, nested) in keywords {
             match (keyword.as_str(), nested) {
+                // These hold data, in which a member such as `$id` has no meaning.
                 ("const" | "default" | "enum" | "examples", _) => {}
                 (
                     "$defs" | "definitions" | "dependencies" | "dependentSchemas" | "patternProperties"
@@ -218,12 +225,14 @@ impl<'a> Resources<'a> {
 
     /// Records the id and the anchors of a schema, and returns its resource.
     fn index_names(&mut self, schema: &'a Json, parent: ResourceId) -> ResourceId {
+        // Draft 4 names the keyword `id`. The fragment of an id is an anchor.
         let outer = self.get(parent);
         let old_id =
             if matches!(outer.draft, Draft::V4 | Draft::Mixed) { schema.get_str("id") } else { None };
         let id = old_id.or_else(|| schema.get_str("$id")).unwrap_or_default();
         let (name, fragment) = id.split_once('#').unwrap_or((id, ""));
 
+        // An id with another URL starts a new resource.
         let is_outer = name.is_empty() || name == outer.url.as_str();
         let owner = if is_outer {
             parent

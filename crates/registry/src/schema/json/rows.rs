@@ -85,6 +85,7 @@ impl<'a> Conjunction<'a> {
         Ok(conjunction)
     }
 
+    /// Adds the node `id`, and the nodes that certainly apply with it.
     fn add(&mut self, id: NodeId, depth: usize) -> Result<(), Fault> {
         check_depth(depth)?;
         self.schema.count_visits(1)?;
@@ -101,6 +102,8 @@ impl<'a> Conjunction<'a> {
         }
         node.all_of.iter().try_for_each(|part| self.add(*part, depth + 1))?;
 
+        // A union allows the types of its branches. If only one branch allows more than null, as in an
+        // optional value, that branch applies like any other node.
         for union in &node.unions {
             let mut possible = Vec::new();
             for branch in &union.branches {
@@ -125,8 +128,8 @@ impl<'a> Conjunction<'a> {
         self.ids.iter().map(|id| &self.schema.graph[*id])
     }
 
-    /// Returns the nodes that describe parts. They identify a type that contains itself, whichever references
-    /// lead to it.
+    /// Returns the nodes that describe members or items. They identify a type, whichever references lead to
+    /// it, so the walk can detect a type that contains itself.
     fn identity(&self) -> Vec<NodeId> {
         let has_parts =
             |node: &Node| !node.properties.is_empty() || node.items.or(node.additional_properties).is_some();
@@ -174,6 +177,8 @@ fn plan(schema: &Schema<'_>, ids: &[NodeId], walk: &mut Walk<Vec<NodeId>>) -> Re
         schemas.types == Types::OBJECT || (schemas.types == Types::NOT_NULL && !properties.is_empty());
     let id = Some(schemas.identity());
 
+    // An object with declared members is a struct, and one with only a schema for all members is a map. An
+    // array needs one schema for all items. Anything else is text.
     let nested = if is_object && !properties.is_empty() {
         walk.within(id, |walk| plan_object(schema, &properties, is_closed, walk))?
     } else if is_object && !additional.is_empty() && !is_closed && !has_patterns {
@@ -190,7 +195,11 @@ fn plan(schema: &Schema<'_>, ids: &[NodeId], walk: &mut Walk<Vec<NodeId>>) -> Re
     } else {
         None
     };
-    nested.map_or_else(|| Ok((Plan::Text, walk.leaf(Primitive::String)?)), Ok)
+
+    match nested {
+        Some(planned) => Ok(planned),
+        None => Ok((Plan::Text, walk.leaf(Primitive::String)?)),
+    }
 }
 
 fn plan_object(
@@ -224,6 +233,7 @@ impl Conversion for JsonRows {
     }
 }
 
+/// Appends `value` to `row` by its `plan`. Any value may be null.
 fn write(plan: &Plan, value: &Document, row: &mut RowWriter) -> Result<(), Fault> {
     check_size(row)?;
 
@@ -259,6 +269,8 @@ fn write(plan: &Plan, value: &Document, row: &mut RowWriter) -> Result<(), Fault
     Ok(())
 }
 
+/// Appends an object as a struct: its declared `members` in their order, and if it `is_open`, the others as
+/// one JSON text.
 fn write_object(
     members: &[(String, Plan)],
     is_open: bool,
@@ -317,7 +329,7 @@ fn write_primitive(primitive: Primitive, value: &Document, row: &mut RowWriter) 
     Ok(())
 }
 
-/// In JSON Schema, `1.0` and `1e3` are integers too.
+/// Returns the value of an integer. In JSON Schema, `1.0` and `1e3` are integers too.
 fn integer_of(value: &Document) -> Option<i64> {
     let Document::Number(text) = value else { return None };
     text.parse().ok().or_else(|| Decimal::parse(text)?.to_integer(0))

@@ -43,7 +43,11 @@ impl<'a> Site<'a> {
             | "unevaluatedProperties" => self.draft >= Draft::Mixed,
             _ => true,
         };
-        is_defined.then(|| Self { depth: self.depth + 1, ..self.nested(keyword, value) })
+        if !is_defined {
+            return None;
+        }
+
+        Some(Self { depth: self.depth + 1, ..self.nested(keyword, value) })
     }
 
     pub fn read<T>(&self, keyword: &str, convert: fn(&Self) -> Result<T, Fault>) -> Result<Option<T>, Fault> {
@@ -77,7 +81,8 @@ impl<'a> Site<'a> {
         Ok(names)
     }
 
-    /// Drops a fraction, as Confluent's parser does, and takes a negative number for 0.
+    /// Returns a number as a count. It drops a fraction, as Confluent's parser does, and takes a negative
+    /// number for 0.
     pub fn count(&self) -> Result<usize, Fault> {
         Ok(self.number()?.to_f64() as usize)
     }

@@ -56,7 +56,8 @@ fn compile(schema: Value) -> Result<(Schemas, SchemaIndex), Fault> {
     Ok((schemas, root))
 }
 
-/// Returns the first error that is neither a mere container nor one of several alternatives.
+/// Returns the most specific cause of `error`: the first of those that lie deepest in the payload. A union is
+/// reported itself if no branch got deeper, because no single branch is then to blame.
 fn first_cause<'a, 's, 'v>(error: &'a ValidationError<'s, 'v>) -> &'a ValidationError<'s, 'v> {
     let deepest = |cause: &&ValidationError<'_, '_>| Reverse(cause.instance_location.tokens.len());
     match (&error.kind, error.causes.iter().map(first_cause).min_by_key(deepest)) {

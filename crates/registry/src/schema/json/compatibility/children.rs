@@ -37,6 +37,7 @@ impl<'a, 'w> Parents<'a, 'w> {
 }
 
 impl<'a> Comparison<'a> {
+    /// Compares the properties of the reader's node `id` with those of the writer's objects.
     pub(super) fn compare_properties(&mut self, id: NodeId, written: &Conjunction) -> Problems {
         let reader = &self.reader[id];
         let has_other_schemas = !reader.pattern_properties.is_empty()
@@ -46,6 +47,8 @@ impl<'a> Comparison<'a> {
             return Ok(Vec::new());
         }
 
+        // The writer's names need keys of their own only if the reader has a schema for names that it does
+        // not list.
         let parents = Parents::new(self.writer, written);
         let mut names = reader.properties.keys().collect_set();
         if has_other_schemas {
@@ -56,6 +59,7 @@ impl<'a> Comparison<'a> {
         self.compare_keys(id, keys.collect(), &parents)
     }
 
+    /// Compares the items of the reader's node `id` with those of the writer's arrays.
     pub(super) fn compare_items(&mut self, id: NodeId, written: &Conjunction) -> Problems {
         let parents = Parents::new(self.writer, written);
         let tuple_lengths = parents.possible.iter().map(|node| node.prefix_items.len());
@@ -63,6 +67,7 @@ impl<'a> Comparison<'a> {
         let item_count_max =
             written.nodes(self.writer).map(|node| node.item_count.max).fold(usize::MAX, usize::min);
 
+        // An index at or above the writer's `maxItems` has no item, and needs no comparison.
         let keys = (0..tuple_length).map(Key::Item).chain([Key::OtherItems]);
         self.compare_keys(id, keys.take(item_count_max).collect(), &parents)
     }
@@ -102,6 +107,8 @@ impl<'a> Comparison<'a> {
         Ok(problems)
     }
 
+    /// Compares one `schema` that the reader declares for `slot` with the values that the writer allows
+    /// there.
     fn compare_declared_case(
         &mut self,
         schema: NodeId,
@@ -113,6 +120,8 @@ impl<'a> Comparison<'a> {
             return Ok(problems);
         }
 
+        // The property may be new: the writer neither declares it nor restricts its other properties. The
+        // lenient rules allow that, and the strict ones give a message with the remedy.
         let is_open = |node: &&Node| {
             let rest = slot.additional(node).or_else(|| slot.unevaluated(node));
             !slot.may_be_declared(node) && rest.is_none_or(|rest| rest == ANYTHING)
@@ -151,12 +160,14 @@ impl<'a> Comparison<'a> {
         })
     }
 
+    /// Compares the reader's `schema` for undeclared places with the values that the writer allows in `slot`.
     fn compare_undeclared_case(
         &mut self,
         schema: NodeId,
         slot: &Slot<'a>,
         parents: &Parents<'a, '_>,
     ) -> Problems {
+        // The lenient rules let a closed object lose an optional property.
         let is_optional_property = match slot.key {
             Key::Property(name) => !parents.intended.iter().any(|node| node.required.contains(name)),
             Key::OtherProperties => true,

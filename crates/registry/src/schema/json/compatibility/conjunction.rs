@@ -59,6 +59,8 @@ impl Conjunction {
             if id == ANYTHING {
                 continue;
             }
+
+            // A node that is already a part is skipped, which also ends a cycle.
             let Err(position) = narrowed.parts.binary_search(&id) else { continue };
             let node = &graph[id];
             narrowed.parts.insert(position, id);
@@ -86,7 +88,8 @@ impl Conjunction {
         split.open_unions.clear();
         split.split_unions.push(union_id);
 
-        // The branch may refer to a schema that is a part already.
+        // The branch may refer to a schema that is a part already, whose unions `and` does not open again. So
+        // the open unions are taken from the branch alone.
         let mut narrowed = split.and(graph, [branch]);
         narrowed.open_unions = Self::of(graph, [branch]).open_unions;
         narrowed.open_unions.retain(|open| !split.split_unions.contains(open));
@@ -122,6 +125,8 @@ impl Conjunction {
         let mut guarded =
             Vec::from_iter(node.dependencies.iter().map(|(name, schema)| (Guard::Has(name), *schema)));
 
+        // Once a union is split, only the chosen branch applies. But a document may also match the other
+        // branches of an `anyOf`.
         for (index, union) in node.unions.iter().enumerate() {
             let is_split = self.split_unions.contains(&(id, index));
             let is_decided = is_split && (union.is_exclusive || siblings == Siblings::Excluded);

@@ -8,6 +8,8 @@ use crate::schema::json::value::Number;
 use crate::schema::{Fault, MESSAGE_COUNT_MAX};
 
 impl Comparison<'_> {
+    /// Returns the reasons why the keywords of the reader's node `id` may reject a document of `written`. The
+    /// node's `all_of` and its unions are compared separately.
     pub(super) fn compare_keywords(&mut self, id: NodeId, written: &Conjunction) -> Problems {
         let reader = &self.reader[id];
         if reader.types == Types::NONE {
@@ -18,6 +20,7 @@ impl Comparison<'_> {
             return Ok(vec![Fault::new(reason)]);
         }
 
+        // Each keyword of the reader must follow from at least one part of the writer.
         let parts = Vec::from_iter(written.nodes(self.writer));
         let mut stricter = stricter_counts(reader, &parts, written.types);
         stricter.extend(stricter_assertions(reader, &parts, written.types));
@@ -35,6 +38,8 @@ impl Comparison<'_> {
         if let Some(conditional) = reader.conditional {
             problems.extend(self.compare_conditional(conditional, written)?);
         }
+
+        // The keywords of objects and of arrays apply only to the documents of that type.
         if written.types.contains(Types::OBJECT) {
             let objects = written.only(Types::OBJECT);
             problems.extend(self.compare_properties(id, &objects)?);
@@ -63,6 +68,7 @@ impl Comparison<'_> {
         let graph = self.writer;
         let mut stricter = Vec::new();
 
+        // What the reader excludes must never be written, or be excluded by a `not` of the writer too.
         if let Some(excluded) = reader.not {
             let is_never_written =
                 are_disjoint((self.reader, &Conjunction::of(self.reader, [excluded])), (graph, written));
@@ -92,6 +98,8 @@ impl Comparison<'_> {
         Ok(stricter)
     }
 
+    /// Returns `true` if the reader's `contains`, with its counts, accepts every array that the writer's
+    /// does.
     fn is_looser_contains(
         &mut self,
         (own, own_counts): (NodeId, Counts),
@@ -109,11 +117,13 @@ impl Comparison<'_> {
         }
     }
 
+    /// Compares the reader's `then` and `else`, each with the writer's documents to which it may apply.
     fn compare_conditional(&mut self, own: Conditional, written: &Conjunction) -> Problems {
         let graph = self.writer;
         let mut if_met = written.clone();
         let mut if_not_met = written.clone();
 
+        // If the writer has the same condition, more is known about its documents in each case.
         for other in written.nodes(graph).filter_map(|node| node.conditional) {
             if self.is_equivalent(own.condition, other.condition)? {
                 if_met = if_met.and(graph, [other.condition, other.then]);
@@ -121,7 +131,8 @@ impl Comparison<'_> {
             }
         }
 
-        // A new condition often tests for a new kind of event, which the writer does not have.
+        // `then` does not matter if no document of the writer meets the condition. That is common, because a
+        // new condition often tests for a new kind of event.
         let condition = Conjunction::of(self.reader, [own.condition]);
         let mut problems = self.compare(own.otherwise, &if_not_met)?;
         if !are_disjoint((self.reader, &condition), (graph, written)) {
@@ -142,6 +153,8 @@ impl Comparison<'_> {
         missing.take(MESSAGE_COUNT_MAX).map(|name| Fault::new(reason).within(name)).collect()
     }
 
+    /// Checks that each schema that the reader applies to an object with some property follows from the
+    /// writer's schemas for such an object.
     fn compare_dependencies(&mut self, reader: &Node, written: &Conjunction) -> Problems {
         let mut problems = Vec::new();
 
@@ -195,6 +208,7 @@ fn stricter_assertions(reader: &Node, parts: &[&Node], types: Types) -> Vec<&'st
         require("maximum", Types::NUMBER, &|part| part.maximum.iter().any(|other| own.is_maximum_of(other)));
     }
     if let Some(own) = &reader.multiple_of {
+        // If 1 is a multiple of the factor, as of 0.5, every integer is, and only fractions are restricted.
         let divides = |other: &Number| other == own || other.is_multiple_of(own) == Some(true);
         let restricted_types = if divides(&Number::one()) { Types::FRACTION } else { Types::NUMBER };
         require("multipleOf", restricted_types, &|part| part.multiple_of.iter().any(divides));

@@ -5,6 +5,7 @@ use std::fmt;
 use crate::schema::json::graph::{Node, NodeId};
 use crate::schema::json::pattern::Pattern;
 
+/// The name or the index of a place, or a group of such places.
 #[derive(Clone, Copy)]
 pub(super) enum Key<'a> {
     Property(&'a str),
@@ -30,6 +31,7 @@ impl fmt::Display for Key<'_> {
 #[derive(Clone)]
 pub(super) struct Slot<'a> {
     pub key: Key<'a>,
+    /// Each pattern, and whether the names match it.
     assumptions: Vec<(&'a Pattern, bool)>,
 }
 

@@ -56,8 +56,8 @@ impl Comparison<'_> {
             return Ok(true);
         }
 
-        // If the reader evaluates the slot whenever the writer does, only the writer's unevaluated values
-        // remain.
+        // Otherwise the writer needs the same keyword. If the reader evaluates the slot whenever the writer
+        // does, only the values that the writer leaves unevaluated remain, and `schema` must accept those.
         try_any(written.parts.iter().copied(), |id| {
             let Some(unevaluated) = slot.unevaluated(&self.writer[id]) else { return Ok(false) };
             let other = Evaluator { graph: self.writer, owner: id, slot };
@@ -106,10 +106,12 @@ impl Comparison<'_> {
         );
 
         for part in Conjunction::of(other.graph, [other_id]).parts {
+            // The reader does not evaluate the slot unconditionally, so the writer must not either.
             if other.may_evaluate_directly(part) {
                 return Ok(false);
             }
 
+            // `contains` evaluates the items that match it, so the reader's must match at least the same.
             if let Some(contained) = other.slot.contained(&other.graph[part]) {
                 let candidates = applied.nodes(own.graph).filter_map(|node| own.slot.contained(node));
                 if !try_any(candidates, |candidate| self.is_superset(candidate, contained))? {

@@ -8,7 +8,10 @@ use crate::schema::Fault;
 use crate::schema::json::graph::{Graph, NodeId, Types, Union};
 
 impl<'a> Comparison<'a> {
+    /// Returns the reasons why a union of the reader may reject a document of `written`.
     pub(super) fn compare_union(&mut self, union: &'a Union, written: &Conjunction) -> Problems {
+        // A `oneOf` rejects a value that matches several branches. If it replaces an `anyOf`, it is refused
+        // unless its branches are proved to be disjoint.
         let written_unions = || written.nodes(self.writer).flat_map(|node| &node.unions);
         let was_inclusive = written_unions().any(|other| other.branches.len() > 1)
             && written_unions().all(|other| !other.is_exclusive);
@@ -20,6 +23,8 @@ impl<'a> Comparison<'a> {
             )]);
         }
 
+        // If the writer has no union, an overlap must be proved instead, because the open objects of an
+        // ordinary union overlap in theory too.
         let is_new = written_unions().next().is_none();
         if union.is_exclusive
             && is_new
@@ -90,7 +95,8 @@ impl<'a> Comparison<'a> {
         let (node_id, index) = union_id;
         let branches = &self.writer[node_id].unions[index].branches;
 
-        // By the lenient rules, a branch that was removed could pass for another one with other properties.
+        // If the reader has fewer branches, the strict rules apply. By the lenient ones, a branch that was
+        // removed could pass for another one with other properties.
         let reader_branch_count = match requirement {
             Requirement::Keywords(id) => {
                 self.reader[id].unions.iter().map(|union| union.branches.len()).max().unwrap_or(1)
@@ -123,6 +129,8 @@ impl<'a> Comparison<'a> {
                 return Ok(Vec::new());
             }
 
+            // A branch that fails by the strict rules may pass by the lenient ones. Its similarity is the
+            // number of property names that it shares with the writer.
             if !are_disjoint((self.reader, &own), (self.writer, written)) {
                 let names = own.property_names(self.reader);
                 let shared_count = names.intersection(&written.property_names(self.writer)).count();
@@ -148,6 +156,7 @@ impl<'a> Comparison<'a> {
             }
         }
 
+        // Different branches may accept the different types, as when `["string", "null"]` becomes an `anyOf`.
         if written.types.each().count() > 1 {
             for single_type in written.types.each() {
                 problems = self.find_branch(union, &written.only(single_type))?;
@@ -205,6 +214,8 @@ pub(super) fn are_disjoint(left: Documents<'_>, right: Documents<'_>) -> bool {
         return have_no_common_value(left, right);
     }
 
+    // The only common documents would be objects. None exists if one side requires a property for which the
+    // two have no common value, such as a `kind` with different constants.
     let nodes = left_set.nodes(left_graph).chain(right_set.nodes(right_graph));
     nodes.flat_map(|node| &node.required).any(|name| {
         have_no_common_value((left_graph, &property(left, name)), (right_graph, &property(right, name)))
