@@ -49,10 +49,13 @@ pub(super) struct Protobuf {
 }
 
 impl Protobuf {
+    /// Parses a schema after its imports. Errors: one of them is invalid, or exceeds a limit.
     pub fn parse(source: &Source) -> Result<Self, Fault> {
         let mut imports = DescriptorPool::new();
         let mut imported_messages = BTreeMap::new();
         let mut has_own_well_known_types = false;
+
+        // A built-in file replaces a reference with the same name.
         for (name, text) in &source.imports {
             if !built_in::add(&mut imports, name)? {
                 let in_import = |fault| Fault::new(format!("in the reference `{name}`: {fault}"));
@@ -71,7 +74,7 @@ impl Protobuf {
             definition.options = elements::read_options(&descriptor, extensions)?;
         }
 
-        // For Java, a file that only passes on one other file has the messages of that file.
+        // For Java, a file without messages whose only import is public has the messages of that import.
         let passed_on = match &definition.imports[..] {
             [(ImportKind::Public, name)] if definition.file.message_type.is_empty() => {
                 pool.get_file_by_name(name)
@@ -88,7 +91,8 @@ impl Protobuf {
         Ok(Self { file, definition, messages, imports, has_own_well_known_types })
     }
 
-    /// Returns the text, with short type names unless one of them would mean another type.
+    /// Returns the text, with short type names unless one of them would mean another type. To detect that, it
+    /// parses the text again.
     pub fn text(&self, form: Form) -> Result<String, Fault> {
         let arranged = self.definition.arranged(form);
         let expected = canonical_text(arranged.clone());
@@ -110,6 +114,8 @@ impl Protobuf {
             arranged.sort_all_enum_values();
         }
 
+        // If Java would mistake one of the messages for another, the marker makes the text differ from that
+        // of every class.
         let text = canonical_text(arranged);
         if form == Form::Compiled && self.definition.has_ambiguous_index() {
             return format!("// ambiguous\n{text}");
@@ -143,12 +149,14 @@ impl Protobuf {
         self.messages.all_at(indexes).iter().map(|message| message.full_name().to_owned()).collect()
     }
 
+    /// Checks a payload against the message that `indexes` select.
     pub fn validate(&self, indexes: &[usize], mut payload: &[u8]) -> Result<(), Fault> {
         let messages = self.messages.resolve(indexes, payload)?;
         wire::check_message(&messages[0], &mut payload, None, 0)
     }
 
-    /// Errors: also if the record may have either of two messages, which would be shown differently.
+    /// Returns a payload as JSON. Errors: it does not fit, or may have either of two messages, which would be
+    /// shown differently.
     pub fn decode(&self, indexes: &[usize], payload: &[u8]) -> Result<String, Fault> {
         self.check_convertible()?;
         let messages = self.messages.resolve(indexes, payload)?;
@@ -196,6 +204,8 @@ fn canonical_text(mut definition: Definition) -> String {
     print(&definition, Names::Full)
 }
 
+/// Returns a payload as JSON. If that fails, it tries again with a length before each group that the schema
+/// declares as a message.
 fn decode_as(message: &MessageDescriptor, mut payload: &[u8]) -> Result<String, Fault> {
     to_json::to_json(message, payload).or_else(|fault| {
         match wire::with_declared_framing(message, &mut payload, None, 0) {
@@ -206,9 +216,10 @@ fn decode_as(message: &MessageDescriptor, mut payload: &[u8]) -> Result<String, 
 }
 
 fn is_well_known(file: &FileDescriptor) -> bool {
-    let own = all_messages(file).into_iter().map(|it| it.full_name().to_owned());
-    let enums = file.parent_pool().all_enums().filter(|it| it.parent_file() == *file);
-    own.chain(enums.map(|it| it.full_name().to_owned())).any(|name| name.starts_with("google.protobuf."))
+    let own = all_messages(file).into_iter().map(|message| message.full_name().to_owned());
+    let enums = file.parent_pool().all_enums().filter(|enumeration| enumeration.parent_file() == *file);
+    own.chain(enums.map(|enumeration| enumeration.full_name().to_owned()))
+        .any(|name| name.starts_with("google.protobuf."))
 }
 
 /// Returns the messages of a file, each before its nested ones.

@@ -100,6 +100,8 @@ pub(super) fn add(pool: &mut DescriptorPool, name: &str) -> Result<bool, Fault> 
     if pool.get_file_by_name(name).is_some() {
         return Ok(true);
     }
+
+    // The library has the well-known files of the package `google.protobuf`.
     if let Some(file) = DescriptorPool::global().get_file_by_name(name) {
         for import in file.dependencies() {
             add(pool, import.name())?;
@@ -107,9 +109,13 @@ pub(super) fn add(pool: &mut DescriptorPool, name: &str) -> Result<bool, Fault> 
         pool.add_file_descriptor_proto(file.file_descriptor_proto().clone()).map_err(Fault::new)?;
         return Ok(true);
     }
-    let Some((path, import, body)) = FILES.iter().find(|it| name.strip_suffix(".proto") == Some(it.0)) else {
+
+    // Any other built-in file is compiled from its text.
+    let stem = name.strip_suffix(".proto");
+    let Some((path, import, body)) = FILES.iter().find(|(path, ..)| stem == Some(*path)) else {
         return Ok(false);
     };
+
     let package = path.rsplit_once('/').unwrap_or_default().0.replace('/', ".");
     let import =
         if import.is_empty() { String::new() } else { format!("import 'google/protobuf/{import}.proto';") };

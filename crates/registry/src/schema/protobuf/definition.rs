@@ -63,6 +63,8 @@ impl Definition {
     /// Returns the file as it is printed. Its type names must be resolved.
     pub fn arranged(&self, form: Form) -> Self {
         let mut arranged = self.clone();
+
+        // These forms start from what `protoc` compiles: a descriptor, in which every message is declared.
         if matches!(form, Form::Compiled | Form::Unpositioned) {
             arranged.implicit.clear();
             arranged.is_text = false;
@@ -100,7 +102,8 @@ impl Definition {
         });
     }
 
-    /// Returns `true` if the index that `protoc` gives to a message means another message in the text.
+    /// Returns `true` if the index that `protoc` gives to a message means another message in the text. For
+    /// example, after one `map<>`, the first nested message has the index 1, which Java takes for the second.
     pub fn has_ambiguous_index(&self) -> bool {
         let mut is_ambiguous = false;
         for_each_scope(&mut self.file.clone(), &mut |scope_name, scope| {
@@ -115,7 +118,10 @@ impl Definition {
     }
 
     /// Makes the types of maps and groups implicit, unless that would change the index of a later message.
+    /// Java does not count an implicit message. So an entry that a declared message follows stays written
+    /// out, if the form counts it.
     fn choose_implicit_messages(&mut self, form: Form) {
+        // `map<>` can declare an entry only if no other field has that type.
         let mut use_counts = BTreeMap::<String, usize>::new();
         for_each_field(&mut self.file, &mut |field| {
             *use_counts.entry(field.type_name().to_owned()).or_default() += 1;
@@ -126,7 +132,8 @@ impl Definition {
         let implicit = &mut self.implicit;
         for_each_scope(&mut self.file, &mut |scope_name, scope| {
             if form == Form::Normalized {
-                // Java skips even an entry that `map<>` cannot express.
+                // With `normalize.schemas`, Java skips even an entry that `map<>` cannot express. Such an
+                // entry stays declared, so it moves to the end, where it changes no other index.
                 let fields = &scope.field;
                 move_last(&mut scope.nested_type, |nested| {
                     let type_name = type_name(&package, &qualify(scope_name, nested.name()));
@@ -135,18 +142,22 @@ impl Definition {
                 });
             }
 
+            // The messages are visited from the last, so that it is known whether a declared one follows.
             let mut precedes_declaration = false;
             for nested in scope.nested_type.iter().rev() {
                 let name = qualify(scope_name, nested.name());
                 let type_name = type_name(&package, &name);
                 let mut fields = scope.field.iter().chain(&scope.extension);
                 let has_field = fields.any(|field| defines(field, nested, &type_name, &use_counts));
+
                 let is_counted = match form {
                     Form::Declared | Form::Sorted | Form::Compiled => true,
                     Form::Normalized => !is_map_entry(nested),
                     Form::Unpositioned => false,
                 };
-                // Java ignores a `group`, so one that a text has written out stays so.
+
+                // Java does not count a `group`. So a group that a text has written out as a message stays
+                // so.
                 let may_be_implicit = has_field && (is_map_entry(nested) || !is_text);
 
                 if may_be_implicit && !(precedes_declaration && is_counted) {
@@ -158,6 +169,7 @@ impl Definition {
         });
     }
 
+    /// Sorts everything whose order has no meaning. The messages keep their order, which gives their indexes.
     fn sort(&mut self) {
         self.imports.sort();
         self.imports.dedup();
@@ -174,7 +186,7 @@ impl Definition {
 fn sort_enum(enumeration: &mut EnumDescriptorProto) {
     enumeration.reserved_name.sort();
 
-    // The first value is the default.
+    // The first value is the default, so it keeps its place.
     if let [_, rest @ ..] = &mut enumeration.value[..] {
         rest.sort_by_key(|value| value.number());
     }
@@ -191,8 +203,10 @@ fn defines(
         return false;
     }
 
-    has_only_fields(message)
-        && if is_map_entry(message) { use_counts[type_name] == 1 } else { is_group_of(field, message) }
+    if !has_only_fields(message) {
+        return false;
+    }
+    if is_map_entry(message) { use_counts[type_name] == 1 } else { is_group_of(field, message) }
 }
 
 /// Returns `true` if `message` declares nothing but fields. Wire reads nothing else within a group.

@@ -51,7 +51,9 @@ pub(super) fn read_options(file: &[u8], pool: Option<&DescriptorPool>) -> Result
     let mut all = Options::default();
     visit(&mut file, "", &mut |name, element| {
         if let Some(options) = options_of(element) {
-            Assignment::all_in(&options)?.into_iter().for_each(|option| all.add(name, option));
+            for option in Assignment::all_in(&options)? {
+                all.add(name, option);
+            }
         }
         Ok(())
     })?;
@@ -63,6 +65,7 @@ pub(super) fn serialize(file: &FileDescriptorProto, options: &Options) -> Vec<u8
     let plain = file.encode_to_vec();
     let Ok(mut file) = decode(&TRUSTED, &plain) else { return plain };
 
+    // An option that does not parse is not one of those, and is omitted.
     let _ = visit(&mut file, "", &mut |name, element| {
         for option in options.of(name) {
             let Some(Value::Message(target)) = element.get_field_by_name_mut("options") else { break };
@@ -76,11 +79,13 @@ pub(super) fn serialize(file: &FileDescriptorProto, options: &Options) -> Vec<u8
     file.encode_to_vec()
 }
 
-/// Returns a serialized file without its options. Errors: it is malformed, or exceeds a limit.
+/// Returns the structure of a serialized file, with only the [options that belong to it](STRUCTURAL_OPTIONS).
+/// Errors: it is malformed, or exceeds a limit.
 pub(super) fn checked_structure(file: &[u8]) -> Result<FileDescriptorProto, Fault> {
     let mut file = decode(&DescriptorPool::global(), file)?;
-    let mut count = 0;
     file.clear_field_by_name("source_code_info");
+
+    let mut count = 0;
     visit(&mut file, "", &mut |_, element| {
         count += 1;
         if count > ELEMENT_COUNT_MAX {
@@ -91,26 +96,7 @@ pub(super) fn checked_structure(file: &[u8]) -> Result<FileDescriptorProto, Faul
             check_list_length(list(element, name).unwrap_or(0))?;
         }
 
-        if let Some(Value::List(ranges)) = element.get_field_by_name_mut("extension_range") {
-            ranges
-                .iter_mut()
-                .filter_map(Value::as_message_mut)
-                .for_each(|it| it.clear_field_by_name("options"));
-        }
-        let Some(options) = options_of(element) else { return Ok(()) };
-        let mut kept = DynamicMessage::new(options.descriptor());
-        for option in Assignment::all_in(&options)? {
-            if option.is_delimited_encoding() {
-                // Only a field has a type.
-                let group = Value::EnumNumber(Type::Group.into());
-                element.try_set_field_by_name("type", group).map_err(|_| Fault::new(INHERITED_ENCODING))?;
-            }
-            if let Some(name) = STRUCTURAL_OPTIONS.into_iter().find(|name| option.has_name(name)) {
-                let _ = kept.try_set_field_by_name(name, Value::Bool(option.value.is_true()));
-            }
-        }
-        element.set_field_by_name("options", Value::Message(kept));
-        Ok(())
+        keep_structural_options(element)
     })?;
 
     // As in Confluent's registry, an edition becomes proto2, which can read all of its payloads.
@@ -127,26 +113,57 @@ pub(super) fn checked_structure(file: &[u8]) -> Result<FileDescriptorProto, Faul
     {
         return Err(Fault::new(format!("invalid package `{package}`")));
     }
+
     let is_import = |index: &i32| usize::try_from(*index).is_ok_and(|index| index < file.dependency.len());
     if !file.public_dependency.iter().chain(&file.weak_dependency).all(is_import) {
         return Err(Fault::new("an index of an import is out of range"));
     }
+
     file.extension.iter().try_for_each(check_field)?;
     file.message_type.iter().try_for_each(check_message)?;
     Ok(file)
 }
 
+/// Removes all options of `element` but the [`STRUCTURAL_OPTIONS`]. A field that an edition encodes like a
+/// group gets the type of a group instead.
+fn keep_structural_options(element: &mut DynamicMessage) -> Result<(), Fault> {
+    if let Some(Value::List(ranges)) = element.get_field_by_name_mut("extension_range") {
+        for range in ranges.iter_mut().filter_map(Value::as_message_mut) {
+            range.clear_field_by_name("options");
+        }
+    }
+
+    let Some(options) = options_of(element) else { return Ok(()) };
+    let mut kept = DynamicMessage::new(options.descriptor());
+    for option in Assignment::all_in(&options)? {
+        // Only a field has a type, so this fails if the option is a default of a message or a file.
+        if option.is_delimited_encoding() {
+            let group = Value::EnumNumber(Type::Group.into());
+            element.try_set_field_by_name("type", group).map_err(|_| Fault::new(INHERITED_ENCODING))?;
+        }
+        if let Some(name) = STRUCTURAL_OPTIONS.into_iter().find(|name| option.has_name(name)) {
+            let _ = kept.try_set_field_by_name(name, Value::Bool(option.value.is_true()));
+        }
+    }
+
+    element.set_field_by_name("options", Value::Message(kept));
+    Ok(())
+}
+
 /// Checks what depends on the resolved names, and what the library takes for granted.
 pub(super) fn check_resolved(file: &FileDescriptor) -> Result<(), Fault> {
-    let is_entry = |kind: Kind| kind.as_message().is_some_and(|it| it.is_map_entry());
+    let is_entry = |kind: Kind| kind.as_message().is_some_and(|message| message.is_map_entry());
     let messages = all_messages(file);
     let mut fields = messages.iter().flat_map(|message| message.fields());
-    let mut extensions = messages.iter().flat_map(|it| it.child_extensions()).chain(file.extensions());
-    if fields.any(|it| is_entry(it.kind()) && (!it.is_map() || it.is_group()))
-        || extensions.any(|it| is_entry(it.kind()))
+    let mut extensions =
+        messages.iter().flat_map(|message| message.child_extensions()).chain(file.extensions());
+    if fields.any(|field| is_entry(field.kind()) && (!field.is_map() || field.is_group()))
+        || extensions.any(|extension| is_entry(extension.kind()))
     {
         return Err(Fault::new("only a map may have the type of a map's entries"));
     }
+
+    // An extension must not have the number of a field, or of another extension.
     let mut numbers = BTreeSet::new();
     for extension in file.parent_pool().all_extensions() {
         let message = extension.containing_message();
@@ -178,9 +195,12 @@ pub(super) fn check_name_size(name: &str) -> Result<(), Fault> {
     Ok(())
 }
 
+/// Checks the fields of a message and of its nested ones. The entry of a map must have a key with the number
+/// 1 and a value with the number 2.
 fn check_message(message: &DescriptorProto) -> Result<(), Fault> {
     if message.options.as_ref().is_some_and(|options| options.map_entry()) {
-        let is_plain = |it: &FieldDescriptorProto| it.label() == Label::Optional && it.oneof_index.is_none();
+        let is_plain =
+            |field: &FieldDescriptorProto| field.label() == Label::Optional && field.oneof_index.is_none();
         let is_valid = matches!(&*message.field, [key, value] if (key.number(), value.number()) == (1, 2)
             && is_plain(key) && is_plain(value) && key.type_name.is_none() && value.r#type() != Type::Group
             && !matches!(key.r#type(), Type::Double | Type::Float | Type::Bytes));
@@ -188,15 +208,19 @@ fn check_message(message: &DescriptorProto) -> Result<(), Fault> {
             return Err(Fault::new(format!("`{}` is not a valid entry of a map", message.name())));
         }
     }
+
     message.field.iter().chain(&message.extension).try_for_each(check_field)?;
     message.nested_type.iter().try_for_each(check_message)
 }
 
 fn check_field(field: &FieldDescriptorProto) -> Result<(), Fault> {
+    // A field has a type name exactly if its type is not a scalar. In a text, the kind of a named type is not
+    // known yet.
     let is_named =
         matches!(field.r#type(), Type::Message | Type::Enum | Type::Group) || field.r#type.is_none();
-    let has_known_type = field.r#type.is_none_or(|it| Type::try_from(it).is_ok());
+    let has_known_type = field.r#type.is_none_or(|number| Type::try_from(number).is_ok());
     let is_repeated = field.label() == Label::Repeated;
+
     if !has_known_type
         || is_named == field.type_name().is_empty()
         || !(1..1 << 29).contains(&field.number())
@@ -216,16 +240,18 @@ fn decode(pool: &DescriptorPool, file: &[u8]) -> Result<DynamicMessage, Fault> {
 
 type Visitor<'a> = dyn FnMut(&str, &mut DynamicMessage) -> Result<(), Fault> + 'a;
 
-/// Calls `visitor` for `element` and all elements within it. Errors: also an invalid name.
+/// Calls `visitor` for `element` and all elements within it, with their local names. Errors: those of
+/// `visitor`, or a name is invalid.
 fn visit(element: &mut DynamicMessage, name: &str, visitor: &mut Visitor<'_>) -> Result<(), Fault> {
     check_name_size(name)?;
     visitor(name, element)?;
+
     for list in LISTS {
         let Some(Value::List(children)) = element.get_field_by_name_mut(list) else { continue };
         for child in children.iter_mut().filter_map(Value::as_message_mut) {
-            let own = child.get_field_by_name("name").and_then(|it| it.as_str().map(str::to_owned));
+            let own = child.get_field_by_name("name").and_then(|value| value.as_str().map(str::to_owned));
             let own = own
-                .filter(|it| is_identifier(it))
+                .filter(|own| is_identifier(own))
                 .ok_or_else(|| Fault::new("a name is not an identifier"))?;
             visit(child, &qualify(name, &own), visitor)?;
         }
@@ -238,12 +264,14 @@ fn is_identifier(name: &str) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
+/// Returns the length of the list `name`, or `None` if `element` has no such field.
 fn list(element: &DynamicMessage, name: &str) -> Option<usize> {
     element.get_field_by_name(name)?.as_list().map(<[_]>::len)
 }
 
 fn options_of(element: &DynamicMessage) -> Option<DynamicMessage> {
-    element
-        .has_field_by_name("options")
-        .then(|| element.get_field_by_name("options")?.as_message().cloned())?
+    if !element.has_field_by_name("options") {
+        return None;
+    }
+    element.get_field_by_name("options")?.as_message().cloned()
 }

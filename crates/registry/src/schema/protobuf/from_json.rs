@@ -94,15 +94,19 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
+    /// Writes the fields of `message`, from its JSON form. Some well-known types have a form of their own.
     fn message(&mut self, message: &MessageDescriptor, value: &Document) -> Result<(), Fault> {
         match (Form::of(message), value) {
             (Form::Wrapper, _) => self.numbered(message, 1, value),
+
+            // A `Value` has one field for each type of JSON.
             (Form::Value, Document::Null) => self.numbered(message, 1, value),
             (Form::Value, Document::Number(_)) => self.numbered(message, 2, value),
             (Form::Value, Document::String(_)) => self.numbered(message, 3, value),
             (Form::Value, Document::Bool(_)) => self.numbered(message, 4, value),
             (Form::Value, Document::Object(_)) => self.numbered(message, 5, value),
             (Form::Value, Document::Array(_)) => self.numbered(message, 6, value),
+
             (Form::Timestamp, Document::String(text)) => {
                 let fields = TimeFields::parse_timestamp(text);
                 self.time(
@@ -124,6 +128,7 @@ impl Writer<'_> {
         }
     }
 
+    /// Writes the members of an object, in the order of their field numbers.
     fn members(&mut self, message: &MessageDescriptor, members: &[&Member]) -> Result<(), Fault> {
         let mut by_number = BTreeMap::new();
         let mut by_oneof = BTreeMap::new();
@@ -134,6 +139,7 @@ impl Writer<'_> {
                 continue;
             }
 
+            // One field can have two names, and a oneof several fields. Neither may be set twice.
             if let Some(oneof) = &field.oneof
                 && let Some(other) = by_oneof.insert(oneof.name().to_owned(), name)
             {
@@ -155,6 +161,7 @@ impl Writer<'_> {
         self.numbered(message, 2, &Document::Number(fields.nanos.to_string()))
     }
 
+    /// Writes an `Any`: the URL of its type as field 1, and the encoded content as field 2.
     fn any(&mut self, any: &MessageDescriptor, members: &[Member]) -> Result<(), Fault> {
         let (types, content): (Vec<_>, Vec<_>) = members.iter().partition(|(name, _)| name == TYPE_MEMBER);
         let [(_, url_value @ Document::String(url))] = types[..] else {
@@ -162,18 +169,21 @@ impl Writer<'_> {
         };
         self.numbered(any, 1, url_value)?;
 
+        // The content may be given as its bytes, which needs no type.
         if let [(name, bytes)] = content[..]
             && name == BYTES_MEMBER
         {
             return self.numbered(any, 2, bytes).map_err(|fault| fault.within(name));
         }
+
         let Some(content_type) = well_known::content_type(self.pool, url) else {
             return Err(Fault::new(format!(
                 "the schema lacks the type {url}; import it, or give the message as base64 in `{BYTES_MEMBER}`"
             )));
         };
 
-        // Go writes an `Empty` with the member `value`, and Java and Python without.
+        // The fields of an ordinary message lie beside the URL. A type with a form of its own is in the
+        // member `value`. Go writes an `Empty` with that member too, and Java and Python without.
         let is_object = Form::of(&content_type) == Form::Object;
         let may_have_value = !is_object || content_type.full_name() == "google.protobuf.Empty";
         let mut inner = self.nested();
@@ -203,8 +213,8 @@ impl Writer<'_> {
             return self.list(field, value);
         }
 
-        // A field without presence is omitted if it has its default. Exactly the defaults are encoded as
-        // zeros: -0.0 has its sign, and any other string its length.
+        // A field without presence is omitted if it has its default. The value is the default exactly if all
+        // its bytes are zero: -0.0 has a sign bit, and a string that is not empty has a length.
         let start = self.out.len();
         let is_default = self.tagged(field, value)?.iter().all(|byte| *byte == 0);
         if is_default && !field.has_presence {
@@ -213,6 +223,7 @@ impl Writer<'_> {
         Ok(())
     }
 
+    /// Writes a repeated field: packed after one tag, or with a tag for each item.
     fn list(&mut self, field: &Field, value: &Document) -> Result<(), Fault> {
         let Document::Array(items) = value else { return Err(value.mismatch("an array")) };
 
@@ -290,11 +301,13 @@ impl Writer<'_> {
     }
 }
 
-/// Returns `None` if `value` is not of that kind.
+/// Appends a scalar without its tag. Returns `None` if `value` is not of that kind.
 fn write_scalar(kind: &Kind, value: &Document, out: &mut Vec<u8>) -> Option<()> {
     match (kind, value) {
         (Kind::Double, _) => out.extend(float::<f64>(value)?.to_le_bytes()),
         (Kind::Float, _) => out.extend(float::<f32>(value)?.to_le_bytes()),
+
+        // A negative number is extended to 64 bits.
         (Kind::Int32, _) => encode_varint(i64::from(integer::<i32>(value)?).cast_unsigned(), out),
         (Kind::Int64, _) => encode_varint(integer::<i64>(value)?.cast_unsigned(), out),
         (Kind::Uint32, _) => encode_varint(integer::<u32>(value)?.into(), out),

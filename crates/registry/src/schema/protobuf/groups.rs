@@ -40,6 +40,7 @@ fn remedy_for(
     scope: &DescriptorProto,
     field: &FieldDescriptorProto,
 ) -> Option<&'static str> {
+    // Only a `group` with the same name in the same scope can declare the field's type.
     let is_type_of_field = |nested: &&DescriptorProto| {
         let nested_name = type_name(definition.file.package(), &qualify(scope_name, nested.name()));
         field.type_name() == nested_name && is_group_of(field, nested)
@@ -68,5 +69,7 @@ fn remedy_for(
         return Some("declare only plain fields within it");
     }
 
+    // A group with only fields is written out if a message follows it, so that this message keeps its
+    // position.
     if is_implicit { None } else { Some("declare the messages of its scope before it") }
 }

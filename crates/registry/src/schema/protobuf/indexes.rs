@@ -67,8 +67,8 @@ impl Messages {
             _ => {}
         }
 
-        // The last counting contradicts both forms of the schema. As an equal of the others, it would make
-        // the records of Java's default settings ambiguous.
+        // Counting without entries agrees with neither the text nor the descriptor, so it is tried only if no
+        // other message fits. Otherwise it would make the records of Java's default settings ambiguous.
         let check = |message: &MessageDescriptor| wire::check_message(message, &mut &*payload, None, 0);
         for countings in [&[Counting::Text, Counting::Descriptor][..], &[Counting::WithoutEntries]] {
             let mut fitting = self.at(indexes, countings);
@@ -112,11 +112,14 @@ impl Messages {
             )));
         }
 
+        // The first message has a short form: a count of zero.
         if indexes == [0] {
             out.push(0);
         } else {
             write_zigzag(indexes.len() as i64, out);
-            indexes.into_iter().for_each(|index| write_zigzag(index as i64, out));
+            for index in indexes {
+                write_zigzag(index as i64, out);
+            }
         }
         Ok(())
     }
@@ -137,6 +140,8 @@ impl Messages {
         Ok(indexes)
     }
 
+    /// Returns the distinct messages that `indexes` mean in these `countings`. No indexes mean the first
+    /// message.
     fn at(&self, indexes: &[usize], countings: &[Counting]) -> Vec<MessageDescriptor> {
         let (first, rest) = indexes.split_first().unwrap_or((&0, &[]));
         let follow = |counting: &Counting| {
@@ -160,10 +165,10 @@ impl Messages {
         parent: Option<&MessageDescriptor>,
         counting: Counting,
     ) -> impl Iterator<Item = MessageDescriptor> {
-        let top = parent.is_none().then(|| self.file.messages()).into_iter().flatten();
+        let top = if parent.is_none() { Some(self.file.messages()) } else { None };
         let nested = parent.into_iter().flat_map(MessageDescriptor::child_messages);
 
-        top.chain(nested).filter(move |message| match counting {
+        top.into_iter().flatten().chain(nested).filter(move |message| match counting {
             Counting::Text => {
                 let local_name = message.full_name()[message.package_name().len()..].trim_start_matches('.');
                 !self.implicit.contains(local_name)

@@ -34,7 +34,8 @@ pub(super) fn add_file(
     let mut definition = read(text)?;
     definition.file.name = Some(name.to_owned());
 
-    // As in Confluent's registry, an import needs no reference if none of its types is used.
+    // As in Confluent's registry, an import needs no reference if none of its types is used. So a missing one
+    // only adds a hint to an error.
     let mut missing = None;
     for (_, import) in &definition.imports {
         if !built_in::add(pool, import)? {
@@ -88,6 +89,7 @@ pub(super) fn allows_invalid_utf8(field: &FieldDescriptor) -> bool {
     field.parent_file().file_descriptor_proto().syntax() == "proto2"
 }
 
+/// Reads a text or a descriptor. Both pass the same checks of the structure.
 fn read(text: &str) -> Result<Definition, Fault> {
     let Some(descriptor) = as_descriptor(text) else {
         let mut definition = parse::parse(text)?;
@@ -96,6 +98,7 @@ fn read(text: &str) -> Result<Definition, Fault> {
         return Ok(definition);
     };
 
+    // The imports move from the descriptor to the definition, each with its kind.
     let mut file = elements::checked_structure(&descriptor)?;
     let public = std::mem::take(&mut file.public_dependency);
     let weak = std::mem::take(&mut file.weak_dependency);
@@ -123,6 +126,7 @@ fn add_indirect_imports(pool: &DescriptorPool, file: &mut FileDescriptorProto) -
     Err(Fault::limit(format!("the public imports may have {IMPORT_PATH_COUNT_MAX} paths")))
 }
 
+/// Changes a file so that the library accepts it, without changing which payloads it describes.
 fn relax(file: &mut FileDescriptorProto) {
     let mut needs_proto2 = false;
     for_each_scope(file, &mut |_, scope| {
@@ -130,6 +134,7 @@ fn relax(file: &mut FileDescriptorProto) {
         separate_json_names(scope);
         separate_oneof_names(scope);
 
+        // The library enforces reserved numbers, and refuses two enum values with one number.
         scope.reserved_range.clear();
         for enumeration in &mut scope.enum_type {
             enumeration.reserved_range.clear();
@@ -143,15 +148,19 @@ fn relax(file: &mut FileDescriptorProto) {
         }
     });
 
-    // No syntax means proto2 as well. `allows_invalid_utf8` tells a converted file by that difference.
+    // A proto3 file that the library would refuse is converted to proto2. It then has no syntax, which means
+    // proto2 as well. A file that was declared as proto2 names it, so `allows_invalid_utf8` can tell the two
+    // apart.
     let is_converted = needs_proto2 && file.syntax() == "proto3";
     if is_converted {
         file.syntax = None;
     } else if file.syntax.is_none() {
         file.syntax = Some("proto2".to_owned());
     }
+
     for_each_field(file, &mut |field| {
-        // The library would not find the renamed value.
+        // The library would not find an enum's default, because the values were renamed above.
+        // `check_enum_defaults` checks it instead.
         if !field.type_name().is_empty() {
             field.default_value = None;
         }
@@ -159,6 +168,8 @@ fn relax(file: &mut FileDescriptorProto) {
         // An explicit `false` is reserved for `has_presence`.
         field.proto3_optional.take_if(|is_optional| !*is_optional);
 
+        // A converted file keeps the rules of proto3: repeated fields are packed, and plain fields have no
+        // presence.
         if is_converted && field.label() == Label::Repeated {
             field.options.get_or_insert_default().packed.get_or_insert(true);
         } else if is_converted && field.oneof_index.is_none() {
@@ -212,6 +223,8 @@ fn check_enum_defaults(pool: &DescriptorPool, file: &mut FileDescriptorProto) ->
     result
 }
 
+/// Copies the types that the library has resolved from the relaxed file to the declared one. Both have the
+/// same fields in the same order.
 fn copy_resolved_names(mut resolved: FileDescriptorProto, declared: &mut FileDescriptorProto) {
     let mut fields = Vec::new();
     for_each_field(&mut resolved, &mut |field| fields.push(std::mem::take(field)));

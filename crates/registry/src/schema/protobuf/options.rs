@@ -22,12 +22,12 @@ pub(super) struct Options(BTreeMap<String, Vec<Assignment>>);
 
 impl Options {
     pub fn add(&mut self, element: &str, option: Assignment) {
-        // The first is a part of the structure. The second is valid only in an edition.
+        // `map_entry` is a part of the structure, and `features` is valid only in an edition.
         if matches!(&*option.path[0], "map_entry" | "features") {
             return;
         }
 
-        // Only Wire reads a list outside of braces.
+        // Only Wire reads a list outside of braces, so each item becomes an option of its own.
         for value in option.value.into_items() {
             let item = Assignment { path: option.path.clone(), value };
             self.0.entry(element.to_owned()).or_default().push(item);
@@ -41,7 +41,7 @@ impl Options {
     /// Sorts the options of each element by name. The values of a repeated option keep their order.
     pub fn sort(&mut self) {
         for options in self.0.values_mut() {
-            options.sort_by(|a, b| a.path.cmp(&b.path));
+            options.sort_by(|one, other| one.path.cmp(&other.path));
         }
     }
 
@@ -88,6 +88,7 @@ impl Assignment {
             }
         }
 
+        // A compiler that does not know an option leaves it uninterpreted.
         let uninterpreted = options.get_field_by_name("uninterpreted_option");
         let uninterpreted = uninterpreted.as_deref().and_then(Value::as_list).unwrap_or_default();
         for option in uninterpreted.iter().filter_map(Value::as_message) {
@@ -186,6 +187,7 @@ impl Constant {
         Ok(Self::Message(members))
     }
 
+    /// Converts the decoded value of an option in a descriptor. `kind` is that of its field.
     fn from_value(value: &Value, kind: &Kind) -> Self {
         let literal = |text: &dyn fmt::Debug| Self::Literal(format!("{text:?}").to_lowercase());
 
@@ -231,7 +233,7 @@ impl Constant {
     fn entry_key(&self) -> Option<String> {
         let Self::Message(members) = self else { return None };
         let [(first, key), (second, _)] = &members[..] else { return None };
-        (first == "key" && second == "value").then(|| into_string(key.content()))
+        if first == "key" && second == "value" { Some(into_string(key.content())) } else { None }
     }
 }
 
@@ -314,10 +316,13 @@ fn canonical_members(members: Members) -> Members {
         }
     }
 
+    // The sort is stable, so the items of a list keep their order. Only the entries of a map are sorted by
+    // key.
     canonical.sort_by_cached_key(|(name, value)| (name.clone(), value.entry_key()));
     canonical
 }
 
+/// Returns one spelling for equal numbers, such as `1` for `0x1` and `1.0`.
 fn canonical_literal(literal: &str) -> String {
     let text = decimal(literal);
     match text.parse::<f64>() {

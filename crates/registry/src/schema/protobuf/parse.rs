@@ -27,7 +27,7 @@ pub(super) fn parse(text: &str) -> Result<Definition, Fault> {
 pub(super) fn scalar_type(name: &str) -> Option<Type> {
     let kind = Type::from_str_name(&format!("TYPE_{}", name.to_uppercase()))?;
     let is_scalar = !matches!(kind, Type::Message | Type::Enum | Type::Group);
-    (is_scalar && name == name.to_lowercase()).then_some(kind)
+    if is_scalar && name == name.to_lowercase() { Some(kind) } else { None }
 }
 
 /// The state of the parser. A method starts after its statement's keyword. Its parameter `scope` is the local
@@ -38,6 +38,7 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
+    /// Reads the whole text. The syntax can only be its first statement.
     fn file(&mut self) -> Result<(), Fault> {
         if self.scanner.accept_keyword("edition") {
             return Err(self.scanner.fault("Java's clients cannot read an edition: use proto2 or proto3"));
@@ -48,6 +49,7 @@ impl Parser<'_> {
             self.scanner.require(';')?;
         }
 
+        // The declarations of the file are collected like those of a message.
         let mut root = DescriptorProto::default();
         while self.scanner.peek().is_some() {
             if self.scanner.accept(';') || self.maybe_declaration("", &mut root)? {
@@ -114,6 +116,7 @@ impl Parser<'_> {
         Ok(local_name)
     }
 
+    /// Reads the block of a message or a group.
     fn message_body(&mut self, scope: &str, name: &str) -> Result<DescriptorProto, Fault> {
         let local_name = self.open(scope, name)?;
         let mut message = DescriptorProto { name: Some(name.to_owned()), ..Default::default() };
@@ -127,6 +130,8 @@ impl Parser<'_> {
             } else if self.scanner.accept_keyword("oneof") {
                 self.oneof(&local_name, &mut message)?;
             } else if self.scanner.accept_keyword("reserved") {
+                // The last number of a range is inclusive in a text, but a message's descriptor has an
+                // exclusive end.
                 for (first, last) in self.reserved(FIELD_NUMBER_MAX, &mut message.reserved_name)? {
                     let end = Some(last.saturating_add(1));
                     message.reserved_range.push(ReservedRange { start: Some(first), end });
@@ -169,6 +174,7 @@ impl Parser<'_> {
         Ok(())
     }
 
+    /// Reads a field from its label on. The label is optional only in proto3.
     fn labeled_field(
         &mut self,
         scope: &str,
@@ -177,8 +183,9 @@ impl Parser<'_> {
         let is_proto3 = self.definition.is_proto3();
         let labels =
             [("optional", Label::Optional), ("required", Label::Required), ("repeated", Label::Repeated)];
-        let label =
-            labels.into_iter().find_map(|(word, label)| self.scanner.accept_keyword(word).then_some(label));
+        let found = labels.into_iter().find(|(word, _)| self.scanner.accept_keyword(word));
+        let label = found.map(|(_, label)| label);
+
         if label.is_none() && !is_proto3 {
             return Err(self
                 .scanner
@@ -206,6 +213,7 @@ impl Parser<'_> {
             return Ok(field);
         }
 
+        // A group declares both a message, and a field with that name in lower case.
         let mut field = self.number_and_options(scope, new_field(&name.to_lowercase(), name))?;
         field.set_type(Type::Group);
         parent.nested_type.push(self.message_body(scope, name)?);
@@ -233,6 +241,7 @@ impl Parser<'_> {
             self.scanner.require(end)?;
         }
 
+        // The entry of `user_ids` is named `UserIdsEntry`.
         let name = self.scanner.word()?;
         entry.name = Some(camel_case(&format!("_{name}Entry")));
         let mut field = self.number_and_options(scope, new_field(name, entry.name()))?;
@@ -244,6 +253,7 @@ impl Parser<'_> {
         Ok(field)
     }
 
+    /// Reads `= 1 [options]`. The options that belong to the structure are set in `field`.
     fn number_and_options(
         &mut self,
         scope: &str,
@@ -260,6 +270,7 @@ impl Parser<'_> {
                 field.options.get_or_insert_default().packed = Some(option.value.is_true());
             }
 
+            // `default` and `json_name` look like options, but are fields of the descriptor.
             if option.has_name("default") {
                 field.default_value = Some(default_value(&field, &option.value));
             } else if option.has_name("json_name") {
@@ -370,13 +381,17 @@ impl Parser<'_> {
         let mut method = MethodDescriptorProto { name: Some(name.to_owned()), ..Default::default() };
 
         self.scanner.require('(')?;
-        method.client_streaming = self.scanner.accept_keyword("stream").then_some(true);
+        if self.scanner.accept_keyword("stream") {
+            method.client_streaming = Some(true);
+        }
         method.input_type = Some(self.scanner.dotted_name()?);
         self.scanner.require(')')?;
 
         self.require_keyword("returns")?;
         self.scanner.require('(')?;
-        method.server_streaming = self.scanner.accept_keyword("stream").then_some(true);
+        if self.scanner.accept_keyword("stream") {
+            method.server_streaming = Some(true);
+        }
         method.output_type = Some(self.scanner.dotted_name()?);
         self.scanner.require(')')?;
 

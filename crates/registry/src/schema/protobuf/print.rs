@@ -70,7 +70,7 @@ impl<'a> Scope<'a> {
     /// Returns the implicit message that `field` declares.
     fn declared_by(&self, field: &FieldDescriptorProto) -> Option<&'a DescriptorProto> {
         let message = *self.implicit.get(field.type_name())?;
-        (is_map_entry(message) || is_group_of(field, message)).then_some(message)
+        if is_map_entry(message) || is_group_of(field, message) { Some(message) } else { None }
     }
 }
 
@@ -102,7 +102,9 @@ impl Printer<'_> {
 
         self.text.push('\n');
         self.content("", &take_root(&mut definition.file.clone()));
-        definition.file.service.iter().for_each(|service| self.service(service));
+        for service in &definition.file.service {
+            self.service(service);
+        }
     }
 
     fn message(&mut self, scope: &str, message: &DescriptorProto) {
@@ -117,6 +119,7 @@ impl Printer<'_> {
             self.line("option map_entry = true;");
         }
 
+        // The ranges of a message have an exclusive end in a descriptor, and an inclusive one in a text.
         let reserved =
             message.reserved_range.iter().map(|range| (range.start(), range.end().saturating_sub(1)));
         self.ranges("reserved", reserved.collect(), FIELD_NUMBER_MAX);
@@ -129,9 +132,11 @@ impl Printer<'_> {
         self.close();
     }
 
+    /// Prints the fields, the types and the extensions of a message or of the file.
     fn content(&mut self, local_name: &str, content: &DescriptorProto) {
         let mut scope = Scope::new(self.definition, local_name, content);
 
+        // A oneof is printed as a whole, at the place of its first field.
         let mut printed_oneofs = BTreeSet::new();
         for field in &content.field {
             match oneof_index(field) {
@@ -147,15 +152,24 @@ impl Printer<'_> {
         // Extensions come last, except that a group among them must keep its position.
         let last_group = content.extension.iter().rposition(|field| scope.declared_by(field).is_some());
         let (early, late) = content.extension.split_at(last_group.map_or(0, |index| index + 1));
-        early.iter().for_each(|extension| self.extension(&mut scope, extension));
+        for extension in early {
+            self.extension(&mut scope, extension);
+        }
 
         let has_types = !scope.pending.is_empty() || !content.enum_type.is_empty();
         if has_types && !content.field.is_empty() {
             self.text.push('\n');
         }
-        scope.pending.drain(..).flatten().for_each(|message| self.message(local_name, message));
-        content.enum_type.iter().for_each(|enumeration| self.enumeration(local_name, enumeration));
-        late.iter().for_each(|extension| self.extension(&mut scope, extension));
+        for message in scope.pending.drain(..).flatten() {
+            self.message(local_name, message);
+        }
+        for enumeration in &content.enum_type {
+            self.enumeration(local_name, enumeration);
+        }
+
+        for extension in late {
+            self.extension(&mut scope, extension);
+        }
     }
 
     /// Prints the messages up to the next implicit one, if `field` declares one.
@@ -168,13 +182,18 @@ impl Printer<'_> {
     }
 
     fn oneof(&mut self, scope: &mut Scope<'_>, message: &DescriptorProto, index: usize) {
+        // A oneof cannot contain a message, so those that precede its groups are printed before it.
         let members = message.field.iter().filter(|field| oneof_index(field) == Some(index));
-        members.clone().for_each(|field| self.messages_before(scope, field));
+        for field in members.clone() {
+            self.messages_before(scope, field);
+        }
 
         let name = message.oneof_decl[index].name();
         self.open(&format!("oneof {name}"));
         self.option_statements(&qualify(scope.local_name, name));
-        members.for_each(|field| self.field(scope, field));
+        for field in members {
+            self.field(scope, field);
+        }
         self.close();
     }
 
@@ -186,6 +205,8 @@ impl Printer<'_> {
         self.close();
     }
 
+    /// Prints a field: as `map<>` or `group` if it declares an implicit message, and otherwise with its
+    /// type's name.
     fn field(&mut self, scope: &Scope<'_>, field: &FieldDescriptorProto) {
         let name = field.name();
         let label = match field.label() {
@@ -201,7 +222,9 @@ impl Printer<'_> {
         if field.json_name() != camel_case(name) {
             options.push(format!("json_name = {}", quoted(field.json_name().as_bytes())));
         }
-        // Java's clients honor this option of editions in any text, but only in this spelling.
+
+        // A group whose type is written out as a message needs an option of editions to keep its encoding.
+        // Java's clients honor that in any text, but only in this spelling.
         if field.r#type() == Type::Group && scope.declared_by(field).is_none() {
             options.push("features = { message_encoding: DELIMITED }".to_owned());
         }
@@ -295,6 +318,8 @@ impl Printer<'_> {
 
     /// Returns the name under which an element of `scope` refers to the type with the resolved name `target`.
     fn reference(&self, target: &str, scope: &str) -> String {
+        // The longest run of scopes that the element shares with the type is dropped: within `A.B`, the type
+        // `A.C` is `C`.
         let package_prefix = type_name(self.definition.file.package(), "");
         let short = match target.strip_prefix(&package_prefix) {
             Some(local_name) => {
@@ -305,6 +330,7 @@ impl Printer<'_> {
             None => target.trim_start_matches('.'),
         };
 
+        // A short name that starts like a keyword or a scalar would be parsed as that.
         let first = short.split('.').next().unwrap_or_default();
         let is_keyword = KEYWORDS.split(' ').any(|keyword| keyword == first) || scalar_type(first).is_some();
         if self.names == Names::Full || is_keyword { target.to_owned() } else { short.to_owned() }
@@ -315,7 +341,9 @@ impl Printer<'_> {
     }
 
     fn option_statements(&mut self, element: &str) {
-        self.options_of(element).iter().for_each(|option| self.line(&format!("option {option};")));
+        for option in self.options_of(element) {
+            self.line(&format!("option {option};"));
+        }
     }
 
     fn open(&mut self, head: &str) {

@@ -59,6 +59,8 @@ impl Protobuf {
     /// Errors: the payload fits none of several messages, or means different things in two.
     pub fn variant_of(&self, indexes: &[usize], payload: &[u8]) -> Result<usize, Fault> {
         let fitting = self.messages.resolve(indexes, payload)?;
+
+        // If the payload fits two messages, decoding fails unless both give the same JSON.
         if fitting.len() > 1 {
             self.decode(indexes, payload)?;
         }
@@ -68,9 +70,12 @@ impl Protobuf {
     }
 }
 
+/// Returns how to write a message, and the type of its column. A message that cannot be columns becomes JSON
+/// text: one that may hold anything, has no fields, contains itself or is too deep.
 fn plan_message(message: &MessageDescriptor, walk: &mut Walk<String>) -> Result<(Plan, Type), Fault> {
     let pool = message.parent_pool();
     let wrapped = message.get_field(1).filter(|field| !field.is_list() && !field.is_map());
+
     let nested = match (Form::of(message), wrapped) {
         (Form::Timestamp, _) => Some((Plan::Timestamp, walk.leaf(Primitive::TimestampTz)?)),
         (Form::Wrapper, Some(field)) => {
@@ -84,6 +89,8 @@ fn plan_message(message: &MessageDescriptor, walk: &mut Walk<String>) -> Result<
             let mut fields = Vec::new();
             for descriptor in message.fields() {
                 let (plan, field_type) = plan_field(&descriptor, walk)?;
+
+                // The tag identifies the field by its number, which stays when the field is renamed.
                 let tag = Some(format!("{}#{}", message.full_name(), descriptor.number()));
                 fields.push(Field { tag, ..Field::new(descriptor.name(), field_type) });
 
@@ -97,10 +104,11 @@ fn plan_message(message: &MessageDescriptor, walk: &mut Walk<String>) -> Result<
             Ok((Plan::Message(plans), Type::Struct(fields)))
         })?,
     };
-    nested.map_or_else(
-        || Ok((Plan::Text(Kind::Message(message.clone()), pool.clone()), walk.leaf(Primitive::String)?)),
-        Ok,
-    )
+
+    match nested {
+        Some(planned) => Ok(planned),
+        None => Ok((Plan::Text(Kind::Message(message.clone()), pool.clone()), walk.leaf(Primitive::String)?)),
+    }
 }
 
 fn plan_field(field: &FieldDescriptor, walk: &mut Walk<String>) -> Result<(Plan, Type), Fault> {
@@ -121,7 +129,11 @@ fn plan_field(field: &FieldDescriptor, walk: &mut Walk<String>) -> Result<(Plan,
         })?,
         _ => Some(plan_single(kind, walk)?),
     };
-    nested.map_or_else(|| Ok((Plan::Text(field.kind(), pool.clone()), walk.leaf(Primitive::String)?)), Ok)
+
+    match nested {
+        Some(planned) => Ok(planned),
+        None => Ok((Plan::Text(field.kind(), pool.clone()), walk.leaf(Primitive::String)?)),
+    }
 }
 
 fn plan_single(kind: Kind, walk: &mut Walk<String>) -> Result<(Plan, Type), Fault> {
@@ -147,7 +159,8 @@ const fn primitive_of(kind: &Kind) -> Primitive {
     }
 }
 
-/// A schema may declare another message under this name.
+/// Returns `true` for Confluent's decimal. The fields are checked too, because a schema may declare another
+/// message under this name.
 fn is_decimal(message: &MessageDescriptor) -> bool {
     let kinds = message.fields().map(|field| (field.number(), field.kind(), field.is_list()));
     message.full_name() == "confluent.type.Decimal"
@@ -162,7 +175,8 @@ impl Conversion for ProtobufRows {
     fn write(&self, payload: &[u8], row: &mut RowWriter) -> Result<(), Fault> {
         let decode = |bytes: &[u8]| DynamicMessage::decode(self.message.clone(), bytes).map_err(Fault::new);
 
-        // A text that was printed from a descriptor may declare a group as a message.
+        // A text that was printed from a descriptor may declare a group as a message. So a payload that does
+        // not decode is tried again with the framing that the text declares.
         let message = decode(payload).or_else(|fault| {
             let reframed = wire::with_declared_framing(&self.message, &mut &*payload, None, 0);
             reframed.map_or(Err(fault), |reframed| decode(&reframed))
@@ -194,6 +208,7 @@ fn check_declared(value: &Value) -> Result<(), Fault> {
     }
 }
 
+/// Appends a decoded value to `row`, by the `plan` that was made for its type.
 fn write(plan: &Plan, value: &Value, row: &mut RowWriter) -> Result<(), Fault> {
     check_size(row)?;
 
@@ -210,6 +225,7 @@ fn write(plan: &Plan, value: &Value, row: &mut RowWriter) -> Result<(), Fault> {
             );
         }
         (Plan::Decimal, Value::Message(message)) => {
+            // Field 1 has the unscaled number, and field 3 the scale.
             let field = |number| message.get_field_by_number(number).expect("a decimal has this field");
             let unscaled = field(1).as_bytes().cloned().unwrap_or_default();
             let text = format_decimal(&unscaled, field(3).as_i32().unwrap_or_default().into());

@@ -109,6 +109,7 @@ impl<'a> Scanner<'a> {
 
         let mut bytes = Vec::new();
         while self.is_at_string() {
+            // The literal ends at the quote that has opened it, unless that is escaped.
             let source = self.rest.as_bytes();
             let mut end = 1;
             loop {
@@ -119,6 +120,7 @@ impl<'a> Scanner<'a> {
                     Some(_) => end += 1,
                 }
             }
+
             bytes.extend(unescape(&source[1..end]));
             self.advance(end + 1);
         }
@@ -169,6 +171,7 @@ pub(super) fn decimal(literal: &str) -> String {
         return literal.to_owned();
     }
 
+    // A leading zero means octal, unless a digit such as 9 follows.
     let integer = match digits.as_bytes() {
         [b'0', b'x' | b'X', ..] => u64::from_str_radix(&digits[2..], 16),
         [b'0', ..] => u64::from_str_radix(digits, 8).or_else(|_| digits.parse()),
@@ -226,6 +229,8 @@ pub(super) fn unescape(mut source: &[u8]) -> Vec<u8> {
             bytes.push(byte);
             continue;
         }
+
+        // An escape with up to three octal digits is one byte.
         if let Some(code) = take_digits(&mut source, 8, 3) {
             bytes.push(code as u8);
             continue;
@@ -260,6 +265,7 @@ fn take_character(source: &mut &[u8], digit_count: usize) -> Option<char> {
         return None;
     }
 
+    // The first half of a surrogate pair is no character by itself.
     let mut character = char::from_u32(code);
     if character.is_none() {
         rest = rest.strip_prefix(b"\\u")?;

@@ -37,6 +37,8 @@ struct Printer<'a> {
 }
 
 impl Printer<'_> {
+    /// Prints a message in the form of its type. A time or a field mask that has no text is printed as an
+    /// object.
     fn message(&mut self, message: &DynamicMessage, depth: usize) -> Result<(), Fault> {
         check_depth(depth)?;
 
@@ -92,6 +94,7 @@ impl Printer<'_> {
         Ok(())
     }
 
+    /// Prints an `Any`, whose field 1 has the URL of its type, and whose field 2 has the encoded content.
     fn any(&mut self, any: &DynamicMessage, depth: usize) -> Result<(), Fault> {
         let url_field = any.get_field_by_number(1);
         let url = url_field.as_deref().and_then(Value::as_str).unwrap_or_default();
@@ -106,6 +109,8 @@ impl Printer<'_> {
         self.out.start_member(TYPE_MEMBER);
         self.out.print(url);
 
+        // The fields of an ordinary message lie beside the URL, and a type with a form of its own is in the
+        // member `value`. Content that cannot be decoded is shown as its bytes.
         let content_type = well_known::content_type(self.pool, url);
         match content_type.and_then(|descriptor| DynamicMessage::decode(descriptor, bytes.clone()).ok()) {
             Some(content) if Form::of(&content.descriptor()) == Form::Object => {

@@ -65,7 +65,7 @@ impl TimeFields {
         let seconds = i64::try_from(instant.div_euclid(SECOND)).ok()?;
 
         let fields = Self { seconds, nanos: instant.rem_euclid(SECOND) as i32 };
-        fields.format_timestamp().is_some().then_some(fields)
+        if fields.format_timestamp().is_some() { Some(fields) } else { None }
     }
 
     pub fn parse_duration(text: &str) -> Option<Self> {
@@ -73,7 +73,7 @@ impl TimeFields {
         let seconds = i64::try_from(length / SECOND).ok()?;
 
         let fields = Self { seconds, nanos: (length % SECOND) as i32 };
-        fields.is_duration().then_some(fields)
+        if fields.is_duration() { Some(fields) } else { None }
     }
 
     /// Returns `None` if a field is out of range.
@@ -104,6 +104,7 @@ impl TimeFields {
         i128::from(self.seconds) * SECOND + i128::from(self.nanos)
     }
 
+    /// Returns the fewest of 0, 3, 6 or 9 digits after the point that keep the time exact.
     fn digit_count(self) -> u32 {
         [0, 3, 6].into_iter().find(|count| i128::from(self.nanos) % time::unit(*count) == 0).unwrap_or(9)
     }
@@ -129,5 +130,6 @@ pub(super) fn format_field_mask(paths: &[&str]) -> Option<String> {
     while let Some(character) = characters.next() {
         text.push(if character == '_' { characters.next()?.to_ascii_uppercase() } else { character });
     }
-    (parse_field_mask(&text) == paths).then_some(text)
+
+    if parse_field_mask(&text) == paths { Some(text) } else { None }
 }

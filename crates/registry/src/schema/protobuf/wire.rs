@@ -25,7 +25,8 @@ pub(crate) fn read_indexes(bytes: &mut &[u8]) -> Result<Vec<usize>, Fault> {
     indexes.ok_or_else(|| Fault::new("the indexes of the Protobuf message are malformed"))
 }
 
-/// Checks the fields of a message, up to the end of `bytes` or of the `group` with that number.
+/// Checks the fields of a message, up to the end of `bytes` or of the `group` with that number. A field that
+/// the message does not declare is an error, unless its number is in a range of extensions.
 pub(super) fn check_message(
     message: &MessageDescriptor,
     bytes: &mut &[u8],
@@ -33,23 +34,26 @@ pub(super) fn check_message(
     depth: usize,
 ) -> Result<(), Fault> {
     check_depth(depth)?;
+
+    // The numbers of the required fields that have not been seen yet. Only proto2 has any.
     let mut required = BTreeSet::new();
     if message.parent_file().syntax() == prost_reflect::Syntax::Proto2 {
-        required.extend(
-            message.fields().filter(|it| it.cardinality() == Cardinality::Required).map(|it| it.number()),
-        );
+        let fields = message.fields().filter(|field| field.cardinality() == Cardinality::Required);
+        required.extend(fields.map(|field| field.number()));
     }
+
     while !bytes.is_empty() || group.is_some() {
         let (number, wire_type) = read_tag(bytes)?;
         if wire_type == WireType::EndGroup && group == Some(number) {
             break;
         }
+
         required.remove(&number);
         match message.get_field(number) {
             Some(field) => {
-                check_field(&field, wire_type, bytes, depth).map_err(|it| it.within(field.name()))?
+                check_field(&field, wire_type, bytes, depth).map_err(|fault| fault.within(field.name()))?
             }
-            None if message.extension_ranges().any(|it| it.contains(&number)) => {
+            None if message.extension_ranges().any(|range| range.contains(&number)) => {
                 skip_value(number, wire_type, bytes, depth)?;
             }
             None => {
@@ -60,12 +64,14 @@ pub(super) fn check_message(
             }
         }
     }
+
     match required.first().and_then(|number| message.get_field(*number)) {
         Some(field) => Err(Fault::new("it is required, but missing").within(field.name())),
         None => Ok(()),
     }
 }
 
+/// Checks and consumes the value after the tag of `field`.
 fn check_field(
     field: &FieldDescriptor,
     wire_type: WireType,
@@ -74,6 +80,8 @@ fn check_field(
 ) -> Result<(), Fault> {
     let kind = field.kind();
     let expected = if field.is_group() { WireType::StartGroup } else { kind.wire_type() };
+
+    // Repeated numbers may be packed, whatever the schema says.
     if field.is_list() && wire_type == WireType::LengthDelimited && expected != wire_type && !field.is_group()
     {
         let mut packed = read_sized(bytes)?;
@@ -82,15 +90,16 @@ fn check_field(
         }
         return Ok(());
     }
+
     match &kind {
         // A text that was printed from a descriptor may declare a group as a message.
-        Kind::Message(it) if wire_type == WireType::StartGroup && may_be_group(field) => {
-            check_message(it, bytes, Some(field.number()), depth + 1)
+        Kind::Message(message) if wire_type == WireType::StartGroup && may_be_group(field) => {
+            check_message(message, bytes, Some(field.number()), depth + 1)
         }
         _ if wire_type != expected => {
             Err(Fault::new(format!("the wire type {wire_type:?} does not fit {kind:?}")))
         }
-        Kind::Message(it) => check_message(it, &mut read_sized(bytes)?, None, depth + 1),
+        Kind::Message(message) => check_message(message, &mut read_sized(bytes)?, None, depth + 1),
         Kind::String if !allows_invalid_utf8(field) => {
             str::from_utf8(read_sized(bytes)?).map(drop).map_err(|_| Fault::new("a string is not UTF-8"))
         }
@@ -162,25 +171,39 @@ pub(crate) fn without_schema(bytes: &[u8]) -> Option<Value> {
     if bytes.is_empty() || bytes.len() > GUESS_SIZE_MAX { None } else { guess(bytes, 0) }
 }
 
+/// Reads `bytes` as a message without a schema. A field with a length is shown as text, else as a nested
+/// message, else as base64.
 fn guess(mut bytes: &[u8], depth: usize) -> Option<Value> {
     let mut fields = BTreeMap::<u32, Vec<Value>>::new();
     while !bytes.is_empty() {
         // Real schemas have small numbers, and random bytes mostly do not.
         let (number, wire_type) = read_tag(&mut bytes).ok().filter(|(number, _)| *number < 2_000)?;
-        fields.entry(number).or_default().push(match read_value(wire_type, &mut bytes).ok()? {
+        let value = match read_value(wire_type, &mut bytes).ok()? {
             Raw::Number(number) => number.cast_signed().into(),
-            Raw::Bytes(inner) => match str::from_utf8(inner).ok().filter(|it| !it.contains(char::is_control))
-            {
-                Some(text) => text.into(),
-                None => (depth < GUESS_DEPTH_MAX)
-                    .then(|| guess(inner, depth + 1))
-                    .flatten()
-                    .unwrap_or_else(|| json!({ "base64": STANDARD.encode(inner) })),
-            },
-        });
+            Raw::Bytes(inner) => guess_delimited(inner, depth),
+        };
+        fields.entry(number).or_default().push(value);
     }
+
+    // A field that occurs several times becomes an array.
     let single = |mut values: Vec<Value>| if values.len() == 1 { values.remove(0) } else { values.into() };
     Some(fields.into_iter().map(|(number, values)| (number.to_string(), single(values))).collect())
+}
+
+fn guess_delimited(bytes: &[u8], depth: usize) -> Value {
+    if let Ok(text) = str::from_utf8(bytes)
+        && !text.contains(char::is_control)
+    {
+        return text.into();
+    }
+
+    if depth < GUESS_DEPTH_MAX
+        && let Some(message) = guess(bytes, depth + 1)
+    {
+        return message;
+    }
+
+    json!({ "base64": STANDARD.encode(bytes) })
 }
 
 enum Raw<'a> {
