@@ -145,6 +145,7 @@ impl<'a> Iterator for Batches<'a> {
         if self.rest.is_empty() {
             return None;
         }
+
         let item = BatchView::first_of(self.rest);
         match &item {
             Ok(batch) => {
@@ -203,9 +204,11 @@ impl<'a> BatchMut<'a> {
         if header.attributes.timestamp_type() == timestamp_type && header.max_timestamp == max_timestamp {
             return;
         }
+
         let attributes = header.attributes.with_timestamp_type(timestamp_type);
         self.put(ATTRIBUTES_OFFSET, attributes.0.to_be_bytes());
         self.put(MAX_TIMESTAMP_OFFSET, max_timestamp.0.to_be_bytes());
+
         let crc = crc32c(&self.bytes[ATTRIBUTES_OFFSET..]);
         self.put(CRC_OFFSET, crc.to_be_bytes());
     }

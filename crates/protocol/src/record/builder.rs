@@ -60,13 +60,13 @@ pub enum AppendRecordError {
     /// The timestamp is negative and is not [`Timestamp::NONE`].
     #[error("negative timestamp {timestamp}")]
     NegativeTimestamp {
-        /// The timestamp.
+        /// The record's timestamp, in milliseconds since the Unix epoch.
         timestamp: Timestamp,
     },
     /// The offset is not above the previous record's, or is below the base offset.
     #[error("expected an offset of at least {expected}, found {offset}")]
     OffsetOutOfOrder {
-        /// The offset.
+        /// The offset at which the record was to be appended.
         offset: Offset,
         /// The lowest offset that the batch accepts.
         expected: Offset,
@@ -82,6 +82,8 @@ pub struct BatchBuilder {
     options: BatchOptions,
     /// Space reserved for the header, followed by the records.
     bytes: Vec<u8>,
+    /// The time to which the timestamp deltas refer: the delete horizon, or else the first record's
+    /// timestamp.
     base_timestamp: Option<Timestamp>,
     max_timestamp: Timestamp,
     record_count: i32,
@@ -163,6 +165,7 @@ impl BatchBuilder {
         if timestamp < Timestamp::NONE {
             return Err(AppendRecordError::NegativeTimestamp { timestamp });
         }
+
         let base_timestamp = self.base_timestamp.unwrap_or(timestamp);
         let record = RecordFields {
             timestamp_delta: timestamp.0 - base_timestamp.0,
@@ -171,11 +174,15 @@ impl BatchBuilder {
             value,
             headers,
         };
+
+        // A batch's length is an `i32`. The 10 bytes leave room for the record's own length prefix.
         let body_size = record.body_size();
         if self.bytes.len().saturating_add(body_size).saturating_add(10) > i32::MAX as usize {
             return Err(AppendRecordError::Full);
         }
+
         record.write(body_size, &mut self.bytes);
+
         self.base_timestamp = Some(base_timestamp);
         self.max_timestamp = self.max_timestamp.max(timestamp);
         self.record_count += 1;
@@ -229,14 +236,20 @@ impl BatchBuilder {
     /// Returns the encoded batch. As in Kafka, the result is empty if no record was appended.
     #[must_use]
     pub fn build(mut self) -> Vec<u8> {
-        let Some(last_offset) = self.last_offset.filter(|_| self.record_count > 0) else { return Vec::new() };
+        if self.record_count == 0 {
+            return Vec::new();
+        }
+        let Some(last_offset) = self.last_offset else { return Vec::new() };
         let options = self.options;
+
+        // Only the records are compressed. The new buffer starts with space for the header, like the old one.
         if options.compression != Compression::None {
             let mut compressed = vec![0; RECORD_BATCH_OVERHEAD];
             let records = &self.bytes[RECORD_BATCH_OVERHEAD..];
             compress_onto(options.compression, options.compression_level, records, &mut compressed);
             self.bytes = compressed;
         }
+
         let last_offset_delta =
             i32::try_from(last_offset.0 - options.base_offset.0).expect("checked at append");
         let mut header = BatchHeader {
@@ -254,6 +267,8 @@ impl BatchBuilder {
             base_sequence: options.base_sequence,
             record_count: self.record_count,
         };
+
+        // The size and the CRC depend on the final bytes of the records, so they are set last.
         header.seal(&self.bytes[RECORD_BATCH_OVERHEAD..]);
         self.bytes[..RECORD_BATCH_OVERHEAD].copy_from_slice(&header.to_bytes());
         self.bytes
@@ -302,6 +317,7 @@ impl BatchOptions {
         if has_producer_id && self.base_sequence < 0 && !self.is_control {
             return Err(BatchOptionsError::NoSequence { base_sequence: self.base_sequence });
         }
+
         match self.delete_horizon {
             Some(time) if time.0 < 0 => Err(BatchOptionsError::DeleteHorizon(time)),
             _ => Ok(()),
@@ -315,6 +331,7 @@ impl BatchOptions {
             TimestampType::CreateTime
         };
         let mut attributes = Attributes::of(self.compression).with_timestamp_type(timestamp_type);
+
         if self.is_transactional {
             attributes = attributes.with_transactional();
         }
@@ -339,8 +356,13 @@ struct RecordFields<'a, H> {
 
 impl<'a, H: ExactSizeIterator<Item = RecordHeader<'a>> + Clone> RecordFields<'a, H> {
     fn body_size(&self) -> usize {
-        let headers: usize =
-            self.headers.clone().map(|h| size_of_field(Some(h.key)) + size_of_field(h.value)).sum();
+        let headers: usize = self
+            .headers
+            .clone()
+            .map(|header| size_of_field(Some(header.key)) + size_of_field(header.value))
+            .sum();
+
+        // The first byte holds the record's attributes.
         1 + size_of_varlong(self.timestamp_delta)
             + size_of_varint(self.offset_delta)
             + size_of_field(self.key)
@@ -353,11 +375,14 @@ impl<'a, H: ExactSizeIterator<Item = RecordHeader<'a>> + Clone> RecordFields<'a,
     fn write(&self, body_size: usize, out: &mut Vec<u8>) {
         out.reserve(body_size + 5);
         write_varint(out, body_size as i32);
+
+        // The attributes of a record are unused.
         out.push(0);
         write_varlong(out, self.timestamp_delta);
         write_varint(out, self.offset_delta);
         write_field(out, self.key);
         write_field(out, self.value);
+
         write_varint(out, self.headers.len() as i32);
         for header in self.headers.clone() {
             write_field(out, Some(header.key));

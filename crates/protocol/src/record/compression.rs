@@ -130,7 +130,7 @@ pub enum CompressionError {
     /// The input is not valid for the codec.
     #[error("{compression} data is corrupt: {reason}")]
     Corrupt {
-        /// The codec.
+        /// The codec that the batch's attributes name.
         compression: Compression,
         /// Description of the defect.
         reason: &'static str,
@@ -138,7 +138,7 @@ pub enum CompressionError {
     /// The input uses a feature of the format that Kafka does not support.
     #[error("{compression} data is not supported: {reason}")]
     Unsupported {
-        /// The codec.
+        /// The codec that the batch's attributes name.
         compression: Compression,
         /// Description of the feature.
         reason: &'static str,
@@ -207,7 +207,9 @@ pub fn decompress_magic_0(
 #[derive(Debug)]
 pub struct Decoder<'a> {
     source: Source<'a>,
+    /// Maximum size of the whole output, in bytes.
     limit: usize,
+    /// Size of the output so far, in bytes.
     produced: usize,
 }
 
@@ -239,10 +241,13 @@ impl<'a> Decoder<'a> {
 
     fn read_all(mut self, mut out: Vec<u8>) -> Result<Vec<u8>, CompressionError> {
         loop {
-            // Another doubling would pass the limit, and some codecs fill all of the spare capacity.
+            // The vector grows by doubling, and its next doubling would pass the limit. Some codecs fill all
+            // of the spare capacity, so the last growth is exact: up to the limit, and one byte that detects
+            // a longer stream.
             if out.capacity() > self.limit / 2 {
                 out.reserve_exact(self.limit - out.len() + 1);
             }
+
             if self.read_onto(&mut out)? == 0 {
                 return Ok(out);
             }
@@ -255,6 +260,7 @@ impl<'a> Decoder<'a> {
     /// Errors: the compressed data is invalid, or the output exceeds the limit.
     pub fn read_onto(&mut self, out: &mut Vec<u8>) -> Result<usize, CompressionError> {
         let before = out.len();
+
         // Allow one extra byte, to distinguish a stream that ends exactly at the limit from a longer one.
         let remaining = (self.limit - self.produced).saturating_add(1);
         let step = match &mut self.source {
@@ -269,11 +275,13 @@ impl<'a> Decoder<'a> {
             Source::Lz4(reader) => reader.read_onto(out, remaining),
             Source::Zstd(reader) => reader.read_onto(out, remaining),
         };
+
         let limit = self.limit;
         step.map_err(|error| match error {
             StepError::Codec(error) => error,
             StepError::LimitExceeded => CompressionError::LimitExceeded { limit },
         })?;
+
         let count = out.len() - before;
         self.produced += count;
         if self.produced > limit {

@@ -46,7 +46,7 @@ pub enum ControlRecordError {
     /// A negative version.
     #[error("control record version {version} is negative")]
     NegativeVersion {
-        /// The version.
+        /// The version in the key or the value.
         version: i16,
     },
 }
@@ -99,10 +99,12 @@ impl ControlRecordType {
         let Some(&[a, b, c, d]) = key.first_chunk() else {
             return Err(ControlRecordError::TooShort { part: "key", size: key.len() });
         };
+
         let version = i16::from_be_bytes([a, b]);
         if version < 0 {
             return Err(ControlRecordError::NegativeVersion { version });
         }
+
         let code = i16::from_be_bytes([c, d]);
         Ok(Self::ALL.into_iter().find(|kind| kind.code() == code))
     }
@@ -145,6 +147,7 @@ impl EndTransactionMarker {
             Some(ControlRecordType::Commit) => TransactionResult::Commit,
             _ => return Ok(None),
         };
+
         let value = value.unwrap_or_default();
         let Some(&[a, b, epoch @ ..]) = value.first_chunk::<6>() else {
             return Err(ControlRecordError::TooShort { part: "value", size: value.len() });
@@ -153,6 +156,7 @@ impl EndTransactionMarker {
         if version < 0 {
             return Err(ControlRecordError::NegativeVersion { version });
         }
+
         Ok(Some(Self { result, coordinator_epoch: i32::from_be_bytes(epoch) }))
     }
 
@@ -212,8 +216,13 @@ pub fn may_reset_producers(header: &BatchHeader) -> bool {
 #[inline]
 #[must_use]
 pub fn resets_producers(header: &BatchHeader, bytes: &[u8]) -> bool {
-    let kind = || ControlRecordType::from_key(records(bytes, header.record_count).next()?.ok()?.key).ok()?;
-    may_reset_producers(header) && kind() == Some(ControlRecordType::ProducerReset)
+    may_reset_producers(header) && first_record_type(header, bytes) == Some(ControlRecordType::ProducerReset)
+}
+
+/// Returns the type of the first record of a control batch, or `None` if it is missing, malformed or unknown.
+fn first_record_type(header: &BatchHeader, bytes: &[u8]) -> Option<ControlRecordType> {
+    let record = records(bytes, header.record_count).next()?.ok()?;
+    ControlRecordType::from_key(record.key).ok()?
 }
 
 fn control_batch(

@@ -1,4 +1,4 @@
-//! The headers with which a dead letter names its *origin*: the record that has died
+//! The headers with which a dead letter names its *origin*: the record that a share group has given up on
 //! (docs/design/groups.md#redrive).
 
 use super::checksum::{crc32c, crc32c_append};
@@ -21,7 +21,7 @@ pub fn names_origin(name: &[u8]) -> bool {
 }
 
 /// Returns `true` for a header that neither a dead letter nor a redriven record takes from the original. With
-/// a delay, a condition or an expiry, the copy could be rejected, or die again at once.
+/// a delay, a condition or an expiry, the copy could be rejected, or become a dead letter again at once.
 #[must_use]
 pub fn ends_with_record(name: &[u8]) -> bool {
     name == EXPIRES_AT.as_bytes() || is_omitted_from_copy(name)
@@ -33,6 +33,9 @@ pub fn ends_with_record(name: &[u8]) -> bool {
 #[must_use]
 pub fn checksum(record: &StoredRecord<'_>) -> String {
     let mut crc = crc32c(&record.timestamp.0.to_be_bytes());
+
+    // Each field is preceded by its length, so that null differs from empty, and bytes cannot move from one
+    // field to the next unnoticed.
     let mut add = |field: Option<&[u8]>| {
         let length = field.map_or(u64::MAX, |bytes| bytes.len() as u64);
         crc = crc32c_append(crc, &length.to_be_bytes());

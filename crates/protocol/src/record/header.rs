@@ -210,7 +210,7 @@ pub struct BatchHeader {
     pub magic: i8,
     /// CRC-32C of everything from the attributes on, as stored.
     pub crc: u32,
-    /// The attribute flags.
+    /// The codec, the timestamp type and the flags.
     pub attributes: Attributes,
     /// Last offset minus base offset. Compaction preserves it, so it may exceed the record count.
     pub last_offset_delta: i32,
@@ -239,6 +239,7 @@ impl BatchHeader {
         let Some(header) = bytes.first_chunk::<RECORD_BATCH_OVERHEAD>() else {
             return Err(BatchError::Incomplete { needed: RECORD_BATCH_OVERHEAD, available: bytes.len() });
         };
+
         Ok(Self {
             base_offset: peek.base_offset,
             size_bytes: peek.size_bytes,
@@ -263,6 +264,7 @@ impl BatchHeader {
     pub fn to_bytes(&self) -> [u8; RECORD_BATCH_OVERHEAD] {
         assert!(self.size_bytes >= RECORD_BATCH_OVERHEAD, "a batch of {} bytes", self.size_bytes);
         let length = i32::try_from(self.size_bytes - LOG_OVERHEAD).expect("a batch of less than 2 GiB");
+
         let mut header = [0; RECORD_BATCH_OVERHEAD];
         put::<BASE_OFFSET_OFFSET, 8>(&mut header, self.base_offset.0.to_be_bytes());
         put::<LENGTH_OFFSET, 4>(&mut header, length.to_be_bytes());
@@ -303,6 +305,7 @@ impl BatchHeader {
         if self.attributes.is_control() {
             attributes = attributes.with_control();
         }
+
         let mut header = Self { attributes, base_timestamp: Timestamp::NONE, record_count: 0, ..*self };
         header.seal(&[]);
         header
@@ -399,6 +402,7 @@ impl BatchPeek {
         let Some(head) = bytes.first_chunk::<HEADER_SIZE_UP_TO_MAGIC>() else {
             return Err(BatchError::Incomplete { needed: HEADER_SIZE_UP_TO_MAGIC, available: bytes.len() });
         };
+
         let length = i32::from_be_bytes(field::<LENGTH_OFFSET, 4>(head));
         let magic = i8::from_be_bytes(field::<MAGIC_OFFSET, 1>(head));
         let minimum = match magic {
@@ -407,6 +411,7 @@ impl BatchPeek {
             MAGIC_V2 => RECORD_BATCH_OVERHEAD - LOG_OVERHEAD,
             _ => return Err(BatchError::UnknownMagic { magic }),
         };
+
         match usize::try_from(length) {
             Ok(rest) if rest >= minimum => Ok(Self {
                 base_offset: Offset(i64::from_be_bytes(field::<BASE_OFFSET_OFFSET, 8>(head))),

@@ -56,6 +56,7 @@ impl LegacyHeader {
     /// Errors: too few bytes, a length below the minimum, a magic other than 0 and 1.
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
         let BatchPeek { base_offset: last_offset, size_bytes, magic } = BatchPeek::parse(bytes)?;
+
         let needed = match magic {
             0 => TIMESTAMP_OFFSET,
             1 => Self::SIZE_MAX,
@@ -64,6 +65,7 @@ impl LegacyHeader {
         if bytes.len() < needed {
             return Err(BatchError::Incomplete { needed, available: bytes.len() });
         }
+
         let timestamp = if magic == 0 {
             Timestamp::NONE
         } else {

@@ -15,8 +15,9 @@ pub const DELIVER_AT: &str = "ottla-deliver-at";
 pub const DELAY_MS: &str = "ottla-delay-ms";
 /// The `PARTITION:OFFSET` that a released record had in its delay topic.
 pub const DELAY_ORIGIN: &str = "ottla-delay-origin";
-/// A hash of the name of a released record's delay topic, if its target has several. An origin names no
-/// topic, so equal records of two of them could otherwise be taken for each other.
+/// A hash of the name of a released record's delay topic, if its target has several delay topics.
+/// [`DELAY_ORIGIN`] names no topic, so equal records of two delay topics could otherwise be taken for each
+/// other.
 pub const DELAY_SOURCE: &str = "ottla-delay-source";
 /// The first `PARTITION:OFFSET` of a pending record that was copied forward within its delay topic.
 pub const DELAY_FORWARDED: &str = "ottla-delay-forwarded";
@@ -79,8 +80,13 @@ pub fn number<'a>(
     name: &'static str,
 ) -> Result<Option<i64>, HeaderError> {
     let Some(header) = headers.filter(|header| header.key == name.as_bytes()).last() else { return Ok(None) };
-    let digits = header.value.filter(|it| (1..=18).contains(&it.len()) && it.iter().all(u8::is_ascii_digit));
-    let digits = digits.ok_or(HeaderError::Malformed(name))?;
+
+    // Up to 18 digits always fit into an `i64`.
+    let digits = header.value.unwrap_or_default();
+    if !(1..=18).contains(&digits.len()) || !digits.iter().all(u8::is_ascii_digit) {
+        return Err(HeaderError::Malformed(name));
+    }
+
     Ok(Some(digits.iter().fold(0, |number, digit| number * 10 + i64::from(digit - b'0'))))
 }
 
@@ -92,20 +98,27 @@ pub fn needs_default_delay(mut headers: RecordHeaders<'_>) -> bool {
 
 /// Returns the time at which a record of a delay topic is due. `default_ms` is `ottla.delay.default.ms`.
 ///
-/// Errors: the headers give no single time.
+/// Errors: a value is not a number, the record has both headers, or it has a delay but no timestamp.
 pub fn due_time<'a>(
     headers: impl Iterator<Item = RecordHeader<'a>> + Clone,
     timestamp: Timestamp,
     default_ms: i64,
 ) -> Result<Timestamp, HeaderError> {
-    match (number(headers.clone(), DELIVER_AT)?, number(headers, DELAY_MS)?) {
-        (Some(_), Some(_)) => Err(HeaderError::TwoTimes),
-        (Some(at), None) => Ok(Timestamp(at)),
-        (None, delay_ms) => match delay_ms.unwrap_or(default_ms) {
-            1.. if timestamp.0 < 0 => Err(HeaderError::NoTimestamp),
-            delay_ms => Ok(Timestamp(timestamp.0.max(0).saturating_add(delay_ms))),
-        },
+    let deliver_at = number(headers.clone(), DELIVER_AT)?;
+    let delay_ms = number(headers, DELAY_MS)?;
+    if let Some(deliver_at) = deliver_at {
+        if delay_ms.is_some() {
+            return Err(HeaderError::TwoTimes);
+        }
+        return Ok(Timestamp(deliver_at));
     }
+
+    // A record without a timestamp is accepted only without a delay. It is then due at once.
+    let delay_ms = delay_ms.unwrap_or(default_ms);
+    if delay_ms > 0 && timestamp.0 < 0 {
+        return Err(HeaderError::NoTimestamp);
+    }
+    Ok(Timestamp(timestamp.0.max(0).saturating_add(delay_ms)))
 }
 
 /// Returns `true` for a header that applies only to the append of its own record, and which a copy of the
@@ -146,15 +159,19 @@ pub fn delayed_size<'a>(
     headers: impl Iterator<Item = RecordHeader<'a>>,
 ) -> usize {
     let size = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
-    let kept = headers.filter(|header| !is_omitted_from_copy(header.key));
+
     // A name that is not UTF-8 is copied with replacement characters.
     let chunk_size = |chunk: std::str::Utf8Chunk<'_>| match chunk.invalid() {
         [] => chunk.valid().len(),
         _ => chunk.valid().len() + char::REPLACEMENT_CHARACTER.len_utf8(),
     };
     let name_size = |name: &[u8]| name.utf8_chunks().map(chunk_size).sum::<usize>();
-    let headers = kept.map(|header| name_size(header.key) + size(header.value) + 10);
-    size(key) + size(value) + headers.sum::<usize>()
+
+    // The two lengths of a header take at most 5 bytes each.
+    let copied = headers.filter(|header| !is_omitted_from_copy(header.key));
+    let headers_size: usize = copied.map(|header| name_size(header.key) + size(header.value) + 10).sum();
+
+    size(key) + size(value) + headers_size
 }
 
 /// Returns an upper bound of the size of a batch with one copy of that [`delayed_size`], in either topic. A

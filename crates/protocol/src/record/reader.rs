@@ -13,7 +13,8 @@ use crate::budget::{Budget, Reservation};
 use crate::time::Timestamp;
 use crate::types::Offset;
 
-/// Maximum number of headers of a record for which a caller may allocate one by one, as for a copy.
+/// Maximum number of headers of a record for which a caller may allocate memory per header, as it does to
+/// copy the record.
 pub const HEADER_COUNT_MAX: usize = 1 << 16;
 /// Estimated bytes of memory for such a header, beyond its name and its value.
 pub const HEADER_OVERHEAD: usize = 160;
@@ -26,7 +27,7 @@ const FIRST_LIMIT: usize = 2 << 20;
 /// A record with its absolute offset and timestamp.
 #[derive(Clone, Copy, Debug)]
 pub struct StoredRecord<'a> {
-    /// The offset.
+    /// The position in the partition's log.
     pub offset: Offset,
     /// The timestamp, which is negative if the record has none.
     pub timestamp: Timestamp,
@@ -34,7 +35,7 @@ pub struct StoredRecord<'a> {
     pub key: Option<&'a [u8]>,
     /// The value, or null.
     pub value: Option<&'a [u8]>,
-    /// The headers.
+    /// The headers, in their stored order. A message of magic 0 or 1 has none.
     pub headers: RecordHeaders<'a>,
 }
 
@@ -153,7 +154,8 @@ impl RecordReader {
     /// Calls `visit` for each record of `batch`, unless it is a control batch. Returns its
     /// [decompressed size](OpenBatch::decompressed_size).
     ///
-    /// Errors: those of [`Self::open`], or a record is malformed. Only then have earlier ones been visited.
+    /// Errors: those of [`Self::open`], before any record is visited; or a record is malformed, in which case
+    /// the records before it have been visited.
     pub fn visit(&self, batch: &[u8], visit: &mut dyn FnMut(StoredRecord<'_>)) -> Result<usize, ReadError> {
         if matches!(AnyHeader::parse(batch)?, AnyHeader::Current(header) if header.attributes.is_control()) {
             return Ok(0);
@@ -178,6 +180,8 @@ impl RecordReader {
 
         let attempt = |limit| Ok(batch.uncompressed_records(limit)?.into_owned());
         let (bytes, mut reservation) = self.attempt_with_memory(header.next_offset(), attempt)?;
+
+        // The decoder's memory is free again, so only the output stays reserved.
         reservation.resize(bytes.capacity());
         Ok(Some(Bytes::from_owner(ReservedBytes { bytes, _reservation: reservation })))
     }

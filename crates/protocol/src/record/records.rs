@@ -12,7 +12,7 @@ use crate::types::Offset;
 /// A record header: a key and a nullable value. The key is UTF-8 by convention; brokers do not check it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordHeader<'a> {
-    /// The header key.
+    /// The name of the header. Several headers of a record may have the same one.
     pub key: &'a [u8],
     /// The header value, or null.
     pub value: Option<&'a [u8]>,
@@ -69,7 +69,7 @@ pub struct RecordView<'a> {
     pub key: Option<&'a [u8]>,
     /// The value, or null.
     pub value: Option<&'a [u8]>,
-    /// The headers.
+    /// The headers, in their stored order.
     pub headers: RecordHeaders<'a>,
 }
 
@@ -83,6 +83,7 @@ impl<'a> RecordView<'a> {
         let body_size = read_varint(bytes, position)?;
         let body_size =
             usize::try_from(body_size).map_err(|_| RecordFault::Malformed("its size is negative"))?;
+
         let body = bytes[*position..].get(..body_size).ok_or(RecordFault::Incomplete)?;
         *position += body_size;
         Self::of_body(body, *position - start)
@@ -105,10 +106,13 @@ impl<'a> RecordView<'a> {
         let offset_delta = read_varint(body, &mut position)?;
         let key = read_field(body, &mut position)?;
         let value = read_field(body, &mut position)?;
+
         let count = read_varint(body, &mut position)?;
         let count =
             usize::try_from(count).map_err(|_| RecordFault::Malformed("its header count is negative"))?;
         let headers = RecordHeaders { bytes: &body[position..], count };
+
+        // The headers are validated here, so that iterating over them later cannot fail.
         let mut rest = headers;
         while rest.count > 0 {
             rest.read_next()?;
@@ -116,6 +120,7 @@ impl<'a> RecordView<'a> {
         if !rest.bytes.is_empty() {
             return Err(RecordFault::Malformed("trailing bytes after its headers"));
         }
+
         Ok(Self { size_bytes: 0, attributes, timestamp_delta, offset_delta, key, value, headers })
     }
 
@@ -157,7 +162,10 @@ impl OwnedRecord {
             timestamp: record.timestamp(batch),
             key: record.key.map(<[u8]>::to_vec),
             value: record.value.map(<[u8]>::to_vec),
-            headers: record.headers.map(|h| (h.key.to_vec(), h.value.map(<[u8]>::to_vec))).collect(),
+            headers: record
+                .headers
+                .map(|header| (header.key.to_vec(), header.value.map(<[u8]>::to_vec)))
+                .collect(),
         }
     }
 }
@@ -343,9 +351,11 @@ impl<'a> Records<'a> {
         if self.count < 0 {
             return Err(RecordError::NegativeCount { count: self.count });
         }
+
         let record =
             RecordView::read(self.bytes, &mut self.position).map_err(|fault| fault.at(self.index))?;
         self.index += 1;
+
         let left = self.bytes.len() - self.position;
         if self.index == self.count && left > 0 {
             return Err(RecordError::TrailingBytes { size: left, count: self.count });
@@ -362,6 +372,8 @@ impl<'a> Iterator for Records<'a> {
             return None;
         }
         let item = self.read_next();
+
+        // The records after a malformed one cannot be located, so the iterator ends.
         if item.is_err() {
             self.index = 0;
             self.count = 0;

@@ -63,6 +63,8 @@ pub fn scan_records(
 ) -> Result<(), RecordError> {
     let count = header.record_count;
     let compression = header.attributes.compression().map_err(CompressionError::from)?;
+
+    // Uncompressed records are read in place.
     if compression == Compression::None {
         let mut rest = records(bytes, count);
         loop {
@@ -74,12 +76,15 @@ pub fn scan_records(
             visit(index, record?.into());
         }
     }
+
+    // As in `records`, a count of 0 means that the bytes are not read.
     if count < 0 {
         return Err(RecordError::NegativeCount { count });
     }
     if count == 0 {
         return Ok(());
     }
+
     let mut stream = RecordStream::new(Decoder::new(compression, bytes, limit)?);
     for index in 0..count {
         let shape = stream.next_shape().map_err(|fault| match fault {
@@ -88,6 +93,8 @@ pub fn scan_records(
         })?;
         visit(index, shape);
     }
+
+    // The stream must end with the last record. Reading to its end also checks the codec's trailer.
     if stream.is_at_end()? {
         Ok(())
     } else {
@@ -114,14 +121,19 @@ fn scan_simple(records: &mut Records<'_>, visit: &mut impl FnMut(i32, RecordShap
 /// at most two bytes. Nearly every record is.
 #[inline]
 fn simple_shape(bytes: &[u8]) -> Option<RecordShape> {
+    // The size is in zigzag encoding: its lowest bit is the sign, and the other bits are the value.
     let mut position = 0;
     let body_size = read_short_form(bytes, &mut position)?;
     let size_bytes = position + (body_size >> 1) as usize;
+
+    // The attributes, which take one byte, are unused.
     position += 1;
     let timestamp_delta = read_short_form(bytes, &mut position)?;
     let offset_delta = read_short_form(bytes, &mut position)?;
     let has_key = skip_simple_field(bytes, &mut position)?;
     let has_value = skip_simple_field(bytes, &mut position)?;
+
+    // The header count must be 0, and be the last byte of the declared size, which must not be negative.
     let has_headers = *bytes.get(position)? != 0;
     let is_simple = !has_headers && position + 1 == size_bytes && body_size & 1 == 0;
     is_simple.then_some(RecordShape {
@@ -176,6 +188,7 @@ const WHOLE_RECORD_SIZE_MAX: usize = 64 << 10;
 #[derive(Debug)]
 struct RecordStream<'a> {
     decoder: Decoder<'a>,
+    /// Decompressed bytes. Those before `position` have been read, and are dropped before the next chunk.
     buffer: Vec<u8>,
     position: usize,
 }
@@ -204,25 +217,33 @@ impl<'a> RecordStream<'a> {
         let body_size =
             usize::try_from(body_size).map_err(|_| RecordFault::Malformed("its size is negative"))?;
         let length_size = self.position - start;
-        let buffered = body_size <= self.buffered().len()
+
+        // The size is untrusted, so only a small record may make the buffer grow until it holds all of it.
+        let is_buffered = body_size <= self.buffered().len()
             || (body_size <= WHOLE_RECORD_SIZE_MAX && self.buffer_ahead(body_size)?);
-        if !buffered {
+        if !is_buffered {
             return self.next_large_shape(length_size, body_size);
         }
+
         let record = RecordView::of_body(&self.buffered()[..body_size], length_size + body_size)?;
         let shape = record.into();
         self.position += body_size;
         Ok(shape)
     }
 
-    /// Reads the body of a large record field by field. The length prefix has been consumed.
+    /// Reads the body of a large record field by field, and skips the contents, so that they are never in
+    /// memory at once. The length prefix, of `length_size` bytes, has been consumed. The checks are those of
+    /// [`RecordView::read`].
     fn next_large_shape(&mut self, length_size: usize, body_size: usize) -> Result<RecordShape, StreamFault> {
         let mut body = Body { stream: self, left: body_size };
+
+        // The first byte holds the attributes, which are unused.
         body.skip(1)?;
         let timestamp_delta = body.read_varlong()?;
         let offset_delta = body.read_varint()?;
         let has_key = body.skip_field()?;
         let has_value = body.skip_field()?;
+
         let header_count = body.read_varint()?;
         if header_count < 0 {
             return Err(RecordFault::Malformed("its header count is negative").into());
@@ -233,6 +254,7 @@ impl<'a> RecordStream<'a> {
             }
             body.skip_field()?;
         }
+
         if body.left > 0 {
             return Err(RecordFault::Malformed("trailing bytes after its headers").into());
         }
@@ -269,6 +291,7 @@ impl<'a> RecordStream<'a> {
 /// The unread part of a record that is larger than the buffer.
 struct Body<'s, 'a> {
     stream: &'s mut RecordStream<'a>,
+    /// Number of bytes until the record's declared end.
     left: usize,
 }
 
@@ -306,15 +329,18 @@ impl Body<'_, '_> {
 
     fn skip(&mut self, size: usize) -> Result<(), StreamFault> {
         self.left = self.left.checked_sub(size).ok_or(BEYOND_RECORD)?;
-        let mut size = size;
-        while size > self.stream.buffered().len() {
-            size -= self.stream.buffered().len();
+
+        // Whole chunks are discarded, until the end of the field is in the buffer.
+        let mut unskipped = size;
+        while unskipped > self.stream.buffered().len() {
+            unskipped -= self.stream.buffered().len();
             self.stream.position = self.stream.buffer.len();
             if !self.stream.buffer_ahead(1)? {
                 return Err(RecordFault::Incomplete.into());
             }
         }
-        self.stream.position += size;
+
+        self.stream.position += unskipped;
         Ok(())
     }
 }

@@ -54,7 +54,7 @@ pub enum TargetCompression {
     Producer,
     /// A fixed codec. A batch that already uses it is not recompressed, whatever its level.
     Fixed {
-        /// The codec.
+        /// The codec in which every batch is stored.
         compression: Compression,
         /// The compression level, or `None` for the default.
         level: Option<i32>,
@@ -165,6 +165,8 @@ pub fn validate<'a>(
 ) -> Result<ValidBatch<'a>, ValidationError> {
     let compression = check_batch(&batch, policy)?;
     let mut header = *batch.header();
+
+    // A batch in another codec than the topic's must be encoded again.
     let mut needs_rebuild = match policy.compression {
         TargetCompression::Producer => false,
         // Uncompressed control batches are never compressed.
@@ -172,6 +174,8 @@ pub fn validate<'a>(
             target != compression && !(compression == Compression::None && header.attributes.is_control())
         }
     };
+
+    // If the records are read, their largest timestamp replaces the one that the producer has declared.
     let mut max_timestamp = header.max_timestamp;
     let mut offset_delta_of_max_timestamp = None;
     if needs_rebuild || must_read_records(&header, policy, now) {
@@ -181,6 +185,9 @@ pub fn validate<'a>(
         max_timestamp = found.max_timestamp;
         offset_delta_of_max_timestamp = Some(found.offset_delta_of_max_timestamp);
     }
+
+    // The stored header has the topic's timestamp type. Under `LogAppendTime`, its max timestamp is the time
+    // of every record, so the records themselves need not change.
     let log_append_time = match policy.timestamp_type {
         TimestampType::CreateTime => None,
         TimestampType::LogAppendTime => Some(now),
@@ -191,6 +198,7 @@ pub fn validate<'a>(
         policy.timestamp_type,
         log_append_time.unwrap_or(max_timestamp),
     );
+
     Ok(ValidBatch {
         header,
         records: Cow::Borrowed(batch.records_bytes()),
@@ -208,9 +216,11 @@ fn check_batch(batch: &BatchView<'_>, policy: &ValidationPolicy) -> Result<Compr
     if is_client && header.base_offset != Offset::ZERO {
         return Err(ValidationError::BaseOffset { base_offset: header.base_offset });
     }
+
     check_size(header.size_bytes, policy)?;
     batch.verify_crc()?;
     let compression = header.attributes.compression().map_err(CompressionError::from)?;
+
     if is_client {
         check_client_header(header)?;
     }
@@ -222,7 +232,9 @@ fn check_size(size: usize, policy: &ValidationPolicy) -> Result<(), ValidationEr
     if size > size_max { Err(ValidationError::TooLarge { size, size_max }) } else { Ok(()) }
 }
 
+/// Runs the checks that apply only to a client's batch.
 fn check_client_header(header: &BatchHeader) -> Result<(), ValidationError> {
+    // A client's batch must have a record for each of its offsets, and at least one.
     let last_offset_delta = header.last_offset_delta;
     let record_count = header.record_count;
     if last_offset_delta < 0
@@ -231,6 +243,7 @@ fn check_client_header(header: &BatchHeader) -> Result<(), ValidationError> {
     {
         return Err(ValidationError::OffsetRange { last_offset_delta, record_count });
     }
+
     if header.attributes.is_control() {
         return Err(ValidationError::ControlBatch);
     }
@@ -245,6 +258,7 @@ fn must_read_records(header: &BatchHeader, policy: &ValidationPolicy, now: Times
     if policy.depth == ValidationDepth::Thorough || policy.compacted {
         return true;
     }
+
     match (policy.timestamp_type, header.attributes.timestamp_type()) {
         (TimestampType::LogAppendTime, TimestampType::CreateTime) => false,
         (TimestampType::CreateTime, TimestampType::CreateTime) => {

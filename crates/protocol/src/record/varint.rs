@@ -51,6 +51,7 @@ pub(super) fn read_short_form(bytes: &[u8], position: &mut usize) -> Option<u32>
         *position += 1;
         return Some(u32::from(low));
     }
+
     let high = *bytes.get(*position + 1).filter(|high| **high < 0x80)?;
     *position += 2;
     Some(u32::from(low & 0x7f) | u32::from(high) << 7)
@@ -93,6 +94,7 @@ fn read_long_form(bytes: &[u8], position: &mut usize, size_max: usize) -> Result
             return Ok(value);
         }
     }
+
     Err(if rest.len() < size_max { VarintError::Truncated } else { VarintError::TooLong })
 }
 

@@ -28,7 +28,11 @@ pub(super) fn compress(level: i32, bytes: &[u8], out: &mut Vec<u8>) {
         -1 => flate2::Compression::default(),
         _ => flate2::Compression::fast(),
     };
+
     out.extend_from_slice(&HEADER);
+
+    // The library writes a raw deflate stream, without a header. Each call fills only the spare capacity of
+    // `out`.
     let mut deflate = Compress::new(level, false);
     loop {
         let consumed = usize::try_from(deflate.total_in()).expect("consumed bytes fit the input");
@@ -40,6 +44,8 @@ pub(super) fn compress(level: i32, bytes: &[u8], out: &mut Vec<u8>) {
             break;
         }
     }
+
+    // The trailer has the CRC-32 and the size of the uncompressed bytes.
     let mut crc = Crc::new();
     crc.update(bytes);
     out.extend_from_slice(&crc.sum().to_le_bytes());
@@ -61,7 +67,11 @@ impl<'a> GzipReader<'a> {
         Ok(Self { input, inflate: Some(inflate), crc: Crc::new() })
     }
 
+    /// Appends some output to `out`, or nothing at the end of the stream. `remaining` is the number of bytes
+    /// that the caller still accepts; it checks that limit itself.
     pub(super) fn read_onto(&mut self, out: &mut Vec<u8>, remaining: usize) -> Result<(), StepError> {
+        // A step can consume input without producing output, as for an empty member. The caller would take
+        // that for the end of the stream, so the loop goes on.
         let start = out.len();
         while out.len() == start
             && let Some(inflate) = &mut self.inflate
@@ -71,10 +81,12 @@ impl<'a> GzipReader<'a> {
             let status = inflate
                 .decompress_vec(self.input, out, FlushDecompress::None)
                 .map_err(|_| corrupt("invalid deflate stream"))?;
+
             let consumed =
                 usize::try_from(inflate.total_in() - consumed_before).expect("consumed bytes fit the input");
             self.input = &self.input[consumed..];
             self.crc.update(&out[start..]);
+
             match status {
                 Status::StreamEnd => self.end_member()?,
                 // No input was consumed and no output produced although there is output space, so the input
@@ -86,6 +98,7 @@ impl<'a> GzipReader<'a> {
         Ok(())
     }
 
+    /// Checks the trailer of the member that has ended, and starts the next member if there is one.
     fn end_member(&mut self) -> Result<(), CompressionError> {
         let (trailer, rest) =
             self.input.split_first_chunk::<TRAILER_SIZE>().ok_or(corrupt("truncated trailer"))?;
@@ -110,24 +123,30 @@ impl<'a> GzipReader<'a> {
     }
 }
 
-/// Skips the member header at the start of `bytes` and returns the remainder.
+/// Skips the member header at the start of `bytes` and returns the remainder. Source: RFC 1952, 2.3.
 fn skip_header(bytes: &[u8]) -> Result<&[u8], CompressionError> {
     const TRUNCATED: CompressionError = corrupt("truncated header");
     let (fixed, mut rest) = bytes.split_first_chunk::<10>().ok_or(TRUNCATED)?;
     if fixed[..3] != HEADER[..3] {
         return Err(corrupt("invalid magic number"));
     }
+
+    // The optional fields follow in a fixed order. The extra field starts with its size.
     let flags = fixed[3];
     if flags & FLAG_EXTRA != 0 {
         let (size, after) = rest.split_first_chunk::<2>().ok_or(TRUNCATED)?;
         rest = after.get(usize::from(u16::from_le_bytes(*size))..).ok_or(TRUNCATED)?;
     }
+
+    // The name and the comment each end with a zero byte.
     for flag in [FLAG_NAME, FLAG_COMMENT] {
         if flags & flag != 0 {
             let end = rest.iter().position(|&byte| byte == 0).ok_or(TRUNCATED)?;
             rest = &rest[end + 1..];
         }
     }
+
+    // The header's checksum is the low half of the CRC-32 of all bytes before it.
     if flags & FLAG_HEADER_CRC != 0 {
         let (stored, after) = rest.split_first_chunk::<2>().ok_or(TRUNCATED)?;
         let mut crc = Crc::new();
@@ -137,6 +156,7 @@ fn skip_header(bytes: &[u8]) -> Result<&[u8], CompressionError> {
         }
         rest = after;
     }
+
     Ok(rest)
 }
 

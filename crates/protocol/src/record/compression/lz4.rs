@@ -26,6 +26,7 @@ const VERSION: u8 = 0x40;
 
 const BLOCK_SIZE_CODE_64_KIB: u8 = 4;
 const BLOCK_SIZE: usize = block_size(BLOCK_SIZE_CODE_64_KIB);
+/// The bit in a block's size field that marks the block as uncompressed.
 const STORED: u32 = 1 << 31;
 /// Maximum distance of a match, in bytes.
 const WINDOW_SIZE: usize = 64 << 10;
@@ -38,6 +39,7 @@ const FIRST_ROOM_MAX: usize = 1 << 20;
 /// Factor by which the room grows with each further attempt.
 const ROOM_GROWTH: usize = 4;
 
+/// Returns the maximum block size in bytes: the codes 4 to 7 mean 64 KiB, 256 KiB, 1 MiB and 4 MiB.
 const fn block_size(code: u8) -> usize {
     1 << (2 * code + 8)
 }
@@ -47,12 +49,16 @@ pub(super) fn compress(bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(&MAGIC);
     out.extend_from_slice(&descriptor);
     out.push(checksum_of(&descriptor));
+
     let mut table = CompressTable::default();
     for block in bytes.chunks(BLOCK_SIZE) {
+        // The first four bytes are kept free for the block's size.
         let start = out.len();
         out.resize(start + 4 + get_maximum_output_size(block.len()), 0);
         let size = compress_into_with_table(block, &mut out[start + 4..], &mut table)
             .expect("buffer has the maximum compressed size");
+
+        // A block that compression does not shrink is stored as it is.
         let word = if size < block.len() {
             out.truncate(start + 4 + size);
             u32::try_from(size).expect("the block size fits 32 bits")
@@ -63,6 +69,8 @@ pub(super) fn compress(bytes: &[u8], out: &mut Vec<u8>) {
         };
         out[start..start + 4].copy_from_slice(&word.to_le_bytes());
     }
+
+    // A size of 0 ends the frame.
     out.extend_from_slice(&0u32.to_le_bytes());
 }
 
@@ -92,16 +100,20 @@ impl<'a> Lz4Reader<'a> {
         if flags & VERSION_MASK != VERSION || flags & (FLAG_RESERVED | FLAG_DICTIONARY) != 0 {
             return Err(unsupported("unsupported frame flag"));
         }
+
         let code = size >> 4;
         if size & 0x0f != 0 || !(4..=7).contains(&code) {
             return Err(unsupported("invalid maximum block size"));
         }
+
+        // The descriptor consists of those two bytes and, optionally, the content size in eight more.
         let descriptor_size = if flags & FLAG_CONTENT_SIZE == 0 { 2 } else { 10 };
         let (descriptor, rest) = rest.split_at_checked(descriptor_size).ok_or(TRUNCATED)?;
         let (&checksum, input) = rest.split_first().ok_or(TRUNCATED)?;
         if header_checksum == HeaderChecksum::Checked && checksum != checksum_of(descriptor) {
             return Err(corrupt("header checksum mismatch"));
         }
+
         Ok(Self { input, flags, block_size_max: block_size(code), window: Vec::new(), ended: false })
     }
 
@@ -113,6 +125,8 @@ impl<'a> Lz4Reader<'a> {
         Ok(())
     }
 
+    /// Appends the content of the next block to `out`, or sets `ended` at the end mark. `remaining` is the
+    /// number of bytes that the caller still accepts.
     fn read_block(&mut self, out: &mut Vec<u8>, remaining: usize) -> Result<(), StepError> {
         let word = u32::from_le_bytes(*self.take::<4>()?);
         let size = (word & !STORED) as usize;
@@ -125,6 +139,7 @@ impl<'a> Lz4Reader<'a> {
             self.ended = true;
             return Ok(());
         }
+
         if size > self.block_size_max {
             return Err(corrupt("a block is larger than the frame allows").into());
         }
@@ -133,6 +148,7 @@ impl<'a> Lz4Reader<'a> {
         if self.flags & FLAG_BLOCK_CHECKSUM != 0 && u32::from_le_bytes(*self.take::<4>()?) != xxh32(block) {
             return Err(corrupt("block checksum mismatch").into());
         }
+
         let start = out.len();
         if word & STORED != 0 {
             if size > remaining {
@@ -142,6 +158,8 @@ impl<'a> Lz4Reader<'a> {
         } else {
             self.decompress_block(block, out, remaining)?;
         }
+
+        // A linked block may refer to the content of earlier ones, which the caller may remove from `out`.
         if self.flags & FLAG_INDEPENDENT == 0 {
             self.keep_window(start, out);
         }
@@ -166,7 +184,8 @@ impl<'a> Lz4Reader<'a> {
                 return Ok(());
             }
 
-            // The C library has one error for an invalid block and for too little room.
+            // The C library has one error for an invalid block and for too little room. So the block is
+            // certainly invalid only if it has failed with all the room that a valid block can need.
             if room < room_max {
                 room = (room * ROOM_GROWTH).min(room_max);
             } else if remaining < size_max {
@@ -190,6 +209,7 @@ impl<'a> Lz4Reader<'a> {
         ::lz4::block::decompress_to_buffer(block, Some(room_size), room).ok()
     }
 
+    /// Adds the content of the last block, which is `out[start..]`, to the window.
     fn keep_window(&mut self, start: usize, out: &[u8]) {
         self.window.extend_from_slice(&out[start.max(out.len().saturating_sub(WINDOW_SIZE))..]);
         // Trim only occasionally, so that a frame of 100,000 tiny blocks does not move 64 KiB for each one.

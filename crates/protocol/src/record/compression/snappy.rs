@@ -18,12 +18,15 @@ pub(super) fn compress(bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(&MAGIC);
     out.extend_from_slice(&VERSION.to_be_bytes());
     out.extend_from_slice(&VERSION.to_be_bytes());
+
     let mut encoder = snap::raw::Encoder::new();
     for block in bytes.chunks(BLOCK_SIZE) {
+        // The first four bytes are kept free for the block's size.
         let start = out.len();
         out.resize(start + 4 + snap::raw::max_compress_len(block.len()), 0);
         let size =
             encoder.compress(block, &mut out[start + 4..]).expect("buffer has the maximum compressed size");
+
         out[start..start + 4]
             .copy_from_slice(&u32::try_from(size).expect("the block size fits 32 bits").to_be_bytes());
         out.truncate(start + 4 + size);
@@ -68,6 +71,7 @@ impl<'a> SnappyReader<'a> {
                 while let Some(blocks) = skip_header(rest)? {
                     *rest = blocks;
                 }
+
                 // snappy-java treats fewer than four remaining bytes as the end of the stream.
                 let Some((size, after)) = rest.split_first_chunk::<4>() else { return Ok(None) };
                 let size = usize::try_from(i32::from_be_bytes(*size))
@@ -81,6 +85,7 @@ impl<'a> SnappyReader<'a> {
 }
 
 fn decompress_block(block: &[u8], out: &mut Vec<u8>, remaining: usize) -> Result<(), StepError> {
+    // The declared size is untrusted, so it is checked before it sizes the output.
     let size = snap::raw::decompress_len(block).map_err(|_| corrupt("a block has no size"))?;
     if size > block.len().saturating_mul(RATIO_MAX) {
         return Err(corrupt("a block declares more than it can hold").into());
@@ -88,6 +93,7 @@ fn decompress_block(block: &[u8], out: &mut Vec<u8>, remaining: usize) -> Result
     if size > remaining {
         return Err(StepError::LimitExceeded);
     }
+
     let start = out.len();
     out.resize(start + size, 0);
     let written = snap::raw::Decoder::new()

@@ -46,7 +46,9 @@ pub(super) struct ZstdReader<'a> {
     is_decoder_small: bool,
     /// Whether the decoder from the cache has been replaced with a new one.
     is_decoder_new: bool,
+    /// Whether a frame has begun, and the decoder has not reached its end.
     in_frame: bool,
+    /// Maximum size of the whole output, in bytes.
     limit: usize,
 }
 
@@ -88,12 +90,14 @@ impl<'a> ZstdReader<'a> {
     /// Advances to the next data frame, past any skippable frames. Returns `false` at the end of the input.
     fn begin_frame(&mut self) -> Result<bool, StepError> {
         while let Some((magic, rest)) = self.input.split_first_chunk::<4>() {
+            // The 16 magic numbers of skippable frames differ only in their low four bits.
             if u32::from_le_bytes(*magic) & !0x0f == SKIPPABLE_MAGIC {
                 let (size, rest) = rest.split_first_chunk::<4>().ok_or(corrupt("truncated frame"))?;
                 let size = u32::from_le_bytes(*size) as usize;
                 self.input = rest.get(size..).ok_or(corrupt("truncated frame"))?;
                 continue;
             }
+
             if *magic != MAGIC {
                 return Err(corrupt("invalid magic number").into());
             }
@@ -101,6 +105,7 @@ impl<'a> ZstdReader<'a> {
             self.in_frame = true;
             return Ok(true);
         }
+
         if self.input.is_empty() { Ok(false) } else { Err(corrupt("truncated frame").into()) }
     }
 
@@ -108,6 +113,7 @@ impl<'a> ZstdReader<'a> {
     fn prepare_head(&mut self) -> Result<(), StepError> {
         let (head, rest) = self.input.split_first_chunk::<HEAD_SIZE>().ok_or(corrupt("truncated frame"))?;
         let [.., descriptor, window] = *head;
+
         if descriptor & FLAG_SINGLE_SEGMENT != 0 {
             let size =
                 content_size(descriptor, &self.input[HEAD_SIZE - 1..]).ok_or(corrupt("truncated frame"))?;
@@ -115,6 +121,9 @@ impl<'a> ZstdReader<'a> {
             self.is_decoder_small &= size <= CACHED_WINDOW_SIZE_MAX;
             return if size > self.limit as u64 { Err(StepError::LimitExceeded) } else { Ok(()) };
         }
+
+        // The window descriptor has an exponent in its high five bits. Its low three bits add eighths of that
+        // power of two.
         let base = 1u64 << (WINDOW_LOG_MIN + u32::from(window >> 3));
         if base + base / 8 * u64::from(window & 7) > WINDOW_SIZE_MAX {
             return Err(unsupported("a window of more than 128 MiB").into());
@@ -135,6 +144,7 @@ impl<'a> ZstdReader<'a> {
             self.is_decoder_new = true;
         }
 
+        // The input is borrowed, so the decoder gets a copy of the frame's start, with the smaller window.
         if base > 1 << useful_log {
             let mut head = *head;
             head[HEAD_SIZE - 1] =
@@ -145,11 +155,14 @@ impl<'a> ZstdReader<'a> {
         Ok(())
     }
 
+    /// Runs the decoder once, and appends its output to the spare capacity of `out`. The input is the
+    /// rewritten start of the frame while some of it remains, and then the original bytes.
     fn step(&mut self, out: &mut Vec<u8>) -> Result<(), StepError> {
         let start = out.len();
         let from_head = !self.head.is_empty();
         let mut input = InBuffer::around(if from_head { &self.head } else { self.input });
         let mut output = OutBuffer::around_pos(out, start);
+
         let decoder = self.decoder.as_mut().ok_or(unsupported("cannot allocate a decoder"))?;
         let hint = decoder.run(&mut input, &mut output).map_err(|error| {
             // The library reports errors by name only.
@@ -160,12 +173,16 @@ impl<'a> ZstdReader<'a> {
                 corrupt("invalid frame")
             }
         })?;
+
         let consumed = input.pos();
         if from_head {
             self.head.drain(..consumed);
         } else {
             self.input = &self.input[consumed..];
         }
+
+        // The decoder returns 0 at the end of a frame. Otherwise, a step without any progress means that the
+        // decoder needs more input than there is.
         if hint == 0 {
             self.in_frame = false;
         } else if consumed == 0 && out.len() == start {

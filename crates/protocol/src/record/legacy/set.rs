@@ -74,11 +74,13 @@ enum Source<'a> {
 }
 
 impl<'a> LegacyRecords<'a> {
+    /// Decompresses the message if it is a set, to at most `limit` bytes, and validates the messages inside.
     pub(super) fn of(view: &LegacyView<'a>, limit: usize) -> Result<Self, LegacyError> {
         let header = view.header();
         let compression = header.compression().map_err(CompressionError::from)?;
         let [_, value] = view.key_and_value()?;
         let magic = header.magic;
+
         let bytes = match compression {
             Compression::None => {
                 return Ok(Self { source: Source::Single(*view), offset_base: 0, log_append_time: None });
@@ -87,6 +89,10 @@ impl<'a> LegacyRecords<'a> {
             codec if magic == 0 => decompress_magic_0(codec, value.ok_or(LegacyError::NoValue)?, limit)?,
             codec => decompress(codec, value.ok_or(LegacyError::NoValue)?, limit)?,
         };
+
+        // In magic 0 the inner offsets are absolute. In magic 1 they are relative, and the set's own offset
+        // is the absolute one of its last message. For example, the inner offsets 0, 1 and 2 of a set at
+        // offset 12 mean 10, 11 and 12.
         let last = check_set(&bytes)?.ok_or(LegacyError::Empty)?;
         let outer = header.last_offset;
         let offset_base = match magic {
@@ -98,6 +104,7 @@ impl<'a> LegacyRecords<'a> {
             }
             _ => outer.0.wrapping_sub(last.last_offset.0),
         };
+
         let log_append_time =
             (header.timestamp_type() == Some(TimestampType::LogAppendTime)).then_some(header.timestamp);
         Ok(Self { source: Source::Set(bytes), offset_base, log_append_time })
@@ -109,11 +116,13 @@ impl<'a> LegacyRecords<'a> {
             Source::Single(view) => view.bytes(),
             Source::Set(bytes) => bytes,
         };
+
         std::iter::from_fn(move || {
             // A truncated message at the end of the set is ignored.
             let view = LegacyView::first_of(rest).ok()?;
             rest = &rest[view.bytes().len()..];
             let [key, value] = view.key_and_value().ok()?;
+
             let header = view.header();
             Some(LegacyRecord {
                 offset: Offset(header.last_offset.0.wrapping_add(self.offset_base)),
@@ -154,10 +163,12 @@ fn check_set(mut rest: &[u8]) -> Result<Option<LegacyHeader>, LegacyError> {
             Err(BatchError::Incomplete { .. }) => break,
             Err(error) => return Err(error.into()),
         };
+
         if view.header().is_compressed() {
             return Err(LegacyError::Nested);
         }
         view.key_and_value()?;
+
         rest = &rest[view.bytes().len()..];
         last = Some(*view.header());
     }

@@ -37,7 +37,7 @@ pub enum ValidationError {
     /// A client's batch does not begin at offset 0.
     #[error("expected base offset 0, found {base_offset}")]
     BaseOffset {
-        /// The base offset.
+        /// The base offset in the batch's header.
         base_offset: Offset,
     },
     /// The batch is larger than the topic allows.

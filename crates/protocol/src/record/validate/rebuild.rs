@@ -42,6 +42,8 @@ pub fn rebuild_with_delay(
     encode(batch, policy, Some(RecordHeader { key: DELAY_MS.as_bytes(), value: Some(digits.as_bytes()) }))
 }
 
+/// Encodes the records of `batch` again. `default_delay` is the header to add to each record without a due
+/// time.
 fn encode(
     batch: &ValidBatch<'_>,
     policy: &ValidationPolicy,
@@ -53,10 +55,14 @@ fn encode(
         TargetCompression::Producer => (source, None),
         TargetCompression::Fixed { compression, level } => (compression, level),
     };
+
     let plain = match source {
         Compression::None => Cow::Borrowed(&*batch.records),
         source => decompress(source, &batch.records, policy.decompressed_size_max).map(Cow::Owned)?,
     };
+
+    // The producer's id, epoch and sequence are kept, so that the log still detects a retry. They come from a
+    // client, and the builder panics for inconsistent options, so they are checked first.
     let options = BatchOptions {
         base_offset: Offset::ZERO,
         leader_epoch: header.leader_epoch,
@@ -71,13 +77,18 @@ fn encode(
         delete_horizon: None,
     };
     options.check()?;
+
     let mut builder = BatchBuilder::with_capacity(options, plain.len());
     let mut headers = Vec::new();
     for record in records(&plain, header.record_count) {
         let record = record?;
+
+        // The header already has the topic's timestamp type. So only `shared_timestamp` shows whether the
+        // batch had one timestamp for all records when it was received.
         let own = Timestamp(header.base_timestamp.0.wrapping_add(record.timestamp_delta));
         let offset = Offset(builder.record_count().into());
         let timestamp = batch.shared_timestamp.unwrap_or(own);
+
         match default_delay {
             Some(delay) if needs_default_delay(record.headers) => {
                 headers.clear();
@@ -88,16 +99,20 @@ fn encode(
             _ => builder.append_copy(offset, timestamp, &record)?,
         }
 
+        // The added headers can make the records much larger than those that were decompressed.
         let limit = policy.decompressed_size_max;
         if default_delay.is_some() && builder.uncompressed_size() > limit {
             return Err(CompressionError::LimitExceeded { limit }.into());
         }
     }
+
+    // The builder returns no bytes for a batch without records.
     if builder.record_count() == 0 {
         let last_offset_delta = header.last_offset_delta;
         let record_count = header.record_count;
         return Err(ValidationError::OffsetRange { last_offset_delta, record_count });
     }
+
     let mut bytes = builder.build();
     let header = BatchHeader::parse(&bytes)?;
     Ok(ValidBatch {

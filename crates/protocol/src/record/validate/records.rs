@@ -34,6 +34,7 @@ pub(super) fn check_records(
     let base_timestamp = header.base_timestamp.0;
     let fast_range = certainly_valid_timestamps(header, policy, now);
     let size_max = encoded_size_max(header, policy);
+
     let mut max_timestamp = Timestamp::NONE;
     let mut offset_delta_of_max_timestamp = header.last_offset_delta;
     let mut offsets_are_sequential = true;
@@ -41,6 +42,8 @@ pub(super) fn check_records(
     scan_records(header, batch.records_bytes(), policy.decompressed_size_max, |index, record| {
         let own_timestamp = Timestamp(base_timestamp.wrapping_add(record.timestamp_delta));
         let timestamp = shared_timestamp.unwrap_or(own_timestamp);
+
+        // Most records pass this cheap test. Only the others are checked against each rule.
         let is_certainly_valid = fast_range.contains(&timestamp.0) && (record.has_key || !policy.compacted);
         if record.size_bytes > size_max {
             rejections.add(index, RecordViolation::TooLarge, timestamp, policy, now);
@@ -49,12 +52,14 @@ pub(super) fn check_records(
         {
             rejections.add(index, violation, timestamp, policy, now);
         }
+
         if timestamp > max_timestamp {
             max_timestamp = timestamp;
             offset_delta_of_max_timestamp = record.offset_delta;
         }
         offsets_are_sequential &= record.offset_delta == index;
     })?;
+
     rejections.into_result()?;
     Ok(RecordsSummary { max_timestamp, offset_delta_of_max_timestamp, offsets_are_sequential })
 }
@@ -117,10 +122,12 @@ fn find_violation(
     if policy.compacted && !record.has_key {
         return Some(RecordViolation::NoKey);
     }
+
     if policy.timestamp_type == TimestampType::CreateTime && timestamp != Timestamp::NONE {
         return timestamp_is_out_of_range(timestamp, policy, now)
             .then_some(RecordViolation::TimestampOutOfRange);
     }
+
     (header.attributes.timestamp_type() == TimestampType::LogAppendTime)
         .then_some(RecordViolation::LogAppendTime)
 }
@@ -147,7 +154,9 @@ impl RecordViolation {
 #[derive(Default)]
 struct Rejections {
     count: usize,
+    /// The first [`REJECTED_RECORDS_MAX`] rejected records.
     first: Vec<RejectedRecord>,
+    /// Whether any record was rejected for its timestamp.
     any_timestamp: bool,
 }
 
@@ -164,6 +173,7 @@ impl Rejections {
         self.count += 1;
         self.any_timestamp |=
             matches!(violation, RecordViolation::TimestampOutOfRange | RecordViolation::LogAppendTime);
+
         if self.first.len() < REJECTED_RECORDS_MAX {
             let message = violation.message(timestamp, policy, now);
             self.first.push(RejectedRecord { batch_index: index, message });

@@ -16,16 +16,19 @@ const PRODUCE_VERSION_ZSTD: i16 = 7;
 pub fn single_batch(bytes: &[u8], produce_version: i16) -> Result<BatchView<'_>, ValidationError> {
     let Some(size) = whole_batch_size(bytes)? else { return Err(ValidationError::NoBatch) };
     let (bytes, rest) = bytes.split_at(size);
+
     let magic = BatchPeek::parse(bytes)?.magic;
     if magic < 2 {
         return Err(ValidationError::NotABatch(BatchError::Legacy { magic }));
     }
+
     let batch = BatchView::first_of(bytes)?;
     if produce_version < PRODUCE_VERSION_ZSTD
         && batch.header().attributes.compression() == Ok(Compression::Zstd)
     {
         return Err(ValidationError::ZstdNotAllowed { produce_version });
     }
+
     if whole_batch_size(rest)?.is_some() {
         return Err(ValidationError::MoreThanOneBatch);
     }
@@ -41,6 +44,7 @@ fn whole_batch_size(bytes: &[u8]) -> Result<Option<usize>, BatchError> {
             return Err(BatchError::LengthTooSmall { length, minimum: RECORD_OVERHEAD_V0 });
         }
     }
+
     if bytes.len() < HEADER_SIZE_UP_TO_MAGIC {
         return Ok(None);
     }

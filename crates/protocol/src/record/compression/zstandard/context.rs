@@ -36,6 +36,7 @@ pub(super) fn compress(level: i32, bytes: &[u8]) -> Vec<u8> {
     let mut compressor = take(&COMPRESSOR).unwrap_or_else(|| Compressor::new(level).expect(ANY));
     compressor.set_compression_level(level).expect(ANY);
     let frame = compressor.compress(bytes).expect(ANY);
+
     if level <= LEVEL_KEPT_MAX {
         keep(&COMPRESSOR, compressor);
     }
