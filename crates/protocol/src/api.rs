@@ -21,7 +21,7 @@ pub enum Listener {
 /// One row of the API table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Api {
-    /// The API key.
+    /// The number that identifies the API in a request header.
     pub key: ApiKey,
     /// Kafka's name for the API.
     pub name: &'static str,

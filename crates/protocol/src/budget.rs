@@ -1,9 +1,13 @@
 //! Usage counters with reservations, for the resource limits that all threads of a broker share, and each
 //! tenant's share of them (docs/design/limits.md#tenants).
 //!
-//! Up to its limit, a budget admits everyone. Above it is a *headroom* of a quarter, which admits a tenant
-//! only while another one uses more, and only up to four times what then remains. So the largest user is the
-//! first to be refused, and no number of large users leaves nothing for a small one.
+//! Up to its limit, a budget admits everyone. Above the limit is a *headroom* of a quarter of it. The
+//! headroom admits a tenant only while another tenant uses more, and only if the tenant would then hold at
+//! most four times the headroom that remains. So the largest user is refused first, and any number of large
+//! users leaves room for a small one.
+//!
+//! For example, with a limit of 1,000, the headroom ends at 1,250. A tenant that holds 1,000 is refused. A
+//! second one can grow to 200, because 50 then remain, and 200 is four times 50.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -66,11 +70,13 @@ pub struct Budget {
     share: Arc<Share>,
 }
 
+/// The usage of all tenants together, and the list of their shares.
 #[derive(Default)]
 struct Total {
     used: AtomicUsize,
     /// An upper bound of the usage of each share, so that most refusals need no search.
     share_bound: AtomicUsize,
+    /// The share of [`Tenant::Unknown`], which is not in `shares`.
     unknown: Arc<Share>,
     shares: Mutex<Shares>,
 }
@@ -82,6 +88,7 @@ struct Shares {
     sweep_at: usize,
 }
 
+/// The usage of one tenant.
 #[derive(Default)]
 struct Share {
     tenant: Tenant,
@@ -109,13 +116,18 @@ impl Budget {
         if *tenant == Tenant::Unknown {
             return Self { share: Arc::clone(&total.unknown), total };
         }
+
+        // Every address can be a tenant, so shares that only the map refers to must not accumulate. The next
+        // sweep waits until the map has doubled, which keeps the average cost of a call constant.
         let Shares { by_tenant, sweep_at } = &mut *self.shares();
         if by_tenant.len() >= *sweep_at {
             by_tenant.retain(|_, share| Arc::strong_count(share) > 1);
             *sweep_at = 2 * by_tenant.len() + 64;
         }
-        let new = || Arc::new(Share { tenant: tenant.clone(), used: AtomicUsize::new(0) });
-        Self { share: Arc::clone(by_tenant.entry(tenant.clone()).or_insert_with(new)), total }
+
+        let new_share = || Arc::new(Share { tenant: tenant.clone(), used: AtomicUsize::new(0) });
+        let share = Arc::clone(by_tenant.entry(tenant.clone()).or_insert_with(new_share));
+        Self { share, total }
     }
 
     /// The tenant to which reservations are charged.
@@ -146,18 +158,29 @@ impl Budget {
     #[must_use]
     pub fn largest(&self) -> Option<Self> {
         let shares = self.shares();
-        let clients = shares.by_tenant.values().filter(|it| it.tenant != Tenant::Cluster);
-        let largest =
-            clients.max_by_key(|it| it.used.load(Relaxed)).filter(|it| it.used.load(Relaxed) > 0)?;
+        let clients = shares.by_tenant.values().filter(|share| share.tenant != Tenant::Cluster);
+        let largest = clients.max_by_key(|share| share.used.load(Relaxed))?;
+        if largest.used.load(Relaxed) == 0 {
+            return None;
+        }
+
         Some(Self { total: Arc::clone(&self.total), share: Arc::clone(largest) })
     }
 
-    /// Returns the tenant that must give up what it can recreate, while usage is above `limit`: the largest
-    /// client, unless it is small beside the unowned state or the cluster's.
+    /// Returns the tenant that must give up state that it can recreate, because usage is above `limit`. That
+    /// is the largest client, unless the budget admits its usage. It may do so if the state without an owner,
+    /// or the cluster's, is larger.
     #[must_use]
     pub fn yielding(&self, limit: usize) -> Option<Tenant> {
-        let largest = (self.used() > limit).then(|| self.largest()).flatten()?;
-        (!largest.admits(0, limit)).then(|| largest.tenant().clone())
+        if self.used() <= limit {
+            return None;
+        }
+
+        let largest = self.largest()?;
+        if largest.admits(0, limit) {
+            return None;
+        }
+        Some(largest.tenant().clone())
     }
 
     /// Reserves `amount`. Returns `None`, and reserves nothing, unless the budget [admits](Self::admits) it.
@@ -176,28 +199,38 @@ impl Budget {
         reservation
     }
 
-    /// Returns `true` if usage may be `total`, of which the tenant has `own`.
+    /// Returns `true` if the budget may have a usage of `total`, of which this tenant has `own`. Both include
+    /// the amount that the tenant requests.
     fn allows(&self, total: usize, own: usize, limit: usize) -> bool {
         if total <= limit || own <= self.tenant().reserve(limit) {
             return true;
         }
-        let end = limit.saturating_add(limit / 4);
-        if own <= end.saturating_sub(total).saturating_mul(4) {
+
+        // The headroom is only for tenants that are small, compared with what remains of it.
+        let headroom_end = limit.saturating_add(limit / 4);
+        let headroom_left = headroom_end.saturating_sub(total);
+        if own <= headroom_left.saturating_mul(4) {
             return self.has_larger_user(own);
         }
-        // Loaded state may exceed any limit, and must not lock out the small users.
-        own <= limit / 64 && self.has_larger_user(own) && {
-            let unknown = self.total.unknown.used.load(Relaxed);
-            let excess = self.largest().map_or(0, |largest| largest.own().saturating_sub(limit));
-            total.saturating_sub(unknown + excess) <= end.saturating_add(limit / 16)
+
+        // State that is loaded from a log may exceed any limit, and must not lock out the small users. So for
+        // a tenant with at most 1/64 of the limit, the total counts without the state that has no owner, and
+        // without the amount by which the largest client exceeds the limit.
+        if own > limit / 64 || !self.has_larger_user(own) {
+            return false;
         }
+        let unowned = self.total.unknown.used.load(Relaxed);
+        let excess = self.largest().map_or(0, |largest| largest.own().saturating_sub(limit));
+        total.saturating_sub(unowned + excess) <= headroom_end.saturating_add(limit / 16)
     }
 
+    /// Returns `true` if another tenant, including [`Tenant::Unknown`], uses more than `own`.
     fn has_larger_user(&self, own: usize) -> bool {
         let bound = self.total.share_bound.load(Relaxed);
         if bound <= own {
             return false;
         }
+
         let shares = self.shares();
         let mut largest = 0;
         for share in shares.by_tenant.values().chain([&self.total.unknown]) {
@@ -206,6 +239,9 @@ impl Budget {
                 return true;
             }
         }
+
+        // The search has seen every share, so the bound can be lowered, and the next refusal needs no search.
+        // If another thread has changed the bound in the meantime, its value stays.
         let _ = self.total.share_bound.compare_exchange(bound, largest, Relaxed, Relaxed);
         false
     }
@@ -251,23 +287,30 @@ impl Reservation {
             self.resize(amount);
             return true;
         }
+
+        // The check and the addition are one atomic step, so two threads cannot both take the same room.
         let budget = &self.budget;
-        let more = amount - self.amount;
+        let growth = amount - self.amount;
         let grow = |used: usize| {
-            used.checked_add(more)
-                .filter(|total| budget.allows(*total, budget.own().saturating_add(more), limit))
+            let total = used.checked_add(growth)?;
+            let own = budget.own().saturating_add(growth);
+            budget.allows(total, own, limit).then_some(total)
         };
-        let fits = budget.total.used.fetch_update(Relaxed, Relaxed, grow).is_ok();
-        if fits {
-            budget.add_to_share(more);
-            self.amount = amount;
+        if budget.total.used.fetch_update(Relaxed, Relaxed, grow).is_err() {
+            return false;
         }
-        fits
+
+        budget.add_to_share(growth);
+        self.amount = amount;
+        true
     }
 
     /// Changes the reserved amount regardless of any limit.
     pub fn resize(&mut self, amount: usize) {
-        let difference = amount.wrapping_sub(std::mem::replace(&mut self.amount, amount));
+        // The difference wraps if the reservation shrinks. Adding it then wraps again, and so subtracts.
+        let difference = amount.wrapping_sub(self.amount);
+        self.amount = amount;
+
         if difference != 0 {
             self.budget.total.used.fetch_add(difference, Relaxed);
             self.budget.add_to_share(difference);

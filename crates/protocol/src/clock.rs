@@ -23,10 +23,10 @@ mod trust;
 pub use peers::{Comparison, PeerClocks};
 pub use trust::{Cause, ClockTrust, Suspension};
 
-/// Maximum difference between two clocks that agree, and maximum step that is no jump, in milliseconds.
+/// Maximum difference between two clocks that agree, in milliseconds. A larger step of one clock is a *jump*.
 pub const TOLERANCE_MS: i64 = 5 * 60_000;
 
-/// A skew that is far below that of every reading.
+/// The absence of a skew. It is far below the skew of every reading, so that no reading is near it.
 const NO_SKEW: i64 = i64::MIN;
 
 /// A reading of the wall clock, with the decision whether it is trusted. Every function that deletes or
@@ -105,6 +105,7 @@ impl SharedClock {
         if lag_ms <= TOLERANCE_MS {
             return now;
         }
+
         Now { wall: Timestamp(now.wall.0.saturating_add(lag_ms)), ..now }
     }
 
@@ -116,11 +117,13 @@ impl SharedClock {
     }
 }
 
+/// Returns the wall-clock time minus the monotonic time, in milliseconds.
 #[inline]
 fn skew_ms(now: Now) -> i64 {
     now.wall.0.saturating_sub((now.mono.0 / 1_000_000).cast_signed())
 }
 
+/// Returns `true` if the values differ by at most [`TOLERANCE_MS`].
 fn is_near(one_ms: i64, other_ms: i64) -> bool {
     one_ms.abs_diff(other_ms) <= TOLERANCE_MS.unsigned_abs()
 }

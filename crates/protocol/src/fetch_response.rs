@@ -61,14 +61,17 @@ impl<'w> FetchResponseEncoder<'w> {
         topic_count: usize,
     ) -> Self {
         assert!(FetchResponse::VERSIONS.contains(&version), "Fetch has no version {version}");
+
         splices.clear();
         writer.set_flexible(FetchResponse::is_flexible(version));
+
         writer.i32(head.throttle_time_ms);
         if version >= 7 {
             writer.i16(head.error_code);
             writer.i32(head.session_id);
         }
         writer.length(Some(topic_count));
+
         Self { writer, splices, version, topics_left: topic_count, partitions_left: 0, partitions_written: 0 }
     }
 
@@ -78,13 +81,17 @@ impl<'w> FetchResponseEncoder<'w> {
         assert_eq!(self.partitions_left, 0, "previous topic is incomplete");
         assert!(self.topics_left > 0, "more topics than declared");
         self.topics_left -= 1;
+
         if self.version <= 12 {
             self.writer.string(name);
         } else {
             self.writer.uuid(topic_id);
         }
+
         self.writer.length(Some(partition_count));
         self.partitions_left = partition_count;
+
+        // A topic's tagged fields follow its last partition. Without partitions, the topic ends here.
         if partition_count == 0 {
             self.writer.no_tagged_fields();
         }
@@ -96,7 +103,9 @@ impl<'w> FetchResponseEncoder<'w> {
     pub fn partition(&mut self, partition: &PartitionData, records_size: usize) {
         assert!(self.partitions_left > 0, "more partitions than declared");
         self.partitions_left -= 1;
+
         self.partition_head(partition);
+
         self.writer.length(Some(records_size));
         if records_size > 0 {
             let at = self.writer.len();
@@ -104,7 +113,10 @@ impl<'w> FetchResponseEncoder<'w> {
             self.splices.push(Splice { at, size: records_size, partition });
         }
         self.partitions_written += 1;
+
         self.partition_tagged_fields(partition);
+
+        // The topic ends after its last partition.
         if self.partitions_left == 0 {
             self.writer.no_tagged_fields();
         }
@@ -132,11 +144,13 @@ impl<'w> FetchResponseEncoder<'w> {
         if !writer.is_flexible() {
             return;
         }
+
         let has_diverging_epoch = partition.diverging_epoch != EpochEndOffset::default();
         let has_current_leader = partition.current_leader != LeaderIdAndEpoch::default();
         let has_snapshot_id = partition.snapshot_id != SnapshotId::default();
         let count = [has_diverging_epoch, has_current_leader, has_snapshot_id].map(u32::from).iter().sum();
         writer.unsigned_varint(count);
+
         if has_diverging_epoch {
             let start = writer.begin_tagged_field(0);
             partition.diverging_epoch.encode(writer, version);
@@ -157,11 +171,9 @@ impl<'w> FetchResponseEncoder<'w> {
     /// Finishes the response. Returns the total size of the spliced records in bytes, which counts toward the
     /// frame length.
     pub fn finish(self, node_endpoints: &[NodeEndpoint]) -> usize {
-        assert_eq!(
-            (self.topics_left, self.partitions_left),
-            (0, 0),
-            "fewer topics or partitions than declared"
-        );
+        assert_eq!(self.topics_left, 0, "fewer topics or partitions than declared");
+        assert_eq!(self.partitions_left, 0, "fewer topics or partitions than declared");
+
         if self.version >= 16 && !node_endpoints.is_empty() {
             self.writer.unsigned_varint(1);
             let start = self.writer.begin_tagged_field(0);
@@ -170,6 +182,7 @@ impl<'w> FetchResponseEncoder<'w> {
         } else {
             self.writer.no_tagged_fields();
         }
+
         self.splices.iter().map(|splice| splice.size).sum()
     }
 }

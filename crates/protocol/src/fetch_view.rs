@@ -42,7 +42,7 @@ pub struct FetchView<'a> {
     pub session_epoch: i32,
     /// The consumer's rack; empty for none.
     pub rack_id: Cow<'a, str>,
-    /// The same as [`Reader::measure`] returns for the request.
+    /// The size of the request. It equals the result of [`Reader::measure`], without another pass.
     pub footprint: Footprint,
     topics: FetchTopics<'a>,
     forgotten_topics: ForgottenTopics<'a>,
@@ -57,9 +57,12 @@ impl<'a> FetchView<'a> {
         if !FetchRequest::VERSIONS.contains(&version) {
             return Err(DecodeError::UnsupportedVersion { message: FetchRequest::NAME, version });
         }
+
         let mut reader = Reader::new(frame);
         reader.raw(body_start)?;
         reader.set_flexible(FetchRequest::is_flexible(version));
+
+        // The fields are read in the order in which they are written here, which is that of the wire.
         let replica_id = if version < REPLICA_STATE_VERSION { reader.i32()? } else { -1 };
         let mut view = Self {
             cluster_id: None,
@@ -76,18 +79,27 @@ impl<'a> FetchView<'a> {
             topics: FetchTopics { left: reader.array_length(1)?, reader: reader.clone(), version },
             forgotten_topics: ForgottenTopics { left: 0, reader, version },
         };
+
+        // The arrays do not declare their size in bytes, so only a pass over the elements finds the next
+        // field. That pass also validates and measures them.
         let footprint = &mut view.footprint;
-        let mut reader = view.topics.end(|it| footprint.add_text(it.topic.len(), it.partitions.len()))?;
+        let mut reader =
+            view.topics.end(|entry| footprint.add_text(entry.topic.len(), entry.partitions.len()))?;
         if version >= SESSION_VERSION {
             let left = reader.array_length(1)?;
             view.forgotten_topics = ForgottenTopics { left, reader, version };
-            reader =
-                view.forgotten_topics.end(|it| footprint.add_text(it.topic.len(), it.partitions().len()))?;
+            reader = view
+                .forgotten_topics
+                .end(|entry| footprint.add_text(entry.topic.len(), entry.partitions().len()))?;
         }
+
         if version >= RACK_VERSION {
             view.rack_id = reader.str()?;
         }
         view.read_tagged_fields(&mut reader, version)?;
+
+        // The rack and the cluster id belong to the request itself, so all elements count as nested in their
+        // struct.
         view.footprint.elements = reader.element_count();
         let text_bytes = view.rack_id.len() + view.cluster_id.as_deref().map_or(0, str::len);
         view.footprint.add_text(text_bytes, reader.element_count());
@@ -126,9 +138,10 @@ impl<'a> FetchView<'a> {
 
 /// Reads the topic name or the topic id, depending on `version`.
 fn read_topic<'a>(reader: &mut Reader<'a>, version: i16) -> Result<(Cow<'a, str>, Uuid), DecodeError> {
-    match version >= TOPIC_ID_VERSION {
-        true => Ok((Cow::Borrowed(""), reader.uuid()?)),
-        false => Ok((reader.str()?, Uuid::ZERO)),
+    if version >= TOPIC_ID_VERSION {
+        Ok((Cow::Borrowed(""), reader.uuid()?))
+    } else {
+        Ok((reader.str()?, Uuid::ZERO))
     }
 }
 
@@ -181,6 +194,8 @@ impl<'a> FetchTopics<'a> {
         let (topic, topic_id) = read_topic(&mut self.reader, self.version)?;
         let left = self.reader.array_length(1)?;
         let partitions = FetchPartitions { reader: self.reader.clone(), left, version: self.version };
+
+        // The next topic starts after these partitions.
         self.reader = partitions.end(drop)?;
         self.reader.skip_tagged_fields()?;
         Ok(FetchTopicView { topic, topic_id, partitions })

@@ -50,7 +50,7 @@ pub fn request_size(prefix: [u8; FRAME_LENGTH_SIZE], size_max: usize) -> Result<
 /// Zero-copy view of a request header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHead<'a> {
-    /// The API key.
+    /// The API, which determines the type of the body.
     pub api_key: ApiKey,
     /// Version of the body. Always a supported version, except for ApiVersions: see
     /// [`RequestHead::is_version_known`].
@@ -103,13 +103,18 @@ pub fn decode_request_head(frame: &[u8]) -> Result<RequestHead<'_>, RequestHeadE
     let key = reader.i16()?;
     let api_version = reader.i16()?;
     let correlation_id = reader.i32()?;
+
+    // A client sends ApiVersions before it knows the broker's versions, so any version of it gets a response.
     let api_key = ApiKey::try_from(key).map_err(|unknown| RequestHeadError::UnknownApi(unknown.0))?;
     if !api_key.has_version(api_version) && api_key != ApiKey::ApiVersions {
         return Err(RequestHeadError::UnsupportedVersion { api_key, version: api_version });
     }
+
+    // The client id has the classic encoding in every version of the header.
     let client_id = reader.classic_nullable_str()?;
     reader.set_flexible(RequestHeader::is_flexible(api_key.request_header_version(api_version)));
     reader.skip_tagged_fields()?;
+
     Ok(RequestHead { api_key, api_version, correlation_id, client_id, body_start: reader.position() })
 }
 
@@ -121,8 +126,14 @@ pub fn peek_request(frame: &[u8]) -> Option<(ApiKey, i16, &[u8])> {
     let api_key = ApiKey::try_from(reader.i16().ok()?).ok()?;
     let version = reader.i16().ok()?;
     let _correlation_id = reader.i32().ok()?;
+    if !api_key.has_version(version) {
+        return None;
+    }
+
+    // A null client id has a negative size, and no bytes.
     let client_id_size = reader.i16().ok()?;
-    reader.raw(usize::try_from(client_id_size).unwrap_or(0)).ok().filter(|_| api_key.has_version(version))?;
+    reader.raw(usize::try_from(client_id_size).unwrap_or(0)).ok()?;
+
     reader.set_flexible(RequestHeader::is_flexible(api_key.request_header_version(version)));
     reader.skip_tagged_fields().ok()?;
     Some((api_key, version, reader.rest()))

@@ -13,19 +13,23 @@ pub fn fingerprint(key: &[u8]) -> u64 {
 pub fn murmur2(data: &[u8]) -> i32 {
     const SEED: u32 = 0x9747_b28c;
     const M: u32 = 0x5bd1_e995;
+
     // Java hashes the length as an int. A longer key would not fit in a record.
     let mut hash = SEED ^ data.len() as u32;
+
     let (words, tail) = data.as_chunks::<4>();
     for &word in words {
         let mut k = u32::from_le_bytes(word).wrapping_mul(M);
         k ^= k >> 24;
         hash = hash.wrapping_mul(M) ^ k.wrapping_mul(M);
     }
+
     if !tail.is_empty() {
         let mut last = [0u8; 4];
         last[..tail.len()].copy_from_slice(tail);
         hash = (hash ^ u32::from_le_bytes(last)).wrapping_mul(M);
     }
+
     hash ^= hash >> 13;
     hash = hash.wrapping_mul(M);
     (hash ^ (hash >> 15)) as i32

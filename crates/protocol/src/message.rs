@@ -103,11 +103,13 @@ pub fn decode_frame(reader: &mut Reader<'_>) -> Result<(i16, i16), DecodeError> 
             version: i16::try_from(frame_version).unwrap_or(i16::MAX),
         });
     }
+
     let number = reader.unsigned_varint()?;
     let record_type = i16::try_from(number).map_err(|_| DecodeError::UnknownType {
         position,
         number: i32::try_from(number).unwrap_or(i32::MAX),
     })?;
+
     let version = i16::try_from(reader.unsigned_varint()?).unwrap_or(i16::MAX);
     Ok((record_type, version))
 }

@@ -11,11 +11,11 @@ use crate::types::{CleanupPolicy, LeaderEpoch, Offset, PartitionId};
 /// A request of a mirror's fetcher to the leader of a partition.
 #[derive(Debug)]
 pub struct MirrorRequest {
-    /// The partition.
+    /// The partition of the mirror topic, in this cluster.
     pub partition: PartitionId,
     /// The epoch in which this broker must lead it.
     pub leader_epoch: LeaderEpoch,
-    /// The operation.
+    /// The operation on the partition's log.
     pub action: MirrorAction,
 }
 
@@ -30,8 +30,8 @@ pub enum MirrorAction {
         expected_end: Offset,
         /// Validated batches that have this leader's epoch.
         batches: Vec<u8>,
-        /// Set if the source has deleted the records before them. The open transactions are then aborted in
-        /// that gap, because their markers may have been there.
+        /// `true` if the source has deleted records between `expected_end` and these batches. The open
+        /// transactions are then aborted in that gap, because their markers may have been there.
         skips_gap: bool,
     },
     /// Raises the log start offset, at most to the high watermark.

@@ -8,16 +8,28 @@ pub fn hide_passwords(text: &str) -> Cow<'_, str> {
     if !text.contains('@') {
         return text.into();
     }
+
+    // Each part but the first follows a scheme, and so starts with the rest of a URL.
     let parts = text.split("://").enumerate().map(|(index, part)| {
-        let url = part.split(char::is_whitespace).next().unwrap_or(part);
-        // A password may contain an unescaped `/` or `@`.
-        let is_login = |login: &str| login.find('/').is_none_or(|slash| login[..slash].contains(':'));
-        match url.rmatch_indices('@').find(|(end, _)| index > 0 && is_login(&url[..*end])) {
-            Some((end, _)) => format!("[hidden]{}", &part[end..]),
-            None => part.to_owned(),
+        if index > 0
+            && let Some(end) = login_end(part)
+        {
+            format!("[hidden]{}", &part[end..])
+        } else {
+            part.to_owned()
         }
     });
     parts.collect::<Vec<_>>().join("://").into()
+}
+
+/// Returns the position of the `@` that ends the user and the password, in the text after a URL's `://`.
+fn login_end(text: &str) -> Option<usize> {
+    let url = text.split(char::is_whitespace).next().unwrap_or(text);
+
+    // A password may contain an unescaped `@`, so the search starts at the end. It may also contain a `/`,
+    // which then follows a colon: `user:a/b@host` has a login, but `host/a@b` has none.
+    let is_login = |login: &str| login.find('/').is_none_or(|slash| login[..slash].contains(':'));
+    url.rmatch_indices('@').map(|(end, _)| end).find(|end| is_login(&url[..*end]))
 }
 
 #[cfg(test)]

@@ -30,13 +30,17 @@ impl<'w> ProduceResponseEncoder<'w> {
         assert_eq!(self.partitions_left, 0, "previous topic is incomplete");
         assert!(self.topics_left > 0, "more topics than declared");
         self.topics_left -= 1;
+
         if self.version <= 12 {
             self.writer.string(name);
         } else {
             self.writer.uuid(topic_id);
         }
+
         self.writer.length(Some(partition_count));
         self.partitions_left = partition_count;
+
+        // A topic's tagged fields follow its last partition. Without partitions, the topic ends here.
         if partition_count == 0 {
             self.writer.no_tagged_fields();
         }
@@ -47,7 +51,10 @@ impl<'w> ProduceResponseEncoder<'w> {
     pub fn partition(&mut self, outcome: &PartitionProduceResponse) {
         assert!(self.partitions_left > 0, "more partitions than declared");
         self.partitions_left -= 1;
+
         outcome.encode(self.writer, self.version);
+
+        // The topic ends after its last partition.
         if self.partitions_left == 0 {
             self.writer.no_tagged_fields();
         }
@@ -55,11 +62,9 @@ impl<'w> ProduceResponseEncoder<'w> {
 
     /// Finishes the response.
     pub fn finish(self, throttle_time_ms: i32, node_endpoints: &[NodeEndpoint]) {
-        assert_eq!(
-            (self.topics_left, self.partitions_left),
-            (0, 0),
-            "fewer topics or partitions than declared"
-        );
+        assert_eq!(self.topics_left, 0, "fewer topics or partitions than declared");
+        assert_eq!(self.partitions_left, 0, "fewer topics or partitions than declared");
+
         self.writer.i32(throttle_time_ms);
         if self.version >= 10 && !node_endpoints.is_empty() {
             self.writer.unsigned_varint(1);

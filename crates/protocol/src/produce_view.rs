@@ -22,7 +22,7 @@ pub struct ProduceView<'a> {
     pub acks: i16,
     /// Maximum time that the leader waits for the in-sync replicas, in milliseconds.
     pub timeout_ms: i32,
-    /// The same as [`Reader::measure`] returns for the request.
+    /// The size of the request. It equals the result of [`Reader::measure`], without another pass.
     pub footprint: Footprint,
     topics: ProduceTopics<'a>,
 }
@@ -36,15 +36,19 @@ impl<'a> ProduceView<'a> {
         if !ProduceRequest::VERSIONS.contains(&version) {
             return Err(DecodeError::UnsupportedVersion { message: ProduceRequest::NAME, version });
         }
+
         let mut reader = Reader::new(frame);
         reader.raw(body_start)?;
         reader.set_flexible(ProduceRequest::is_flexible(version));
+
         let transactional_id = reader.nullable_str()?;
         let acks = reader.i16()?;
         let timeout_ms = reader.i32()?;
         let count = reader.array_length(1)?;
         let topics =
             ProduceTopics { reader: reader.clone(), left: count, has_topic_ids: version >= TOPIC_ID_VERSION };
+
+        // One pass over all topics validates and measures them.
         let mut walk = topics.clone();
         let mut footprint = Footprint::default();
         while walk.left > 0 {
@@ -52,6 +56,8 @@ impl<'a> ProduceView<'a> {
             footprint.add_text(topic.name.len(), topic.partitions.left);
         }
         walk.reader.skip_tagged_fields()?;
+
+        // The transactional id belongs to the request itself, so all elements count as nested in its struct.
         footprint.elements = walk.reader.element_count();
         footprint.add_text(transactional_id.as_deref().map_or(0, str::len), footprint.elements);
         Ok(Self { transactional_id, acks, timeout_ms, footprint, topics })
@@ -63,7 +69,11 @@ impl<'a> ProduceView<'a> {
     pub fn acks_without_transaction(body: &[u8], version: i16) -> Option<i16> {
         let mut reader = Reader::new(body);
         reader.set_flexible(ProduceRequest::is_flexible(version));
-        reader.nullable_str().ok()?.is_none().then(|| reader.i16().ok())?
+
+        if reader.nullable_str().ok()?.is_some() {
+            return None;
+        }
+        reader.i16().ok()
     }
 
     /// Returns the topics in request order.
@@ -84,18 +94,23 @@ pub struct ProduceTopics<'a> {
 impl<'a> ProduceTopics<'a> {
     fn read(&mut self) -> Result<ProduceTopic<'a>, DecodeError> {
         self.left -= 1;
-        let (name, topic_id) = match self.has_topic_ids {
-            true => (Cow::Borrowed(""), self.reader.uuid()?),
-            false => (self.reader.str()?, Uuid::ZERO),
+        let (name, topic_id) = if self.has_topic_ids {
+            (Cow::Borrowed(""), self.reader.uuid()?)
+        } else {
+            (self.reader.str()?, Uuid::ZERO)
         };
         let count = self.reader.array_length(1)?;
         let partitions = ProducePartitions { reader: self.reader.clone(), left: count };
+
+        // The array does not declare its size in bytes, so only a pass over the partitions finds the next
+        // topic.
         let mut walk = partitions.clone();
         while walk.left > 0 {
             walk.read()?;
         }
         self.reader = walk.reader;
         self.reader.skip_tagged_fields()?;
+
         Ok(ProduceTopic { name, topic_id, partitions })
     }
 }

@@ -31,14 +31,18 @@ pub fn properties_text(bytes: Vec<u8>) -> String {
 /// Errors: a `\u` escape without four hexadecimal digits.
 pub fn parse_properties(text: &str) -> Result<Vec<(String, String)>, PropertiesError> {
     let mut entries = Vec::new();
+
     // A carriage return alone also ends a line in Java.
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut lines = text.lines().enumerate();
+
     while let Some((index, first)) = lines.next() {
         let mut logical = first.trim_start_matches(is_blank).to_string();
         if logical.is_empty() || logical.starts_with(['#', '!']) {
             continue;
         }
+
+        // The backslash is dropped, and so are the blanks at the start of the next line.
         while ends_in_continuation(&logical) {
             logical.pop();
             match lines.next() {
@@ -46,6 +50,7 @@ pub fn parse_properties(text: &str) -> Result<Vec<(String, String)>, PropertiesE
                 None => break,
             }
         }
+
         let error = |reason| PropertiesError { line: index + 1, reason };
         let mut chars = logical.chars().peekable();
         let key = unescape(&mut chars, true).map_err(error)?;
@@ -53,6 +58,7 @@ pub fn parse_properties(text: &str) -> Result<Vec<(String, String)>, PropertiesE
         let value = unescape(&mut chars, false).map_err(error)?;
         entries.push((key, value));
     }
+
     Ok(entries)
 }
 
@@ -77,11 +83,13 @@ fn unescape(chars: &mut Peekable<Chars<'_>>, until_separator: bool) -> Result<St
     let mut text = String::new();
     // `\u` escapes are UTF-16 code units, so a surrogate pair forms one character.
     let mut high_surrogate = None;
+
     while let Some(c) = chars.next_if(|c| !(until_separator && (is_blank(*c) || matches!(c, '=' | ':')))) {
         if c != '\\' {
             text.push(c);
             continue;
         }
+
         match chars.next() {
             Some('t') => text.push('\t'),
             Some('n') => text.push('\n'),
@@ -101,6 +109,7 @@ fn unescape(chars: &mut Peekable<Chars<'_>>, until_separator: bool) -> Result<St
             None => {}
         }
     }
+
     Ok(text)
 }
 

@@ -1,5 +1,5 @@
-//! The role of a replica: the facts in a partition's registration on which its standing depends, and
-//! its right to delete records.
+//! The role of a replica: the part of a partition's registration that decides the replica's standing and its
+//! right to delete records (docs/design/replicas.md).
 
 /// The controller's view of one replica. The default is that of a replica that has just been added.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

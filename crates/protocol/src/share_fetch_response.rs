@@ -17,47 +17,47 @@ pub fn encode(
     response: &ShareFetchResponse,
     records_sizes: &[usize],
 ) -> Vec<Splice> {
-    let mut splices = Vec::new();
     message::begin_encode::<ShareFetchResponse>(writer, version);
     writer.i32(response.throttle_time_ms);
     writer.i16(response.error_code);
     writer.nullable_string(response.error_message.as_deref());
     writer.i32(response.acquisition_lock_timeout_ms);
-    writer.length(Some(response.responses.len()));
+
+    let mut splices = Vec::new();
     let mut sizes = records_sizes.iter().copied().enumerate();
+    writer.length(Some(response.responses.len()));
     for ShareFetchableTopicResponse { topic_id, partitions } in &response.responses {
         writer.uuid(*topic_id);
         writer.length(Some(partitions.len()));
         for partition in partitions {
+            write_partition_head(writer, version, partition);
+
+            // The records are left out. The host inserts them after their length.
             let (index, size) = sizes.next().unwrap_or_default();
-            write_partition(writer, version, partition, (index, size), &mut splices);
+            writer.length(Some(size));
+            if size > 0 {
+                splices.push(Splice { at: writer.len(), size, partition: index });
+            }
+
+            writer.array(version, &partition.acquired_records, AcquiredRecords::encode);
+            writer.no_tagged_fields();
         }
         writer.no_tagged_fields();
     }
+
     writer.array(version, &response.node_endpoints, NodeEndpoint::encode);
     writer.no_tagged_fields();
     splices
 }
 
-fn write_partition(
-    writer: &mut Writer,
-    version: i16,
-    data: &PartitionData,
-    (partition, size): (usize, usize),
-    splices: &mut Vec<Splice>,
-) {
+/// Writes the fields of a partition that precede its records.
+fn write_partition_head(writer: &mut Writer, version: i16, data: &PartitionData) {
     writer.i32(data.partition_index);
     writer.i16(data.error_code);
     writer.nullable_string(data.error_message.as_deref());
     writer.i16(data.acknowledge_error_code);
     writer.nullable_string(data.acknowledge_error_message.as_deref());
     data.current_leader.encode(writer, version);
-    writer.length(Some(size));
-    if size > 0 {
-        splices.push(Splice { at: writer.len(), size, partition });
-    }
-    writer.array(version, &data.acquired_records, AcquiredRecords::encode);
-    writer.no_tagged_fields();
 }
 
 #[cfg(test)]

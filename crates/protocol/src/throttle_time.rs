@@ -31,13 +31,19 @@ pub fn write(frame: &mut [u8], api: ApiKey, version: i16, throttle_time_ms: i32)
     }
 }
 
+/// Returns the byte position of the field in `frame`, or `None` if this version has no such field or the
+/// frame is malformed.
 fn position(frame: &[u8], api: ApiKey, version: i16) -> Option<usize> {
     if version < first_version(api)? {
         return None;
     }
+
     let mut reader = Reader::new(frame).trusted();
     decode_response_head(&mut reader, api, version).ok()?;
     reader.set_flexible(api.is_flexible(version));
+
+    // In most responses the field is the first one of the body. In the others, the fields before it are
+    // skipped.
     match api {
         ApiKey::Produce => drop(reader.array(version, TopicProduceResponse::decode).ok()?),
         ApiKey::ApiVersions => {
@@ -48,7 +54,8 @@ fn position(frame: &[u8], api: ApiKey, version: i16) -> Option<usize> {
             reader.array(version, ApiVersion::decode).ok()?;
         }
         ApiKey::OffsetDelete => _ = reader.i16().ok()?,
-        // The field is the last one, and these responses have no tagged fields.
+        // The field is the last one. In a flexible version, one byte follows it: the count of tagged fields,
+        // of which these responses have none.
         ApiKey::CreateDelegationToken
         | ApiKey::RenewDelegationToken
         | ApiKey::ExpireDelegationToken
@@ -57,6 +64,7 @@ fn position(frame: &[u8], api: ApiKey, version: i16) -> Option<usize> {
         }
         _ => {}
     }
+
     Some(reader.position())
 }
 

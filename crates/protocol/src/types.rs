@@ -135,6 +135,7 @@ impl Uuid {
     /// with new bits. Source: Kafka `Uuid.randomUuid`.
     #[must_use]
     pub fn from_random_bits(bits: u128) -> Option<Self> {
+        // RFC 4122 fixes four bits to the version, 4, and two bits to the variant, 2.
         let id = Self::from_u128((bits & !(0xf << 76) & !(0x3 << 62)) | (0x4 << 76) | (0x2 << 62));
         let usable = id.as_u128() >= 100 && !id.to_string().starts_with('-');
         usable.then_some(id)

@@ -7,7 +7,8 @@ use super::{TOLERANCE_MS, is_near, skew_ms};
 use crate::time::{Monotonic, Now, Timestamp};
 use crate::types::BrokerId;
 
-/// Time without a reading after which a node does not count.
+/// Time without a reading after which a node does not count. A new controller also waits this long for the
+/// first readings.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// The position of one node's clock among the others. A value is its lead over them, in milliseconds.
@@ -55,16 +56,21 @@ impl Comparison {
         }
     }
 
-    /// Decides from a clock's lead over each other one, and the number of nodes that may still report.
+    /// Compares one clock with the others. `leads_ms` has its lead over each of them, which is positive if
+    /// the other clock shows an earlier time. `pending_count` is the number of nodes that may still report.
     fn of(mut leads_ms: Vec<i64>, pending_count: usize) -> Self {
         leads_ms.sort_unstable();
         let later_count = leads_ms.iter().filter(|lead_ms| **lead_ms < -TOLERANCE_MS).count();
         let earlier_count = leads_ms.iter().filter(|lead_ms| **lead_ms > TOLERANCE_MS).count();
         let agreeing_count = leads_ms.len() - later_count - earlier_count;
+
+        // A node that may still report counts against every majority, so that the first readings do not
+        // decide alone.
         let other_count = leads_ms.len() + pending_count;
         let node_count = other_count + 1;
 
-        // A lead is the median. Of two medians it is the smaller difference, which one node cannot inflate.
+        // The reported lead is the median. Of two medians it is the one closer to zero, which a single node
+        // cannot inflate. A dispute reports the smallest lead that exceeds the tolerance.
         if agreeing_count > 0 && 2 * (agreeing_count + 1) > node_count {
             Self::Confirmed
         } else if earlier_count >= 2 && 2 * earlier_count > other_count {
@@ -129,6 +135,7 @@ impl PeerClocks {
         let others = self.readings.iter().filter(|(other, _)| **other != id);
         let leads_ms = others.filter_map(|(_, other)| Some(skew_ms.saturating_sub(other.skew_ms?)));
 
+        // A new controller waits for the brokers that have not reported yet. Later, they do not count.
         let is_new = now.since(self.started_at.mono) < SILENCE_MAX;
         let silent = registered.iter().filter(|broker| !self.readings.contains_key(broker));
         let pending_count = if is_new { silent.count() } else { 0 };

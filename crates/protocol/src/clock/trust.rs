@@ -51,6 +51,8 @@ impl Suspension {
 enum Support {
     /// The node has peers, and has not compared its clock with theirs.
     Pending,
+    /// The node does not await a comparison, but no majority or operator has agreed with its clock, or other
+    /// clocks have contradicted it since.
     Unconfirmed,
     /// A majority or an operator has agreed with the clock, and no majority has disagreed since.
     Confirmed,
@@ -137,9 +139,11 @@ impl ClockTrust {
 
     /// Handles a reading of the node's clocks.
     pub fn observe(&mut self, now: Now) {
+        // The skew is measured again only after a jump or a whole window, so that small steps add up.
         let step_ms = skew_ms(now).saturating_sub(self.expected_skew_ms);
         if !is_near(step_ms, 0) {
-            // A jump that cancels the earlier error is its correction.
+            // The step adds to the known error. So a jump that cancels it is a correction, such as a clock
+            // that was an hour ahead and is set back by an hour.
             let lead_ms = self.suspension.map_or(0, |earlier| earlier.lead_ms).saturating_add(step_ms);
             let jump = Suspension { cause: Cause::Jump, lead_ms, since: now.wall };
             self.suspension = if is_near(lead_ms, 0) { None } else { Some(jump) };
@@ -161,6 +165,7 @@ impl ClockTrust {
     /// jumped since that reading.
     pub fn on_compared(&mut self, comparison: Comparison, now: Now) {
         self.observe(now);
+
         let Some(reported) = self.reported.take() else { return };
         if now.mono.since(reported.mono) > ROUND_TRIP_MAX || !is_near(skew_ms(reported), skew_ms(now)) {
             return;
@@ -180,10 +185,12 @@ impl ClockTrust {
         self.publish();
     }
 
-    /// Handles an operator's statement that the time is `accepted`. It ends the suspension of a clock that
-    /// shows that time, unless a majority disagrees. So an old statement does not cover a later jump.
+    /// Handles an operator's statement that the time is `accepted`. It ends the suspension, unless a majority
+    /// disagrees with the clock. The clock must show that time, so that an old statement does not cover a
+    /// later jump.
     pub fn on_accepted(&mut self, accepted: Timestamp, now: Now) {
         self.observe(now);
+
         let may_end = self.suspension.is_some_and(|suspension| suspension.cause != Cause::Majority);
         if may_end && is_near(accepted.0, now.wall.0) {
             self.confirm(now);
@@ -200,6 +207,7 @@ impl ClockTrust {
     fn suspend(&mut self, cause: Cause, lead_ms: i64, now: Now) {
         self.support = Support::Unconfirmed;
 
+        // The node stores each renewal, so the same evidence renews a suspension only once in an interval.
         let is_current = self.suspension.is_some_and(|current| {
             let age_ms = now.wall.0.saturating_sub(current.since.0);
             current.cause == cause && is_near(current.lead_ms, lead_ms) && age_ms < RENEWAL_INTERVAL_MS
@@ -215,6 +223,7 @@ impl ClockTrust {
         self.measured_at = reading.mono;
     }
 
+    /// Passes the current decision to the threads that read [`Self::shared`].
     fn publish(&self) {
         let is_contested = self.suspension.is_some_and(|suspension| suspension.cause != Cause::Jump);
         assert!(!is_contested || self.support != Support::Confirmed, "a contested clock is not confirmed");

@@ -28,24 +28,32 @@ impl Random {
     fn mutate(&mut self, bytes: &mut Vec<u8>) {
         let at = self.below(bytes.len() + 1);
         match self.below(9) {
+            // A flipped bit, a changed byte, or a truncation.
             0 | 1 => flip(bytes, at, 1 << self.below(8)),
             2 => flip(bytes, at, self.bits() as u8),
             3 => bytes.truncate(at),
+
+            // A forged length or count, over the bytes that were there.
             4 | 5 => {
                 let forged = *self.choose(&FORGED);
                 let end = bytes.len().min(at + forged.len());
                 bytes.splice(at..end, forged.iter().copied());
             }
+
+            // A copy of up to 64 bytes, inserted elsewhere.
             6 => {
                 let end = at + self.below(bytes.len() - at + 1).min(64);
                 let copy = bytes[at..end].to_vec();
                 let to = self.below(bytes.len() + 1);
                 bytes.splice(to..to, copy);
             }
+
+            // The removal of up to 64 bytes.
             7 => {
                 let end = at + self.below(bytes.len() - at + 1).min(64);
                 bytes.drain(at..end);
             }
+
             // A long run of one byte, which decodes as many empty elements.
             _ => {
                 let fill = *self.choose(&[0x00, 0x01, 0x02, 0xff]);

@@ -30,6 +30,7 @@ pub fn fuzz_batches(data: &[u8]) {
         stamp(batch.bytes().to_vec());
     }
     assert!(walk.position() <= data.len());
+
     if let Ok(view) = LegacyView::first_of(data) {
         let _ = view.verify_crc();
         if let Ok(records) = view.records(LIMIT) {
@@ -38,15 +39,19 @@ pub fn fuzz_batches(data: &[u8]) {
     }
 }
 
+/// Checks that the streaming scan and the iterator over records agree, and runs the decoders of control
+/// records.
 fn read_records(batch: &BatchView<'_>) {
     let header = batch.header();
     let Ok(plain) = batch.uncompressed_records(LIMIT) else { return };
     let read: Result<Vec<_>, _> = records(&plain, header.record_count).collect();
+
     let mut shapes = Vec::new();
     let scanned = scan_records(header, batch.records_bytes(), LIMIT, |_, shape| shapes.push(shape));
     assert_eq!(scanned.is_ok(), read.is_ok(), "{scanned:?} {read:?}");
     let Ok(read) = read else { return };
     assert!(shapes.into_iter().eq(read.iter().map(|&record| record.into())));
+
     for record in read {
         assert_eq!(record.headers.count(), record.headers.len());
         let _ = OwnedRecord::of(&record, header);
@@ -55,15 +60,18 @@ fn read_records(batch: &BatchView<'_>) {
     }
 }
 
+/// Checks that the fields which a leader sets in place are read back, and that the size is unchanged.
 fn stamp(mut bytes: Vec<u8>) {
-    let records = bytes.len();
+    let size = bytes.len();
     let mut batch = BatchMut::first_of(&mut bytes).expect("the batch was parsed before");
+
     batch.set_base_offset(Offset(5));
     batch.set_leader_epoch(LeaderEpoch(6));
     batch.set_max_timestamp(TimestampType::LogAppendTime, Timestamp(7));
+
     let header = *batch.view().header();
     assert_eq!((header.base_offset, header.leader_epoch), (Offset(5), LeaderEpoch(6)));
-    assert_eq!((header.log_append_time(), header.size_bytes), (Some(Timestamp(7)), records));
+    assert_eq!((header.log_append_time(), header.size_bytes), (Some(Timestamp(7)), size));
 }
 
 /// Decompresses `data` and checks that the output round-trips. The first byte selects the codec and the
@@ -72,9 +80,11 @@ pub fn fuzz_decompress(data: &[u8]) {
     let Some((&choice, bytes)) = data.split_first() else { return };
     let codec = Compression::ALL[usize::from(choice) % Compression::ALL.len()];
     let limit = if choice & 0x80 == 0 { LIMIT } else { bytes.len() };
+
     let _ = decompress_magic_0(codec, bytes, limit);
     let Ok(plain) = decompress(codec, bytes, limit) else { return };
     assert!(plain.len() <= limit);
+
     let again = compress(codec, None, &plain);
     assert_eq!(decompress(codec, &again, plain.len()).as_ref(), Ok(&plain));
 }
@@ -90,6 +100,7 @@ pub fn fuzz_validate(data: &[u8]) {
         let crc = crate::record::checksum::crc32c(covered);
         bytes[CRC_OFFSET..ATTRIBUTES_OFFSET].copy_from_slice(&crc.to_be_bytes());
     }
+
     let flag = |bit: u32| choice >> bit & 1 == 1;
     let policy = ValidationPolicy {
         origin: if flag(0) { BatchOrigin::Coordinator } else { BatchOrigin::Client },
@@ -106,9 +117,11 @@ pub fn fuzz_validate(data: &[u8]) {
         decompressed_size_max: LIMIT,
         record_size_max: i32::MAX,
     };
+
     let Ok(batch) = single_batch(&bytes, i16::from(*codec)) else { return };
     let Ok(valid) = validate(batch, &policy, Timestamp(1_700_000_000_000)) else { return };
     check_sealed(&valid.header, &valid.records);
+
     if valid.needs_rebuild
         && let Ok(rebuilt) = rebuild(&valid, &policy)
     {
@@ -119,6 +132,7 @@ pub fn fuzz_validate(data: &[u8]) {
     }
 }
 
+/// Checks that the size and the CRC in `header` match `records`.
 fn check_sealed(header: &BatchHeader, records: &[u8]) {
     let mut sealed = *header;
     sealed.seal(records);

@@ -86,8 +86,10 @@ fn request_frame_seed(random: &mut Random) -> Vec<u8> {
     let api_key = *random.choose(ApiKey::ALL);
     let versions = api_key.min_version()..=api_key.max_version();
     let version = pick(random, versions);
+
     let request = format!("{}Request", api_key.name());
     let body = Entry::find(&request).map(|entry| (entry.random)(random, version)).unwrap_or_default();
+
     let mut writer = Writer::new();
     let client_id = random.bool().then(|| random.string());
     let start = frame::begin_request(&mut writer, api_key, version, random.i32(), client_id.as_deref());
@@ -140,6 +142,7 @@ fn metadata_record(input: &[u8]) -> bool {
         record.encode(&mut writer, version);
         Ok::<_, DecodeError>(writer.into_vec())
     };
+
     let Ok(once) = recode(input) else { return false };
     assert_eq!(recode(&once).as_ref(), Ok(&once));
     true
@@ -149,6 +152,7 @@ fn metadata_seed(random: &mut Random) -> Vec<u8> {
     let records: Vec<_> = CATALOG.iter().filter_map(|entry| Some((entry, entry.metadata_type?))).collect();
     let (entry, record_type) = *random.choose(&records);
     let version = pick(random, entry.versions.clone());
+
     let mut writer = Writer::new();
     encode_frame(&mut writer, record_type, version);
     writer.raw(&(entry.random)(random, version));
@@ -164,6 +168,7 @@ fn versioned<M: Message>(input: &[u8]) -> Option<i16> {
 fn produce_view(input: &[u8]) -> bool {
     let Some(version) = versioned::<ProduceRequest>(input) else { return false };
     let Ok(view) = ProduceView::new(input, 1, version) else { return false };
+
     let count = view.topics().flat_map(|topic| topic.partitions()).count();
     let declared: usize = view.topics().map(|topic| topic.partitions().len()).sum();
     assert_eq!(count, declared);
@@ -177,9 +182,11 @@ fn produce_view_seed(random: &mut Random) -> Vec<u8> {
 fn fetch_view(input: &[u8]) -> bool {
     let Some(version) = versioned::<FetchRequest>(input) else { return false };
     let Ok(view) = FetchView::new(input, 1, version) else { return false };
+
     let count = view.topics().flat_map(|topic| topic.partitions()).count();
     let declared: usize = view.topics().map(|topic| topic.partitions().len()).sum();
     assert_eq!(count, declared);
+
     let forgotten = view.forgotten_topics().flat_map(|topic| topic.partitions()).count();
     let declared: usize = view.forgotten_topics().map(|topic| topic.partitions().len()).sum();
     assert_eq!(forgotten, declared);

@@ -22,8 +22,10 @@ pub const TAGGED_FIELDS_MAX: usize = 10_000;
 /// Maximum string length in bytes, in both encodings. Source: Kafka's generated readers (0x7fff).
 pub const STRING_BYTES_MAX: usize = 0x7fff;
 
-/// Short names expand the most in valid messages: an empty string takes 1 byte on the wire and 24 in memory.
+/// Bytes of memory that each byte of untrusted input may decode to. Short names expand the most in valid
+/// messages: an empty string takes 1 byte on the wire and 24 in memory.
 const BUDGET_PER_BYTE: usize = 32;
+/// Bytes of memory that a message of any size may use in addition.
 const BUDGET_FLOOR: usize = 1 << 20;
 /// Maximum number of elements that a trusted reader allocates before reading them: a count may be corrupt.
 const PREALLOCATED_ELEMENTS_MAX: usize = 1024;
@@ -123,6 +125,8 @@ impl<'a> Reader<'a> {
         Ok(reader.footprint)
     }
 
+    /// Runs `decode` for one struct, and adds the strings that belong directly to it to the footprint. The
+    /// count of the enclosing struct's strings is set aside meanwhile.
     fn measure_struct<T>(
         &mut self,
         decode: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
@@ -130,6 +134,7 @@ impl<'a> Reader<'a> {
         let outer_text_bytes = std::mem::take(&mut self.struct_text_bytes);
         let elements_before = self.footprint.elements;
         decode(self)?;
+
         let text_bytes = std::mem::replace(&mut self.struct_text_bytes, outer_text_bytes);
         self.footprint.add_text(text_bytes, self.footprint.elements - elements_before);
         Ok(())
@@ -277,6 +282,8 @@ impl<'a> Reader<'a> {
         let mut value = 0u32;
         for shift in [0, 7, 14, 21, 28] {
             let [byte] = self.fixed::<1>()?;
+
+            // The fifth byte has room for only 4 more bits, and must be the last.
             if shift == 28 && byte > 0x0f {
                 break;
             }
@@ -294,6 +301,8 @@ impl<'a> Reader<'a> {
         let mut value = 0u64;
         for group in 0..10 {
             let [byte] = self.fixed::<1>()?;
+
+            // The tenth byte has room for only 1 more bit, and must be the last.
             if group == 9 && byte > 0x01 {
                 break;
             }
@@ -341,6 +350,7 @@ impl<'a> Reader<'a> {
         if length > STRING_BYTES_MAX {
             return Err(DecodeError::StringTooLong { position: length_position, length });
         }
+
         let bytes = self.raw(length)?;
         match std::str::from_utf8(bytes).map_err(|_| replace_malformed(bytes)) {
             Ok(text) => Ok(Cow::Borrowed(text)),
@@ -445,10 +455,14 @@ impl<'a> Reader<'a> {
     pub fn nullable_array_length(&mut self, element_size: usize) -> Result<Option<usize>, DecodeError> {
         let position = self.position;
         let Some(count) = self.bytes_length()? else { return Ok(None) };
+
         self.footprint.elements = self.footprint.elements.saturating_add(count);
         if self.footprint.elements > ARRAY_ELEMENTS_MAX && self.mode != Mode::Trusted {
             return Err(DecodeError::TooManyElements { position, count: self.footprint.elements });
         }
+
+        // The count is untrusted, and must not size an allocation unless the input can hold that many
+        // elements.
         if count.saturating_mul(element_size) > self.remaining() {
             return Err(self.truncated(count.saturating_mul(element_size)));
         }
@@ -478,6 +492,7 @@ impl<'a> Reader<'a> {
                 return Ok(Vec::new());
             }
         };
+
         self.charge(capacity.saturating_mul(size_of::<T>()))?;
         let mut elements = Vec::with_capacity(capacity);
         for _ in 0..count {
@@ -517,6 +532,7 @@ impl<'a> Reader<'a> {
         if !self.flexible {
             return Ok(0);
         }
+
         let position = self.position;
         let count = self.unsigned_varint()? as usize;
         if count > TAGGED_FIELDS_MAX {
@@ -581,6 +597,7 @@ fn replace_malformed(mut bytes: &[u8]) -> String {
         if chunk.invalid().is_empty() {
             break;
         }
+
         text.push(char::REPLACEMENT_CHARACTER);
         bytes = match &bytes[valid.len()..] {
             // Java replaces an encoded surrogate as a whole; Rust replaces each of its bytes.

@@ -195,6 +195,7 @@ impl Writer {
         if !self.flexible {
             return self.classic_nullable_string(text);
         }
+
         let text = text.map(truncate);
         self.compact_length(text.map(str::len));
         self.raw(text.unwrap_or_default().as_bytes());
@@ -255,7 +256,7 @@ impl Writer {
         }
     }
 
-    /// Starts a tagged field. The caller writes its value next.
+    /// Starts a tagged field, and reserves one byte for its size. The caller writes its value next.
     #[must_use]
     #[inline]
     pub fn begin_tagged_field(&mut self, tag: u32) -> TaggedFieldStart {
@@ -272,6 +273,7 @@ impl Writer {
             self.bytes[start - 1] = size as u8;
             return;
         }
+
         // The size needs more than the one reserved byte, so the value has to move.
         let mut prefix = Self::new();
         prefix.unsigned_varint(size);
