@@ -11,8 +11,11 @@
 //! scheduler assumes that every release is committed, in order. If one is not, a new scheduler must start
 //! from the committed checkpoint.
 //!
-//! Memory does not grow with the number of pending records. A block knows only the first of its records that
-//! is not cached, and is read again before that one is due.
+//! Records are released in the order of their *ranks*: by due time, and then by offset. A record is *pending*
+//! until it is released.
+//!
+//! Memory does not grow with the number of pending records. A block keeps only the lowest rank of its records
+//! that are not cached, and is read again before that record is due.
 
 mod checkpoint;
 mod committed;
@@ -43,8 +46,8 @@ use committed::visit_committed;
 pub use committed::{Stranded, UnreadableBatch};
 pub use deletions::deletion_fence;
 pub use effects::{Conditions, Effect, Input, LogRange, ProducerLimits, Status, Transaction, Write};
-use record::PendingRecord;
 pub use record::RecordCopy;
+use record::{Origin, PendingRecord};
 use refusals::Refusals;
 pub use releaser::Releaser;
 pub use route::Blocker;
@@ -62,9 +65,9 @@ pub struct Release {
     pub due: Vec<(i32, RecordCopy)>,
     /// The records to append to the delay topic's own partition again.
     pub forwarded: Vec<RecordCopy>,
-    /// Number of those that are due, but which the target would reject.
+    /// Number of records in `forwarded` that are due, but which the target would reject.
     pub refused_count: usize,
-    /// The estimated memory of all those records, in bytes.
+    /// The estimated memory of the records in `due` and `forwarded`, in bytes.
     pub size: usize,
     /// The checkpoint after the release. Once it is committed, the records before its start can be deleted.
     pub checkpoint: Checkpoint,
@@ -73,9 +76,9 @@ pub struct Release {
 /// The pending records of a scheduler.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Backlog {
-    /// Their number, as far as the log is scanned.
+    /// Number of pending records, as far as the log is scanned.
     pub count: u64,
-    /// The first due time.
+    /// The earliest due time, or `None` if no record waits for its release.
     pub next_due: Option<Timestamp>,
     /// The stranded ones, which `count` includes. They have no due time.
     pub stranded: Option<Stranded>,
@@ -86,15 +89,27 @@ pub struct Backlog {
 /// A range of records, which begins at its key in [`Scheduler::blocks`].
 #[derive(Clone, Copy, Debug, Default)]
 struct Block {
+    /// The offset after the block's last record.
     end: Offset,
-    /// The size of all its records, without compression.
+    /// The size of all its records in bytes, including the released ones, without compression.
     size: usize,
+    /// Number of its records that are neither released nor held for the next release.
     pending_count: u64,
+    /// The estimated memory of those records, in bytes.
     pending_size: usize,
     /// An upper bound of its due times.
     last_due: Timestamp,
     /// Invariant: exactly the block's pending records below this rank are cached. `None` if all are.
     uncached_from: Option<Rank>,
+}
+
+/// The pending record with the lowest rank that is not cached. No record after it may be released until its
+/// block has been read again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Uncached {
+    rank: Rank,
+    /// The first offset of its block.
+    block_start: Offset,
 }
 
 /// The schedule of one partition of a delay topic.
@@ -103,24 +118,30 @@ pub struct Scheduler {
     settings: Settings,
     /// The checkpoint of the last release.
     checkpoint: Checkpoint,
+    /// The time of the last release.
     checkpoint_at: Timestamp,
     /// `true` if the next checkpoint must be committed even if it releases nothing.
     needs_checkpoint: bool,
-    /// The first offset that was not read, and the leader epoch of the batch before it.
-    position: (Offset, LeaderEpoch),
+    /// The first offset that was not read.
+    position: Offset,
+    /// The leader epoch of the batch before `position`.
+    leader_epoch: LeaderEpoch,
     /// The last stable offset of the partition.
     stable_end: Offset,
     /// Contiguous blocks up to `position`.
     blocks: BTreeMap<Offset, Block>,
+    /// The pending records that are due first.
     cache: BTreeMap<Rank, PendingRecord>,
+    /// The estimated memory of `cache`, in bytes.
     cache_size: usize,
     /// The result of `first_uncached` that a read could not cache, because the record is too large.
-    oversized: Option<(Rank, Offset)>,
-    /// New records that the checkpoint's rank has passed. The next release must include them all.
+    oversized: Option<Uncached>,
+    /// Records that were scanned only after the checkpoint had passed their ranks. The next checkpoint counts
+    /// them as released, so the next release must include them all.
     overdue: Vec<(Rank, PendingRecord)>,
     /// The pending records of blocks that were dropped. The next release must append them all again.
     forwarded: Vec<(Rank, PendingRecord)>,
-    /// The size of `overdue` and `forwarded`.
+    /// The estimated memory of `overdue` and `forwarded`, in bytes.
     held_size: usize,
     /// The stranded records before `position`. Invariant: no checkpoint starts after the first.
     stranded: Option<Stranded>,
@@ -140,18 +161,22 @@ impl Scheduler {
     /// log has lost records, and their offsets belong to new ones.
     #[must_use]
     pub fn new(mut checkpoint: Checkpoint, log_start: Offset, epoch_end: Offset, settings: Settings) -> Self {
+        // If the log has lost records, the stored checkpoint covers offsets that new records will get. So the
+        // shortened one must be committed, even if nothing is due.
         let needs_checkpoint = epoch_end < checkpoint.scanned_end;
         checkpoint.restrict(log_start, epoch_end);
         checkpoint.set_default(settings.default_ms);
 
-        // Otherwise all partitions, and each new leader, would begin with the same partition of the target.
+        // The round robin starts at a varying partition of the target. Otherwise all partitions, and each new
+        // leader, would begin with the same one.
         let seed = checkpoint.scanned_end.0.wrapping_add(settings.partition.into());
         let turn = seed.rem_euclid(settings.target.partition_count.into()) as i32;
 
         Self {
             settings,
             turn,
-            position: (checkpoint.start, checkpoint.leader_epoch),
+            position: checkpoint.start,
+            leader_epoch: checkpoint.leader_epoch,
             stable_end: checkpoint.start,
             checkpoint,
             checkpoint_at: Timestamp::NONE,
@@ -191,43 +216,64 @@ impl Scheduler {
     /// must take over.
     #[must_use]
     pub fn first_needed(&self) -> Offset {
-        let first = self.blocks.keys().next().copied().unwrap_or(self.position.0);
+        let first = self.blocks.keys().next().copied().unwrap_or(self.position);
         self.stranded.map_or(first, |stranded| stranded.first.min(first))
     }
 
     /// Counts the pending records. O(blocks).
     #[must_use]
     pub fn backlog(&self) -> Backlog {
-        let held = self.overdue.iter().chain(&self.forwarded).map(|(rank, _)| *rank);
-        let count =
-            self.blocks.values().map(|block| block.pending_count).sum::<u64>() + held.clone().count() as u64;
-        let firsts =
-            held.chain(self.cache.keys().next().copied()).chain(self.first_uncached().map(|it| it.0));
-        let has_refused_records = self.last_refused.is_some_and(|rank| !self.checkpoint.has_passed(rank));
+        let held_ranks = self.overdue.iter().chain(&self.forwarded).map(|(rank, _)| *rank);
+        let held_count = (self.overdue.len() + self.forwarded.len()) as u64;
+        let block_record_count: u64 = self.blocks.values().map(|block| block.pending_count).sum();
+        let stranded_count = self.stranded.map_or(0, |stranded| stranded.count);
+
+        let first_cached = self.cache.keys().next().copied();
+        let first_uncached = self.first_uncached().map(|uncached| uncached.rank);
+        let first = held_ranks.chain(first_cached).chain(first_uncached).min();
+
         Backlog {
-            count: count + self.stranded.map_or(0, |stranded| stranded.count),
-            next_due: firsts.min().map(|rank| rank.due),
+            count: held_count + block_record_count + stranded_count,
+            next_due: first.map(|rank| rank.due),
             stranded: self.stranded,
-            has_refused_records,
+            has_refused_records: self.last_refused.is_some_and(|rank| !self.checkpoint.has_passed(rank)),
         }
     }
 
     /// Returns the offset to fetch from next, if a read is useful now.
     #[must_use]
     pub fn next_read(&self, now: Timestamp) -> Option<Offset> {
-        let is_free = self.held_size < self.settings.block_size;
-        let scan = (is_free && self.position.0 < self.stable_end).then_some(self.position.0);
+        // A scan and the copying of a block can add held records, which cannot be evicted. So both wait while
+        // the held records fill a release.
+        let can_hold_more = self.held_size < self.settings.block_size;
+        let can_scan = can_hold_more && self.position < self.stable_end;
         if self.is_loading() {
-            return scan;
+            return can_scan.then_some(self.position);
         }
-        let first_cached = self.cache.keys().next();
+
+        // The most urgent read is that of a record which is due and precedes the cached ones, because the
+        // next release waits for it.
         let uncached = self.first_uncached();
-        let blocking =
-            uncached.filter(|(rank, _)| rank.due <= now && first_cached.is_none_or(|first| rank <= first));
-        let ahead =
-            || uncached.filter(|(rank, _)| uncached != self.oversized && self.is_worth_caching(*rank, now));
-        let forward = || self.block_to_forward(now).filter(|_| is_free);
-        blocking.map(|(_, first)| first).or(scan).or_else(|| ahead().map(|(_, first)| first)).or_else(forward)
+        if let Some(uncached) = uncached
+            && uncached.rank.due <= now
+            && self.cache.keys().next().is_none_or(|first_cached| uncached.rank <= *first_cached)
+        {
+            return Some(uncached.block_start);
+        }
+
+        if can_scan {
+            return Some(self.position);
+        }
+
+        // Otherwise the cache is filled ahead of time, unless the last read could not cache this record.
+        if let Some(uncached) = uncached
+            && self.oversized != Some(uncached)
+            && self.is_worth_caching(uncached.rank, now)
+        {
+            return Some(uncached.block_start);
+        }
+
+        if can_hold_more { self.block_to_forward(now) } else { None }
     }
 
     /// Handles the response to a `read_committed` fetch from `offset`, which [`Self::next_read`] has
@@ -242,17 +288,21 @@ impl Scheduler {
         reader: &RecordReader,
         now: Timestamp,
     ) -> Result<bool, UnreadableBatch> {
-        let has_read = match self.blocks.get(&offset) {
-            _ if offset == self.position.0 => self.scan(data, reader, now)?,
-            Some(block) => self.reread(offset, *block, data, reader, now)?,
+        let has_read = if offset == self.position {
+            self.scan(data, reader, now)?
+        } else if let Some(block) = self.blocks.get(&offset) {
+            self.reread(offset, *block, data, reader, now)?
+        } else {
             // A release has dropped the block.
-            None => true,
+            true
         };
+
         self.drop_released_blocks();
         Ok(has_read)
     }
 
-    /// Returns the time at which [`Self::take_release`] has work, unless a read comes first.
+    /// Returns the time at which [`Self::take_release`] has work, unless a read comes first. It is
+    /// [`Timestamp::NONE`], which precedes every time, if there is work at once.
     #[must_use]
     pub fn next_release(&self) -> Option<Timestamp> {
         if self.is_loading() || self.overdue_blocker().is_some() {
@@ -261,14 +311,23 @@ impl Scheduler {
         if self.needs_checkpoint || !self.overdue.is_empty() || !self.forwarded.is_empty() {
             return Some(Timestamp::NONE);
         }
-        let limit = self.first_uncached().map(|(rank, _)| rank);
-        let first = self.cache.first_key_value().filter(|(_, record)| self.blocker_of(record).is_none());
-        let due = first.map(|(rank, _)| rank).filter(|rank| limit.is_none_or(|limit| **rank < limit));
-        let idle = Timestamp(self.checkpoint_at.0 + IDLE_CHECKPOINT_INTERVAL_MS);
-        due.map(|rank| rank.due)
-            .into_iter()
-            .chain((self.first_needed() > self.checkpoint.start).then_some(idle))
-            .min()
+
+        let mut next = None;
+        let limit = self.first_uncached().map(|uncached| uncached.rank);
+        if let Some((rank, record)) = self.cache.first_key_value()
+            && self.blocker_of(record).is_none()
+            && limit.is_none_or(|limit| *rank < limit)
+        {
+            next = Some(rank.due);
+        }
+
+        // Records can be deleted only after a checkpoint has moved its start past them. So a checkpoint is
+        // also committed without any release, but rarely.
+        if self.first_needed() > self.checkpoint.start {
+            let idle = Timestamp(self.checkpoint_at.0 + IDLE_CHECKPOINT_INTERVAL_MS);
+            next = Some(next.map_or(idle, |due| due.min(idle)));
+        }
+        next
     }
 
     /// Returns the reason why the first record that is due cannot be released.
@@ -281,11 +340,18 @@ impl Scheduler {
     /// Returns the next transaction, if `now` is trusted and there is work.
     pub fn take_release(&mut self, now: CheckedTime) -> Option<Release> {
         let now = now.trusted()?;
-        self.next_release().filter(|at| *at <= now)?;
+        if self.next_release()? > now {
+            return None;
+        }
+
+        // The overdue records come first. The checkpoint has already passed their ranks.
         let mut records = std::mem::take(&mut self.overdue);
         let mut size = std::mem::take(&mut self.held_size);
         records.sort_by_key(|(rank, _)| *rank);
-        let limit = self.first_uncached().map(|(rank, _)| rank);
+
+        // The checkpoint has only one rank for all released records, so none may be skipped. The release ends
+        // before the first record that is not cached, or that is blocked.
+        let limit = self.first_uncached().map(|uncached| uncached.rank);
         while size < self.settings.block_size
             && let Some(first) = self.cache.first_entry()
             && first.key().due <= now
@@ -294,18 +360,22 @@ impl Scheduler {
         {
             let (rank, record) = first.remove_entry();
             assert!(rank > self.checkpoint.released, "a released record was cached");
+            self.cache_size -= record.size();
+
             let block = self.block_of(rank.offset);
             block.pending_count -= 1;
             block.pending_size -= record.size();
-            self.cache_size -= record.size();
+
             size += record.size();
             self.checkpoint.released = rank;
             records.push((rank, record));
         }
+
         self.drop_released_blocks();
-        self.checkpoint.advance(self.first_needed(), self.position);
+        self.checkpoint.advance(self.first_needed(), self.position, self.leader_epoch);
         self.checkpoint_at = now;
         self.needs_checkpoint = false;
+
         let mut release = Release {
             due: Vec::new(),
             forwarded: Vec::new(),
@@ -314,6 +384,8 @@ impl Scheduler {
             checkpoint: self.checkpoint.clone(),
         };
 
+        // After a promotion or a restore, the other cluster may already have copied some of these records.
+        // Its copies are no longer needed once the checkpoint's start has passed the inherited records.
         for list in [&mut self.forwarded, &mut records] {
             list.retain(|(rank, record)| {
                 !self.source_copies.contains(self.settings.partition, *rank, record)
@@ -329,13 +401,18 @@ impl Scheduler {
         for (rank, record) in records {
             self.add_due(&mut release, rank, &record, now);
         }
+
         Some(release)
     }
 
+    /// Adds a copy of a record to `release`: for the target, or for the delay topic if it must be tried
+    /// later.
     fn add_due(&mut self, release: &mut Release, rank: Rank, record: &PendingRecord, now: Timestamp) {
+        // The clock has gone back since this record was found overdue. The checkpoint counts it as released,
+        // so only a new copy in the delay topic can wait for its time.
         if rank.due > now && batch_size(record.copy_size()) <= self.settings.batch_size_max {
-            // The clock has gone back since this record was found overdue.
-            return release.forwarded.push(self.forward(rank, record, record.refusals));
+            release.forwarded.push(self.forward(rank, record, record.refusals));
+            return;
         }
 
         let index = match route(record, &self.settings, self.turn).expect("a release has no blocked record") {
@@ -344,7 +421,8 @@ impl Scheduler {
                 self.turn = index + 1;
                 index
             }
-            // It must not hold up the records after it.
+            // A record that the target would reject must not hold up the records after it. Its copy in the
+            // delay topic is due again after a backoff.
             Route::Refused => {
                 let refusals = record.refusals.next();
                 let due = Timestamp(now.0 + refusals.backoff_ms());
@@ -353,9 +431,13 @@ impl Scheduler {
                 return;
             }
         };
-        release
-            .due
-            .push((index, record.copy(DELAY_ORIGIN, (self.settings.partition, rank.offset), rank.due)));
+
+        let copy = record.copy(DELAY_ORIGIN, self.origin_of(rank), rank.due);
+        release.due.push((index, copy));
+    }
+
+    fn origin_of(&self, rank: Rank) -> Origin {
+        Origin { partition: self.settings.partition, offset: rank.offset }
     }
 
     fn blocker_of(&self, record: &PendingRecord) -> Option<Blocker> {
@@ -370,7 +452,9 @@ impl Scheduler {
 
     /// Returns a copy for the delay topic, whose rank will have the due time of `rank`.
     fn forward(&self, rank: Rank, record: &PendingRecord, refusals: Refusals) -> RecordCopy {
-        let mut copy = record.copy(DELAY_FORWARDED, (self.settings.partition, rank.offset), rank.due);
+        let mut copy = record.copy(DELAY_FORWARDED, self.origin_of(rank), rank.due);
+
+        // A scan adds the backoff of the refusals to the time in the header, so it is subtracted here.
         let deliver_at = NUMBER_MAX.min(rank.due.0 - refusals.backoff_ms());
         copy.headers.push((DELIVER_AT.into(), Some(deliver_at.to_string().into())));
         if refusals.count() > 0 {
@@ -381,22 +465,26 @@ impl Scheduler {
 
     /// Returns `true` until the records that the checkpoint covers are read. Any of them may be due first.
     fn is_loading(&self) -> bool {
-        self.position.0 < self.checkpoint.scanned_end
+        self.position < self.checkpoint.scanned_end
     }
 
-    /// Returns the first rank that is pending but not cached, with the first offset of its block.
-    fn first_uncached(&self) -> Option<(Rank, Offset)> {
-        self.blocks.iter().filter_map(|(first, block)| Some((block.uncached_from?, *first))).min()
+    /// Returns the first record that is pending but not cached. O(blocks).
+    fn first_uncached(&self) -> Option<Uncached> {
+        let uncached_of = |(start, block): (&Offset, &Block)| {
+            Some(Uncached { rank: block.uncached_from?, block_start: *start })
+        };
+        self.blocks.iter().filter_map(uncached_of).min()
     }
 
-    /// Returns `true` if the cache is half empty, or holds records that are due much later than `rank`.
+    /// Returns `true` if the cache is half empty, or holds records that are due much later than `rank`. For
+    /// example, a record that is due in 10 minutes is worth a read if a cached one is due in more than 15.
     fn is_worth_caching(&self, rank: Rank, now: Timestamp) -> bool {
-        self.cache.last_key_value().is_none_or(|(last, _)| {
-            let ahead_ms = rank.due.0.saturating_sub(now.0);
-            let behind_ms = last.due.0.saturating_sub(rank.due.0);
-            let has_space = self.cache_size + self.settings.block_size <= self.settings.cache_size_max / 2;
-            has_space || behind_ms > ahead_ms.max(0) / 2
-        })
+        let Some((last_cached, _)) = self.cache.last_key_value() else { return true };
+        let has_space = self.cache_size + self.settings.block_size <= self.settings.cache_size_max / 2;
+
+        let until_due_ms = rank.due.0.saturating_sub(now.0).max(0);
+        let last_cached_later_ms = last_cached.due.0.saturating_sub(rank.due.0);
+        has_space || last_cached_later_ms > until_due_ms / 2
     }
 
     /// Returns the first block if its pending records should be copied to the end of the log: released
@@ -412,34 +500,43 @@ impl Scheduler {
             return None;
         }
 
-        let sizes = self.blocks.values().map(|block| (block.size, block.pending_size));
-        let (size, pending_size) = sizes.fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
-        let stays = block.last_due.0.saturating_sub(now.0) >= forward_after_ms;
-        (stays && size > 2 * pending_size + slack_size).then_some(*first)
+        let size: usize = self.blocks.values().map(|block| block.size).sum();
+        let pending_size: usize = self.blocks.values().map(|block| block.pending_size).sum();
+        let is_mostly_released = size > 2 * pending_size + slack_size;
+
+        let stays_long = block.last_due.0.saturating_sub(now.0) >= forward_after_ms;
+        (stays_long && is_mostly_released).then_some(*first)
     }
 
-    /// Adds the batches at the position to the last block, or to a new one.
+    /// Adds the batches at the position to the last block, or to a new one if that is full. Returns `false`
+    /// if no batch was read.
     fn scan(
         &mut self,
         data: &PartitionData,
         reader: &RecordReader,
         now: Timestamp,
     ) -> Result<bool, UnreadableBatch> {
-        let from = self.position.0;
+        let from = self.position;
         let open = self.blocks.last_key_value().filter(|(_, block)| block.size < self.settings.block_size);
         let first = open.map_or(from, |(first, _)| *first);
         self.blocks.entry(first).or_insert(Block { end: from, ..Block::default() });
+
         let read =
             visit_committed(data, reader, from..Offset(i64::MAX), self.settings.block_size, &mut |record| {
+                // A record is new if the checkpoint has not scanned it. A new record that is not due, but
+                // whose rank has passed, shows that the clock was ahead at an earlier release.
                 let rank = self.checkpoint.rank_of(&record);
                 let is_new = rank.offset >= self.checkpoint.scanned_end && !has_bug(Bug::SkipOverdueRecords);
                 if is_new && rank.due > now && self.checkpoint.has_passed(rank) {
                     self.checkpoint.go_back(rank.offset, now);
                 }
-                // The record is older than the topic's target, or an earlier version has appended it. Only
-                // the checkpoint can keep its default.
+
+                // A record without a due time is older than the topic's target, or an earlier version has
+                // appended it. Only the checkpoint can keep the default delay that it gets now.
                 self.needs_checkpoint |= is_new && needs_default_delay(record.headers);
 
+                // A record whose rank has passed was released if the checkpoint covers it, and is overdue if
+                // it is new.
                 if !self.checkpoint.has_passed(rank) {
                     self.add_pending(rank, PendingRecord::new(&record), now);
                 } else if is_new {
@@ -449,17 +546,20 @@ impl Scheduler {
                 }
             })?;
         let Some(read) = read else { return Ok(false) };
+
         let block = self.block_of(first);
         block.end = read.end;
         block.size += read.size;
-        self.position = (read.end, read.leader_epoch);
+        self.position = read.end;
+        self.leader_epoch = read.leader_epoch;
         if let Some(stranded) = read.stranded {
             stranded.add_to(&mut self.stranded);
         }
         Ok(true)
     }
 
-    /// Caches more of a block, or copies it forward. If the response has only its start, the block is split.
+    /// Reads the block `old` at the offset `first` again, to cache more of its pending records or to copy
+    /// them forward. Returns `false` if no batch was read.
     fn reread(
         &mut self,
         first: Offset,
@@ -470,6 +570,7 @@ impl Scheduler {
     ) -> Result<bool, UnreadableBatch> {
         let is_forwarded =
             self.block_to_forward(now) == Some(first) && self.held_size < self.settings.block_size;
+
         let mut records = Vec::new();
         let read = visit_committed(data, reader, first..old.end, usize::MAX, &mut |record| {
             let rank = self.checkpoint.rank_of(&record);
@@ -480,20 +581,34 @@ impl Scheduler {
         })?;
         let Some(read) = read else { return Ok(false) };
         let count = records.len() as u64;
-        let size = records.iter().map(|(_, it)| it.size()).sum::<usize>();
+        let size: usize = records.iter().map(|(_, record)| record.size()).sum();
+
+        // If the response has only the start of the block, the rest becomes a block of its own.
         if read.end < old.end {
             let pending_count = old.pending_count.saturating_sub(count);
             let pending_size = old.pending_size.saturating_sub(size);
-            let size = old.size.saturating_sub(read.size);
-            let uncached_from = old.uncached_from.filter(|_| pending_count > 0);
-            self.blocks.insert(read.end, Block { size, pending_count, pending_size, uncached_from, ..old });
+            let rest = Block {
+                size: old.size.saturating_sub(read.size),
+                pending_count,
+                pending_size,
+                uncached_from: if pending_count > 0 { old.uncached_from } else { None },
+                ..old
+            };
+            self.blocks.insert(read.end, rest);
         }
+
+        // The part that was read starts again as an empty block, without cached records.
         self.blocks.insert(first, Block { end: read.end.min(old.end), size: read.size, ..Block::default() });
         for (rank, _) in &records {
             self.cache_size -= self.cache.remove(rank).map_or(0, |record| record.size());
         }
+
+        // Its records either all go to the next release, which leaves `records` empty, or are all counted
+        // again.
         if is_forwarded
-            && records.iter().all(|(_, it)| batch_size(it.copy_size()) <= self.settings.batch_size_max)
+            && records
+                .iter()
+                .all(|(_, record)| batch_size(record.copy_size()) <= self.settings.batch_size_max)
         {
             self.held_size += size;
             self.forwarded.append(&mut records);
@@ -501,11 +616,15 @@ impl Scheduler {
         for (rank, record) in records {
             self.add_pending(rank, record, now);
         }
+
+        // If the read has cached nothing more, another one is useless until the record is due.
         if self.block_of(first).uncached_from == old.uncached_from {
-            self.oversized = old.uncached_from.map(|rank| (rank, first));
+            self.oversized = old.uncached_from.map(|rank| Uncached { rank, block_start: first });
         }
+
+        // If the records were too large to be copied, they are still in the block. Without a due time,
+        // `block_to_forward` does not choose it again.
         if is_forwarded {
-            // A block whose records no longer fit the topic is not read again for this.
             self.block_of(first).last_due = Timestamp::NONE;
         }
         Ok(true)
@@ -522,6 +641,8 @@ impl Scheduler {
         block.pending_count += 1;
         block.pending_size += size;
         block.last_due = block.last_due.max(rank.due);
+
+        // A block's cached records must be those with its lowest ranks.
         if block.uncached_from.is_none_or(|from| rank < from) {
             self.cache.insert(rank, record);
             self.cache_size += size;
@@ -529,7 +650,8 @@ impl Scheduler {
         }
     }
 
-    /// Removes the records that are due last, until the cache fits its budget.
+    /// Removes the records that are due last, until the cache fits its budget. The only record stays if it is
+    /// due, whatever its size, because it could otherwise never be released.
     fn evict(&mut self, now: Timestamp) {
         while self.cache_size > self.settings.cache_size_max
             && (self.cache.len() > 1 || self.cache.keys().any(|first| first.due > now))
@@ -540,12 +662,14 @@ impl Scheduler {
         }
     }
 
+    /// Removes the blocks at the start that have no pending record.
     fn drop_released_blocks(&mut self) {
         while let Some(first) = self.blocks.first_entry().filter(|block| block.get().pending_count == 0) {
             first.remove();
         }
     }
 
+    /// Returns the block that contains `offset`.
     fn block_of(&mut self, offset: Offset) -> &mut Block {
         self.blocks.range_mut(..=offset).next_back().expect("a pending record is in a block").1
     }

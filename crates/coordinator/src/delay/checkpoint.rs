@@ -16,13 +16,14 @@ const VERSION: &str = "delay1";
 /// records of the oldest are released and the scheduler is started again.
 const DEFAULTS_MAX: usize = 64;
 
-/// Maximum number of earlier ranks, for the same reason. Each needs a clock to go further back than the last.
+/// Maximum number of earlier ranks, so that the metadata stays small. One is added when the clock is set
+/// back, and replaces those that are not higher.
 const EARLIER_RANKS_MAX: usize = 16;
 
 /// A committed offset of the group of a delay topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredOffset {
-    /// The offset.
+    /// The committed offset, which is [`Checkpoint::start`] for a checkpoint.
     pub offset: Offset,
     /// The leader epoch that was committed with it.
     pub leader_epoch: LeaderEpoch,
@@ -50,7 +51,9 @@ pub struct Checkpoint {
     pub start: Offset,
     /// The leader epoch to commit: that of the last scanned batch.
     pub leader_epoch: LeaderEpoch,
+    /// The first offset that was not scanned. No record from here on is released.
     pub(super) scanned_end: Offset,
+    /// The rank of the last released record.
     pub(super) released: Rank,
     /// Higher values that `released` had before a clock went back, each with the end of the offsets it
     /// covers.
@@ -125,10 +128,13 @@ impl Checkpoint {
         leader_epoch: LeaderEpoch,
         metadata: &str,
     ) -> Option<Self> {
-        let (head, earlier) = metadata.strip_prefix(&format!("{VERSION} {topic_id}"))?.split_once(';')?;
-        let numbers =
-            |text: &str| -> Option<Vec<i64>> { text.split_whitespace().map(|it| it.parse().ok()).collect() };
-        let (earlier, inherited) = earlier.split_once(';').unwrap_or((earlier, ""));
+        // See `Self::metadata` for the format.
+        let (head, tail) = metadata.strip_prefix(&format!("{VERSION} {topic_id}"))?.split_once(';')?;
+        let (earlier, inherited) = tail.split_once(';').unwrap_or((tail, ""));
+        let numbers = |text: &str| -> Option<Vec<i64>> {
+            text.split_whitespace().map(|word| word.parse().ok()).collect()
+        };
+
         let (inherited, needs_source_tag) = match numbers(inherited)?[..] {
             [] => (None, false),
             [first, end] => (Some(Offset(first)..Offset(end)), false),
@@ -143,20 +149,33 @@ impl Checkpoint {
             return None;
         }
 
+        // The metadata repeats the start, so an offset that was changed without it is detected.
+        if *own_start != start.0 || start.0 > *scanned_end {
+            return None;
+        }
+
         let rank = |due, offset| Rank { due: Timestamp(due), offset: Offset(offset) };
-        (*own_start == start.0 && start.0 <= *scanned_end).then(|| Self {
+        Some(Self {
             start,
             leader_epoch,
             scanned_end: Offset(*scanned_end),
             released: rank(*due, *offset),
-            earlier_ranks: earlier.chunks_exact(3).map(|it| (Offset(it[0]), rank(it[1], it[2]))).collect(),
+            earlier_ranks: earlier
+                .chunks_exact(3)
+                .map(|triple| (Offset(triple[0]), rank(triple[1], triple[2])))
+                .collect(),
             defaults: defaults.chunks_exact(2).map(|pair| (Offset(pair[0]), pair[1])).collect(),
             inherited,
             needs_source_tag,
         })
     }
 
-    /// Returns the metadata to commit with [`Self::start`].
+    /// Returns the metadata to commit with [`Self::start`]. Braces mark repeated parts, and brackets optional
+    /// ones. The final `1` stands for `needs_source_tag`.
+    ///
+    /// ```text
+    /// delay1 TOPIC_ID START SCANNED_END DUE OFFSET {FROM DEFAULT_MS}; {END DUE OFFSET}[; FIRST END [1]]
+    /// ```
     #[must_use]
     pub fn metadata(&self, topic_id: TopicId) -> String {
         let Self { start, scanned_end, released: Rank { due, offset }, .. } = self;
@@ -164,10 +183,12 @@ impl Checkpoint {
         for (from, default_ms) in &self.defaults {
             let _ = write!(text, " {from} {default_ms}");
         }
+
         text.push(';');
         for (end, Rank { due, offset }) in &self.earlier_ranks {
             let _ = write!(text, " {end} {due} {offset}");
         }
+
         if let Some(Range { start, end }) = &self.inherited {
             let _ = write!(text, "; {start} {end}");
             if self.needs_source_tag {
@@ -197,12 +218,15 @@ impl Checkpoint {
 
     /// Returns `true` if a scanned record of this rank counts as released.
     pub(super) fn has_passed(&self, rank: Rank) -> bool {
-        rank <= self.released || self.earlier_ranks.iter().any(|(end, it)| rank.offset < *end && rank <= *it)
+        let is_covered = |(end, earlier): &(Offset, Rank)| rank.offset < *end && rank <= *earlier;
+        rank <= self.released || self.earlier_ranks.iter().any(is_covered)
     }
 
     /// Lowers the released rank to `now` for the records from `first` on, so that a clock that was ahead does
     /// not make them early. All records before `first` must have been scanned.
     pub(super) fn go_back(&mut self, first: Offset, now: Timestamp) {
+        // The current rank covers more offsets than every earlier one, and so replaces those that are not
+        // higher.
         self.earlier_ranks.retain(|(_, rank)| *rank > self.released);
         if self.earlier_ranks.len() < EARLIER_RANKS_MAX {
             self.earlier_ranks.push((first, self.released));
@@ -217,6 +241,7 @@ impl Checkpoint {
         let due =
             due_time(record.headers, record.timestamp, default.map_or(0, |(_, default_ms)| *default_ms));
         let due = due.unwrap_or(Timestamp(0));
+
         let backoff_ms = Refusals::of(record).backoff_ms();
         Rank { due: Timestamp(due.0.saturating_add(backoff_ms)), offset: record.offset }
     }
@@ -225,7 +250,9 @@ impl Checkpoint {
     pub(super) fn restrict(&mut self, log_start: Offset, epoch_end: Offset) {
         self.scanned_end = self.scanned_end.min(epoch_end).max(log_start);
         self.start = self.start.clamp(log_start, self.scanned_end);
-        self.earlier_ranks.iter_mut().for_each(|(end, _)| *end = self.scanned_end.min(*end));
+        for (end, _) in &mut self.earlier_ranks {
+            *end = self.scanned_end.min(*end);
+        }
     }
 
     /// Sets the default delay of the records that are not scanned yet.
@@ -238,15 +265,24 @@ impl Checkpoint {
         }
     }
 
-    pub(super) fn advance(&mut self, start: Offset, (scanned_end, leader_epoch): (Offset, LeaderEpoch)) {
+    /// Moves the start and the scanned end forward, and drops the parts that concern only released records.
+    pub(super) fn advance(&mut self, start: Offset, scanned_end: Offset, leader_epoch: LeaderEpoch) {
         assert!(start >= self.start, "the start of a delay checkpoint decreased: {} -> {start}", self.start);
         assert!(scanned_end >= self.scanned_end);
+        debug_assert!(
+            start <= scanned_end,
+            "a checkpoint that starts after its scanned end cannot be parsed"
+        );
+
         self.start = start;
         self.scanned_end = scanned_end;
         self.leader_epoch = leader_epoch;
+
         self.inherited.take_if(|inherited| inherited.end <= start);
         self.needs_source_tag &= self.inherited.is_some();
         self.earlier_ranks.retain(|(end, rank)| *end > start && *rank > self.released);
+
+        // The last default that begins at or before `start` still applies to the records from there on.
         let passed = self.defaults.partition_point(|(from, _)| *from <= start);
         self.defaults.drain(..passed.saturating_sub(1));
     }

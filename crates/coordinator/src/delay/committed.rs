@@ -53,16 +53,17 @@ impl Stranded {
     }
 }
 
-/// The batches that were visited.
+/// The result of [`visit_committed`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Visited {
     /// The first offset that was not visited.
     pub end: Offset,
-    /// The leader epoch of the last one.
+    /// The leader epoch of the last visited batch.
     pub leader_epoch: LeaderEpoch,
-    /// The size of their records in memory, and of the aborted batches in the log.
+    /// The size of the visited records in memory, in bytes. A whole batch counts at least with its size in
+    /// the log, so that aborted batches count too.
     pub size: usize,
-    /// Their stranded records, which were not visited.
+    /// The stranded records before `end`, for which `visit` was not called.
     pub stranded: Option<Stranded>,
 }
 
@@ -78,10 +79,13 @@ pub(super) fn visit_committed(
 ) -> Result<Option<Visited>, UnreadableBatch> {
     assert!(reader.size_max() <= DELAYED_BATCH_SIZE_MAX, "all leaders must strand the same batches");
 
+    // The aborted transactions that have not begun yet, as pairs of a first offset and a producer id, and the
+    // producers whose open transaction is aborted.
     let aborted = data.aborted_transactions.iter().flatten();
     let mut upcoming: BTreeSet<(i64, i64)> =
-        aborted.map(|it| (it.first_offset, it.producer_id)).collect_set();
+        aborted.map(|transaction| (transaction.first_offset, transaction.producer_id)).collect_set();
     let mut aborting = BTreeSet::new();
+
     let mut visited = None::<Visited>;
     let mut stranded = None;
     let mut work_size = 0;
@@ -91,17 +95,20 @@ pub(super) fn visit_committed(
         if has_read_enough || header.base_offset().is_some_and(|first| first >= range.end) {
             break;
         }
+
         let corrupt = UnreadableBatch::Corrupt(header.last_offset());
         let mut is_aborted = false;
         let mut leader_epoch = LeaderEpoch::UNKNOWN;
         if let AnyHeader::Current(header) = &header {
             BatchView::first_of(batch).ok().and_then(|view| view.verify_crc().ok()).ok_or(corrupt)?;
-            while let Some((_, producer_id)) =
-                upcoming.first().copied().filter(|it| it.0 <= header.last_offset().0)
+
+            while let Some(&(first_offset, producer_id)) = upcoming.first()
+                && first_offset <= header.last_offset().0
             {
                 upcoming.pop_first();
                 aborting.insert(producer_id);
             }
+
             // A producer's next marker is the one that aborts its open transaction.
             if header.attributes.is_control() {
                 aborting.remove(&header.producer_id.0);
@@ -109,10 +116,14 @@ pub(super) fn visit_committed(
             is_aborted = header.attributes.is_transactional() && aborting.contains(&header.producer_id.0);
             leader_epoch = header.leader_epoch;
         }
+
         if header.last_offset() < range.start {
             continue;
         }
-        let before = size;
+
+        // `next` is the lowest offset that the next record may have. `end` moves back to the first record
+        // that is not visited, if the size reaches its limit inside the batch.
+        let size_before = size;
         let mut next = Offset::ZERO;
         let mut end = header.next_offset();
         if !is_aborted {
@@ -135,9 +146,13 @@ pub(super) fn visit_committed(
                     Stranded::of(record.offset, next).add_to(&mut stranded);
                 }
             };
+
             match reader.visit(batch, &mut visit) {
                 Ok(decompressed_size) => work_size += decompressed_size,
                 Err(ReadError::Busy) => break,
+
+                // No leader can read this batch, so all its records are stranded. A compressed legacy set
+                // does not show its first offset, and counts from the end of the batch before it.
                 Err(ReadError::TooLarge { size_max: DELAYED_BATCH_SIZE_MAX, .. }) => {
                     let unread = visited.map_or(range.start, |visited| visited.end);
                     let first = header.base_offset().map_or(unread, |first| first.max(unread));
@@ -150,9 +165,12 @@ pub(super) fn visit_committed(
                 Err(_) => return Err(corrupt),
             }
         }
+
+        // A whole batch takes at least its bytes in the log, even if it is aborted or has only a marker.
         if header.base_offset() >= Some(range.start) && header.next_offset() <= end.min(range.end) {
-            size = size.max(before + batch.len());
+            size = size.max(size_before + batch.len());
         }
+
         visited = Some(Visited { end, leader_epoch, size, stranded });
     }
     Ok(visited)

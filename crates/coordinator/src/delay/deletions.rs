@@ -31,8 +31,11 @@ pub(super) struct Deletions {
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
+    /// No deletion is planned. The next one may start at `not_before`.
     Idle { not_before: Monotonic },
+    /// The records before `before` are to be deleted at `until`.
     Waiting { before: Offset, until: Monotonic },
+    /// The host has not reported the end of the deletion yet.
     InFlight,
 }
 
@@ -43,8 +46,9 @@ impl Deletions {
 
     /// Returns the offset before which the records must be deleted now.
     pub fn poll(&mut self, log_start: Offset, now: Monotonic) -> Option<Offset> {
-        // A replica that begins at the new log start knows no producer of the deleted records. As a leader,
-        // it would append a producer's retry again. So the offset is chosen before the wait.
+        // Released records stay for the retention. A replica that begins at the new log start knows no
+        // producer of the deleted records, and as a leader it would append a producer's late retry again. The
+        // offset is chosen before the wait, so that every deleted record was released at least that long ago.
         if let Step::Idle { not_before } = self.step
             && log_start < self.committed_start
         {

@@ -25,9 +25,9 @@ pub enum Effect {
     Locate(OffsetForLeaderEpochRequest),
     /// Fetches with `read_committed`. Result: `Releaser::on_read`, or [`Input::ReadFailed`].
     Read {
-        /// The first offset.
+        /// The offset in the delay topic's partition at which the fetch starts.
         offset: Offset,
-        /// The size to ask for, in bytes.
+        /// The size to request, in bytes.
         size: usize,
     },
     /// Looks up the first offset of the target with a timestamp of at least `since`. Result:
@@ -35,16 +35,16 @@ pub enum Effect {
     SearchTarget {
         /// The target's partition.
         partition: i32,
-        /// The time, which is not negative.
+        /// The timestamp to search for, which is not negative.
         since: Timestamp,
     },
     /// Like [`Self::Read`], for the target.
     ReadTarget {
         /// The target's partition.
         partition: i32,
-        /// The first offset.
+        /// The offset at which the fetch starts.
         offset: Offset,
-        /// The size to ask for, in bytes.
+        /// The size to request, in bytes.
         size: usize,
     },
     /// Writes and commits a transaction with the last producer. Result: [`Input::Committed`].
@@ -54,7 +54,7 @@ pub enum Effect {
     Delete(Offset),
 }
 
-/// The result of an [`Effect`]. An error is a clause for the operator.
+/// The result of an [`Effect`]. An error is a lowercase clause that is shown to the operator.
 #[derive(Debug)]
 pub enum Input {
     /// The result of [`Effect::OpenLog`].
@@ -97,7 +97,7 @@ impl ProducerLimits {
 /// before the next begins. The target comes last, because some of its readers see aborted records.
 #[derive(Debug)]
 pub struct Transaction {
-    /// The checkpoint.
+    /// The checkpoint, as the offset to commit for the delay topic's group.
     pub offset: StoredOffset,
     /// The copies for the delay topic, and those for the target.
     pub writes: [Write; 2],

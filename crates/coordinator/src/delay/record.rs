@@ -31,9 +31,23 @@ pub struct RecordCopy {
 }
 
 /// The hashes of a record's origin and of its contents, which all its copies share. A producer can forge the
-/// origin, but with the same contents too, its record is as good as a copy.
+/// origin of another record, but the identities are equal only if the contents are too. Its record then has
+/// the same effect as a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Identity([u64; 2]);
+
+/// The position of a record in its delay topic. It is written as `PARTITION:OFFSET`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Origin {
+    pub partition: i32,
+    pub offset: Offset,
+}
+
+impl Origin {
+    fn text(self) -> String {
+        format!("{}:{}", self.partition, self.offset)
+    }
+}
 
 /// A record that is not released yet.
 #[derive(Debug)]
@@ -68,17 +82,22 @@ pub(super) fn size_of_stored(record: &StoredRecord<'_>) -> usize {
 impl PendingRecord {
     pub fn new(record: &StoredRecord<'_>) -> Self {
         let copy_size = queue_headers::delayed_size(record.key, record.value, record.headers);
+
+        // A record that was copied forward keeps the origin of its first append.
+        let forwarded = record.headers.filter(|header| header.key == DELAY_FORWARDED.as_bytes()).last();
         let origin =
-            record.headers.filter(|it| it.key == DELAY_FORWARDED.as_bytes()).last().and_then(|it| it.value);
-        let origin = origin.filter(|origin| origin.len() <= ORIGIN_SIZE_MAX);
+            forwarded.and_then(|header| header.value).filter(|origin| origin.len() <= ORIGIN_SIZE_MAX);
+
         let kept = record.headers.filter(|header| !queue_headers::is_omitted_from_copy(header.key));
+        let header_fields = kept.flat_map(|header| [Some(header.key), header.value]);
+
+        // `copy_size` has room for the lengths of the headers. The 12 bytes are those of the other fields.
         let mut fields = Vec::with_capacity(copy_size + 12 + origin.map_or(0, <[u8]>::len));
-        for field in
-            [origin, record.key, record.value].into_iter().chain(kept.flat_map(|it| [Some(it.key), it.value]))
-        {
+        for field in [origin, record.key, record.value].into_iter().chain(header_fields) {
             fields.extend(field.map_or(NULL, |bytes| bytes.len() as u32).to_le_bytes());
             fields.extend_from_slice(field.unwrap_or_default());
         }
+
         Self {
             fields: fields.into(),
             copy_size,
@@ -102,13 +121,14 @@ impl PendingRecord {
     }
 
     /// Returns the identity of the record at `position` in the delay topic.
-    pub fn identity(&self, position: (i32, Offset)) -> Identity {
+    pub fn identity(&self, position: Origin) -> Identity {
         match split_field(&self.fields).0 {
             Some(origin) => self.identity_with(origin),
-            None => self.identity_with(origin_at(position).as_bytes()),
+            None => self.identity_with(position.text().as_bytes()),
         }
     }
 
+    /// Returns the identity that the record has with this text as its origin.
     pub fn identity_with(&self, origin: &[u8]) -> Identity {
         let (_, contents) = split_field(&self.fields);
         Identity([origin, contents].map(|bytes| {
@@ -118,30 +138,31 @@ impl PendingRecord {
         }))
     }
 
-    /// Returns a copy with the header `origin_name`. Its value is `position`, unless the record was
-    /// forwarded.
-    pub fn copy(&self, origin_name: &str, position: (i32, Offset), due: Timestamp) -> RecordCopy {
+    /// Returns a copy with the additional header `origin_name`. Its value is `position`, unless the record
+    /// was copied forward and so has an earlier origin.
+    pub fn copy(&self, origin_name: &str, position: Origin, due: Timestamp) -> RecordCopy {
+        // All fields of the copy share one buffer. `next` returns `None` at its end, and `Some(None)` for a
+        // null field.
         let mut rest = Bytes::copy_from_slice(&self.fields);
         let mut next = || {
             let length = u32::from_le_bytes(*rest.first_chunk()?);
             let mut field = rest.split_to(4 + if length == NULL { 0 } else { length as usize });
             Some((length != NULL).then(|| field.split_off(4)))
         };
+
         let origin = next().flatten();
         let key = next().flatten();
         let value = next().flatten();
+
         let mut headers = Vec::new();
         while let Some(name) = next().flatten() {
             headers.push((String::from_utf8_lossy(&name).into_owned(), next().flatten()));
         }
-        let origin = origin.unwrap_or_else(|| origin_at(position).into());
+
+        let origin = origin.unwrap_or_else(|| position.text().into());
         headers.push((origin_name.to_owned(), Some(origin)));
         RecordCopy { due, key, value, headers }
     }
-}
-
-fn origin_at((partition, offset): (i32, Offset)) -> String {
-    format!("{partition}:{offset}")
 }
 
 /// Returns the first of `fields`, and the others.

@@ -59,8 +59,9 @@ pub struct Releaser {
     limits: ProducerLimits,
     /// The last known stable end.
     stable_end: Offset,
-    /// The offset of the read in flight. It is unknown for the effects of a survey.
+    /// The offset of the read in flight. It is [`Offset::UNKNOWN`] for the effects of a survey.
     read: Option<Offset>,
+    /// The end of the backoff after a read without a result.
     read_not_before: Monotonic,
     /// The transaction in flight.
     commit: Option<Commit>,
@@ -75,13 +76,19 @@ enum Stage {
     /// The next attempt waits until this time, and for the read and the commit of the last. So no result is
     /// ever applied to another attempt.
     BackingOff(Monotonic),
+    /// [`Effect::OpenLog`] is in flight.
     Opening,
-    /// An empty log needs no transactional id.
+    /// The log is open. The fence waits for a record, because an empty log needs no transactional id.
     AwaitingRecords,
+    /// [`Effect::Fence`] is in flight.
     Fencing,
+    /// [`Effect::Load`] is queued or in flight.
     Loading,
+    /// [`Effect::Locate`] is queued or in flight, for the leader epoch of this checkpoint.
     Locating(Checkpoint),
+    /// The scheduler waits for the end of the survey.
     Surveying(Box<Scheduler>, Box<Survey>),
+    /// The scheduler decides about the reads and commits.
     Running(Box<Scheduler>),
 }
 
@@ -169,6 +176,8 @@ impl Releaser {
             self.log_start = range.start;
             self.stable_end = range.stable_end;
         }
+
+        // Deletions depend only on committed checkpoints, so they go on in every stage.
         if let Some(before) = self.deletions.poll(self.log_start, conditions.mono) {
             return Some(Effect::Delete(before));
         }
@@ -195,6 +204,9 @@ impl Releaser {
     #[must_use]
     pub fn poll_timeout(&self, conditions: &Conditions) -> Duration {
         let now = conditions.wall.unchecked();
+
+        // Work that is due already waits for a quota or for the clock, and no input reports the end of that
+        // wait.
         let until = |at: Timestamp| {
             if at <= now { HOLD_INTERVAL } else { Duration::from_millis(at.0.abs_diff(now.0)) }
         };
@@ -276,8 +288,8 @@ impl Releaser {
         has_read.err()
     }
 
-    /// Ends an [`Effect::Read`] for whose response there is no memory. The attempt continues, because a new
-    /// one would have to read everything again.
+    /// Ends an [`Effect::Read`] whose response cannot be decompressed now, for lack of memory. The attempt
+    /// continues, because a new one would have to read everything again.
     pub fn on_reader_busy(&mut self, now: Monotonic) {
         self.read = None;
         self.read_not_before = now + READ_BACKOFF;
@@ -289,6 +301,8 @@ impl Releaser {
         self.stage = Stage::AwaitingRecords;
     }
 
+    /// Starts the fence if the log has records. Otherwise nothing is pending, and earlier failures no longer
+    /// matter.
     fn maybe_fence(&mut self, range: LogRange) -> Option<Effect> {
         if range.start >= range.stable_end {
             self.status.backlog = Some(Backlog::default());
@@ -318,6 +332,7 @@ impl Releaser {
         }
         let checkpoint = loaded.map_err(|error| error.to_string())?;
 
+        // Without a leader epoch there is nothing to look up, and the checkpoint counts in full.
         if checkpoint.leader_epoch == LeaderEpoch::UNKNOWN {
             self.start_scheduler(checkpoint, Offset(i64::MAX));
             return Ok(());
@@ -333,6 +348,7 @@ impl Releaser {
             topic: self.assignment.name.topic.to_string(),
             partitions: vec![partition],
         };
+
         self.stage = Stage::Locating(checkpoint);
         self.queued =
             Some(Effect::Locate(OffsetForLeaderEpochRequest { replica_id: -1, topics: vec![topic] }));
@@ -356,6 +372,8 @@ impl Releaser {
         Ok(())
     }
 
+    /// Starts the scheduler, after a survey if the checkpoint has inherited records. `epoch_end` is the end
+    /// offset of the checkpoint's leader epoch.
     fn start_scheduler(&mut self, mut checkpoint: Checkpoint, epoch_end: Offset) {
         if let Some(inherited) = &mut checkpoint.inherited {
             inherited.end = inherited.end.min(self.stable_end);
@@ -380,6 +398,7 @@ impl Releaser {
             return Some(effect);
         }
 
+        // The survey has ended. `Stage::Opening` only fills in while the scheduler is moved out.
         if let Stage::Surveying(mut scheduler, survey) = std::mem::replace(&mut self.stage, Stage::Opening) {
             scheduler.source_copies = survey.copies;
             self.stage = Stage::Running(scheduler);
@@ -406,6 +425,7 @@ impl Releaser {
         let Stage::Running(scheduler) = &mut self.stage else { return Ok(None) };
         let now = conditions.wall.unchecked();
 
+        // The producer was started for the old limits, and the scheduler may count on records that are gone.
         if self.limits != ProducerLimits::of(&self.settings) {
             return Err("the size limit of a topic has changed".to_owned());
         }
@@ -413,6 +433,7 @@ impl Releaser {
             return Err(format!("a command has deleted records before {}", self.log_start));
         }
 
+        // The scheduler assumes that releases are committed in order, so only one is in flight.
         if self.commit.is_none()
             && !conditions.is_quota_exceeded
             && let Some(release) = scheduler.take_release(conditions.wall)
@@ -447,6 +468,7 @@ impl Releaser {
     }
 
     fn start_commit(&mut self, mut release: Release) -> Effect {
+        debug_assert!(self.commit.is_none(), "only one transaction is in flight");
         self.commit = Some(Commit {
             start: release.checkpoint.start,
             size: release.size,
@@ -454,6 +476,8 @@ impl Releaser {
             has_refused_records: release.refused_count > 0,
         });
 
+        // An origin names no topic. So if the target has several delay topics, each copy gets a tag of its
+        // own.
         let Assignment { id, name, target, .. } = &self.assignment;
         if self.settings.target.is_shared {
             let tag = source_tag(&name.topic);
@@ -488,7 +512,8 @@ impl Releaser {
         }
     }
 
-    /// Ends the attempt, unless only a read of the target has failed.
+    /// Ends the attempt, and schedules the next one. If only a survey's read of the target has failed, the
+    /// attempt continues: the read is repeated, or after [`SURVEY_TIMEOUT`] that partition is skipped.
     fn fail(&mut self, error: String, now: Monotonic) {
         if let Stage::Surveying(_, survey) = &mut self.stage
             && survey.is_in_target()
@@ -497,7 +522,8 @@ impl Releaser {
                 survey.end_partition();
             }
             self.read_not_before = now + READ_BACKOFF;
-            return self.status.fail(error, now);
+            self.status.fail(error, now);
+            return;
         }
 
         self.retry_count = if self.status.failure.is_some() { self.retry_count.saturating_add(1) } else { 0 };
@@ -507,6 +533,7 @@ impl Releaser {
     }
 }
 
+/// Converts an error code into the clause "cannot `what`: ...".
 fn check(code: i16, what: &str) -> Result<(), String> {
     match ErrorCode(code) {
         ErrorCode::NONE => Ok(()),

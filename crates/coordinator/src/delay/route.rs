@@ -25,7 +25,7 @@ pub enum Blocker {
 pub(super) enum Route {
     /// The partition of the target that its key, or its own partition, selects.
     Fixed(i32),
-    /// The partition of the target whose turn it is.
+    /// The next available partition of the target, for a record that may go to any.
     RoundRobin(i32),
     /// The delay topic, because the target would reject it.
     Refused,
@@ -33,7 +33,7 @@ pub(super) enum Route {
 
 /// Returns the destination of `record`. `turn` is the next partition for a record that may go to any.
 ///
-/// Errors: it has none now. That does not depend on `turn`.
+/// Errors: the record has no destination now. Whether it has one does not depend on `turn`.
 pub(super) fn route(record: &PendingRecord, settings: &Settings, turn: i32) -> Result<Route, Blocker> {
     let target = &settings.target;
     let key = record.key();
@@ -58,7 +58,8 @@ pub(super) fn route(record: &PendingRecord, settings: &Settings, turn: i32) -> R
         }
     };
 
-    // Such a record is not set aside like a refused one, because later records of its key would overtake it.
+    // A record for an unavailable partition waits. It is not set aside like a refused one, because later
+    // records of its key would overtake it.
     if target.is_available(partition) {
         Ok(Route::Fixed(partition))
     } else {

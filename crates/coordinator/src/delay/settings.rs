@@ -10,7 +10,7 @@ use ottla_metadata::image::{MetadataImage, PartitionRegistration, TopicImage};
 use ottla_protocol::record::queue_headers::DELAYED_BATCH_SIZE_MAX;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId, TopicPartition};
 
-/// Size of the released records that pending ones may keep in a partition, beyond their own size.
+/// Bytes of released records that pending ones may keep in a partition, beyond the size of the pending ones.
 const SLACK_SIZE: usize = 16 << 20;
 /// Time for which records must still be pending to be copied forward, in milliseconds.
 const FORWARD_AFTER_MS: i64 = 10_000;
@@ -75,7 +75,8 @@ pub struct Settings {
     pub cache_size_max: usize,
     /// The size of a block, and of a release.
     pub block_size: usize,
-    /// The size of released records that pending ones may keep in the log, beyond their own size.
+    /// The size of released records that pending ones may keep in the log, beyond the size of the pending
+    /// ones. Above it, pending records are copied forward.
     pub slack_size: usize,
     /// A block is copied forward only if it would otherwise stay for this long.
     pub forward_after_ms: i64,
@@ -103,7 +104,7 @@ impl Settings {
 pub struct Target {
     /// Number of its partitions, at least 1.
     pub partition_count: i32,
-    /// `true` if the delay topic has as many.
+    /// `true` if the delay topic has as many partitions. A record then keeps its partition index.
     pub has_same_partitions: bool,
     /// Its partitions without a leader or with too few in-sync replicas, in ascending order.
     pub unavailable: Vec<i32>,

@@ -1,6 +1,6 @@
-//! The search for the copies that a mirror's source has made after its last checkpoint that has followed
-//! (docs/design/copies.md#mirrored-queues). For a restored backup, the source is the cluster that was lost
-//! (docs/design/storage.md#restores).
+//! The search for the copies that a mirror's source has made after the last checkpoint that the mirror has
+//! copied (docs/design/copies.md#mirrored-queues). Without it, those records would be released again. For a
+//! restored backup, the source is the cluster that was lost (docs/design/storage.md#restores).
 //!
 //! A survey reads the inherited records of the delay topic, and then the target from the time at which the
 //! first pending one was due. A copy that it misses is only made again, so its memory and its work are
@@ -19,7 +19,7 @@ use ottla_protocol::types::Offset;
 use super::checkpoint::{Checkpoint, Rank};
 use super::committed::{UnreadableBatch, visit_committed};
 use super::effects::Effect;
-use super::record::{Identity, PendingRecord, source_tag};
+use super::record::{Identity, Origin, PendingRecord, source_tag};
 use super::settings::Settings;
 
 /// Estimated memory of an entry of [`Copies`], in bytes.
@@ -47,7 +47,8 @@ impl Copies {
             return false;
         }
 
-        let identity = record.identity((partition, rank.offset));
+        // A record that was itself copied forward is in `forwarded` too, so only a later offset counts.
+        let identity = record.identity(Origin { partition, offset: rank.offset });
         self.forwarded.get(&identity).is_some_and(|offset| *offset > rank.offset)
             || self.released.get(&identity).is_some_and(|timestamp| *timestamp >= rank.due)
     }
@@ -63,8 +64,9 @@ pub(super) struct Survey {
     checkpoint: Checkpoint,
     /// The first offset at which a copy in the delay topic may have a pending original.
     forwarded_from: Offset,
-    /// The start of the origins of this partition's records.
+    /// The prefix `PARTITION:` that the origins of this partition's records have.
     origin_prefix: String,
+    /// The value of the header [`DELAY_SOURCE`] in the releases of this delay topic.
     source_tag: Bytes,
     /// The offsets of the delay topic that are not read yet.
     unread: Range<Offset>,
@@ -74,7 +76,9 @@ pub(super) struct Survey {
     partitions: Vec<i32>,
     /// The offsets of that one which are not read yet, once they are looked up.
     target_unread: Option<Range<Offset>>,
+    /// Size of the target's records that were read so far, in bytes.
     target_size: usize,
+    /// Maximum number of entries in `copies`.
     entry_count_max: usize,
     pub copies: Copies,
 }
@@ -138,6 +142,7 @@ impl Survey {
 
     /// Handles the response to a read. Returns `false` if it had no batch, or `reader` is busy.
     pub fn on_read(&mut self, data: &PartitionData, reader: &RecordReader) -> Result<bool, UnreadableBatch> {
+        // Until an offset of the target has been looked up, the reads are those of the delay topic.
         let Some(mut unread) = self.target_unread.clone() else {
             let unread = self.unread.clone();
             let read =
@@ -166,7 +171,9 @@ impl Survey {
         Ok(read.is_some())
     }
 
+    /// Handles a record of the delay topic.
     fn add_delayed(&mut self, record: &StoredRecord<'_>) {
+        // A pending record cannot have been released before it was due, nor before it was appended.
         let rank = self.checkpoint.rank_of(record);
         if rank.offset >= self.checkpoint.scanned_end || !self.checkpoint.has_passed(rank) {
             let earliest = rank.due.max(record.timestamp).max(Timestamp(0));
@@ -180,6 +187,7 @@ impl Survey {
         }
     }
 
+    /// Handles a record of the target, which counts only if it comes from this delay topic.
     fn add_released(&mut self, record: &StoredRecord<'_>) {
         let tag = record.headers.filter(|header| header.key == DELAY_SOURCE.as_bytes()).last();
         let is_own = match tag {
@@ -196,8 +204,9 @@ impl Survey {
     /// it.
     fn identity_to_keep(&self, copy: &StoredRecord<'_>, origin_name: &str) -> Option<Identity> {
         let origin = copy.headers.filter(|header| header.key == origin_name.as_bytes()).last()?.value?;
-        let is_kept =
-            origin.starts_with(self.origin_prefix.as_bytes()) && self.copies.count() < self.entry_count_max;
-        is_kept.then(|| PendingRecord::new(copy).identity_with(origin))
+        if !origin.starts_with(self.origin_prefix.as_bytes()) || self.copies.count() >= self.entry_count_max {
+            return None;
+        }
+        Some(PendingRecord::new(copy).identity_with(origin))
     }
 }
