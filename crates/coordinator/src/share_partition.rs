@@ -77,7 +77,8 @@ pub struct RecordCounts {
     pub archiving: u64,
 }
 
-/// The numbers of records that something has happened to since the last [`SharePartition::take_events`].
+/// The numbers of records that have backed off, expired or been dropped since the last
+/// [`SharePartition::take_events`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RecordEvents {
     /// Records that have begun a backoff.
@@ -124,11 +125,13 @@ pub struct SharePartition {
     end_offset: Offset,
     /// In-flight batches by first offset. Invariant: batches do not overlap.
     batches: BTreeMap<Offset, InFlightBatch>,
+    /// The range in which the loaded state may still have records that were never delivered.
     gap: Option<Gap>,
     /// `false` if no in-flight record is available.
     may_have_available: bool,
     /// Number of acknowledged or archived records at or after the start offset.
     complete_count: i64,
+    /// Number of writes so far, which is the next [`WriteToken`].
     write_count: u64,
     /// Lower bound for the next expiry of an acquisition lock or a backoff.
     deadline: Monotonic,
@@ -165,6 +168,7 @@ impl SharePartition {
         if start_offset > OFFSET_MAX {
             return Err(InvalidState { first: start_offset, last: start_offset });
         }
+
         let start_offset = start_offset.max(Offset::ZERO);
         let mut partition = Self {
             limits,
@@ -181,25 +185,36 @@ impl SharePartition {
             summaries: Summaries::default(),
             events: RecordEvents::default(),
         };
+
         let mut next = start_offset;
         let mut gap = None;
         for batch in &state.batches {
             let StateBatch { first_offset: first, last_offset: last, .. } = *batch;
-            let delivery_state = RecordState::stored(batch, &limits);
-            let state = delivery_state.filter(|_| first >= next && last >= first && last <= OFFSET_MAX);
-            let state = state.ok_or(InvalidState { first, last })?;
-            if first > next {
-                gap = gap.or(Some(next));
+            if first < next || last < first || last > OFFSET_MAX {
+                return Err(InvalidState { first, last });
+            }
+            let record_state = RecordState::stored(batch, &limits).ok_or(InvalidState { first, last })?;
+
+            // Acquisitions are not persisted, so the offsets between two batches may have records that still
+            // have to be delivered. The first such offset begins the gap.
+            if first > next && gap.is_none() {
+                gap = Some(next);
             }
             next = last.next();
-            if state.is_terminal() {
+
+            if record_state.is_terminal() {
                 partition.complete_count += count(first, last);
             }
-            let run = Run::new(first, last, state, batch.delivery_count);
+
+            let run = Run::new(first, last, record_state, batch.delivery_count);
             partition.batches.insert(first, InFlightBatch::new(run));
             partition.end_offset = last;
         }
+
         partition.gap = gap.map(|from| Gap { from, end: partition.end_offset });
+
+        // The persisted start offset is that from before the last acknowledgements, so the first batches may
+        // be complete.
         partition.advance_start();
         Ok(partition)
     }

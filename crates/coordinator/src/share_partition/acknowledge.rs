@@ -94,6 +94,8 @@ impl SharePartition {
         acknowledgements: &[(Offset, Offset, Acknowledgement)],
         now: Monotonic,
     ) -> Result<Option<Write>, AcknowledgeError> {
+        // All transitions get the token of the write that is made at the end. So a failure can roll them back
+        // as if that write had failed.
         let write = WriteToken(self.write_count);
         let mut changed = Vec::new();
         for (first, last, acknowledgement) in acknowledgements {
@@ -107,6 +109,8 @@ impl SharePartition {
         Ok(self.write(changed))
     }
 
+    /// Starts the transitions of one range, which complete with `write`, and adds the states to persist to
+    /// `changed`. After an error, the caller must roll back the transitions that have begun.
     fn acknowledge_range(
         &mut self,
         range: &AcknowledgedRange<'_>,
@@ -114,10 +118,13 @@ impl SharePartition {
         now: Monotonic,
         changed: &mut Vec<StateBatch>,
     ) -> Result<(), AcknowledgeError> {
+        // Records before the start offset are complete or deleted, so their acknowledgement changes nothing.
         if range.last < self.start_offset {
             return Ok(());
         }
         let first = range.first.max(self.start_offset);
+
+        // Both ends of the range must be in flight.
         let (key, _) = self.floor(first).ok_or(AcknowledgeError::RecordState(
             "Batch record not found. The request batch offsets are not found in the cache.",
         ))?;
@@ -133,24 +140,28 @@ impl SharePartition {
                 "Batch record not found. The last offset in request is past acquired records.",
             ));
         }
+
         let locked_until = now + self.limits.lock_duration;
         for key in keys {
             let Some(batch) = self.batches.get_mut(&key) else { continue };
             let is_whole = key >= first && batch.last() <= range.last;
             for run in batch.split_range(first, range.last) {
                 range.check(run, &self.limits)?;
-                if range.acknowledgement == Acknowledgement::Renew {
-                    run.locked_until = locked_until;
-                    continue;
-                }
+
                 let state = match range.acknowledgement {
+                    // A renewal only extends the lock, which is not persisted. So it needs no write.
+                    Acknowledgement::Renew => {
+                        run.locked_until = locked_until;
+                        continue;
+                    }
                     Acknowledgement::Accept => RecordState::Acknowledged,
                     Acknowledgement::Release => run.released(&self.limits),
                     Acknowledgement::Reject => {
                         RecordState::undeliverable(DeadLetterCause::Rejected, &self.limits)
                     }
-                    _ => RecordState::Archived,
+                    Acknowledgement::Gap => RecordState::Archived,
                 };
+
                 run.begin(state, write);
                 self.events.backed_off += run.back_off(self.limits.backoff, now);
                 changed.push(run.to_state());
@@ -158,9 +169,11 @@ impl SharePartition {
                     self.complete_count += super::count(run.first, run.last);
                 }
             }
+
             batch.is_divided |= !is_whole;
             batch.coalesce();
         }
+
         if range.acknowledgement == Acknowledgement::Renew {
             self.deadline = self.deadline.min(locked_until);
         }
@@ -185,9 +198,12 @@ impl SharePartition {
         if self.deadline > now {
             return None;
         }
+
         let write = self.limits.is_key_ordered.then_some(WriteToken(self.write_count));
         let changed =
             self.release_runs(write, Some(now), |run| run.transition.is_none() && run.locked_until <= now);
+
+        // A run with a write in flight is left out. Its deadline counts again when that write completes.
         let locks =
             self.batches.values().flat_map(InFlightBatch::runs).filter(|run| run.transition.is_none());
         self.deadline = locks.map(Run::deadline).min().unwrap_or(Monotonic::NEVER);
@@ -209,11 +225,13 @@ impl SharePartition {
             if !batch.runs().iter().any(is_wanted) {
                 continue;
             }
+
             if batch.first() < start_offset {
                 // Records below the start offset were deleted from the log and cannot be delivered again.
                 batch.split_range(start_offset, batch.last());
                 batch.is_divided = true;
             }
+
             for run in batch.runs_mut().iter_mut().filter(|run| is_wanted(run)) {
                 let is_lost = run.last < start_offset;
                 let state = if is_lost { RecordState::Archived } else { run.released(&self.limits) };
@@ -221,6 +239,7 @@ impl SharePartition {
                     Some(write) => run.begin(state, write),
                     None => run.set_state(state),
                 }
+
                 self.events.dropped += run.dropped_count();
                 self.events.backed_off += failed_at.map_or(0, |now| run.back_off(self.limits.backoff, now));
                 changed.push(run.to_state());
@@ -228,8 +247,11 @@ impl SharePartition {
                     self.complete_count += super::count(run.first, run.last);
                 }
             }
+
             batch.coalesce();
         }
+
+        // Records that wait for a write become available only in `complete_transitions`.
         self.may_have_available |= write.is_none() && !changed.is_empty();
         changed
     }
@@ -251,23 +273,29 @@ impl SharePartition {
                 continue;
             }
             has_completed = true;
+
             for run in batch.runs_mut() {
                 let Some(Transition { state, holder, .. }) =
                     run.transition.take_if(|change| change.write == write)
                 else {
                     continue;
                 };
+
+                // After a successful write, the new state stays, and only the lock ends.
                 if outcome == WriteOutcome::Written {
                     self.events.dropped += run.dropped_count();
                     run.locked_until = Monotonic::NEVER;
                     self.deadline = self.deadline.min(run.deadline());
                     continue;
                 }
+
+                // After a failed write, the previous state returns, unless its lock has expired meanwhile.
+                // The records are then released at once. With per-key order, a release must be persisted, so
+                // the member keeps them until `expire` tries again.
                 let was_terminal = run.state.is_terminal();
                 let is_unlocked = state == RecordState::Acquired && run.locked_until <= now;
                 run.backoff_until = None;
                 if is_unlocked && !self.limits.is_key_ordered {
-                    // The lock expired while the write was in flight.
                     run.set_state(run.released(&self.limits));
                     self.events.dropped += run.dropped_count();
                     run.back_off(self.limits.backoff, now);
@@ -278,7 +306,10 @@ impl SharePartition {
                         run.locked_until = now + WRITE_RETRY_DELAY;
                     }
                 }
+
                 self.deadline = self.deadline.min(run.deadline());
+
+                // The count was raised when the transition began, and must follow the rollback.
                 let change = i64::from(run.state.is_terminal()) - i64::from(was_terminal);
                 self.complete_count += change * super::count(run.first.max(self.start_offset), run.last);
             }
@@ -292,6 +323,8 @@ impl SharePartition {
 impl Run {
     /// Starts a transition to `state`, which completes with `write`.
     pub(super) fn begin(&mut self, state: RecordState, write: WriteToken) {
+        debug_assert!(self.transition.is_none(), "a run has at most one transition in flight");
+
         self.backoff_until = None;
         let before = self.state;
         let holder = self.holder.take();
@@ -323,13 +356,16 @@ impl AcknowledgedRange<'_> {
                 "The record state is invalid. The acknowledgement of delivery could not be completed.",
             ));
         }
-        let holder = run.holder.as_ref().filter(|_| run.state == RecordState::Acquired);
-        let holder = holder.ok_or(AcknowledgeError::RecordState(
-            "The batch cannot be acknowledged. The batch is not in the acquired state.",
-        ))?;
+
+        let (RecordState::Acquired, Some(holder)) = (run.state, &run.holder) else {
+            return Err(AcknowledgeError::RecordState(
+                "The batch cannot be acknowledged. The batch is not in the acquired state.",
+            ));
+        };
         if **holder != *self.member {
             return Err(AcknowledgeError::RecordState("Member is not the owner of batch record"));
         }
+
         if self.acknowledgement == Acknowledgement::Renew && !limits.is_renew_enabled {
             return Err(AcknowledgeError::RecordState(
                 "Renewing acquisition locks is not enabled for the group.",

@@ -45,7 +45,7 @@ pub struct Acquire<'a> {
 /// A range of records that a member has acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Acquired {
-    /// The first offset.
+    /// The offset of the first record of the range.
     pub first: Offset,
     /// The last offset, inclusive.
     pub last: Offset,
@@ -64,12 +64,14 @@ impl Acquired {
 /// An acquisition in progress.
 struct Acquisition<'a> {
     request: &'a Acquire<'a>,
+    /// The expiry of the new acquisition locks.
     until: Monotonic,
     /// The range that may be acquired: from the first fetched batch to `last`.
     first: Offset,
     last: Offset,
     /// Maximum total number of records to acquire.
     records_max: i64,
+    /// Number of records in `acquired`.
     count: i64,
     acquired: Vec<Acquired>,
 }
@@ -104,12 +106,17 @@ impl SharePartition {
         if last_batch.last < self.start_offset || records_max <= 0 {
             return Vec::new();
         }
+
         self.archive_lost(request.fetch_offset, first_batch.first);
+
+        // The acquisition starts with the in-flight batch that contains the first fetched offset, if there is
+        // one.
         let from = match self.floor(first_batch.first) {
             None => first_batch.first.max(self.start_offset),
             Some((first, batch)) if batch.last() >= first_batch.first => first,
             Some(_) => first_batch.first,
         };
+
         let mut acquisition = Acquisition {
             request,
             until: request.now + self.limits.lock_duration,
@@ -119,11 +126,14 @@ impl SharePartition {
             count: 0,
             acquired: Vec::new(),
         };
+
         let in_flight = self.keys(first_batch.first.min(from), last);
-        match in_flight.last() {
-            None => self.acquire_new(&mut acquisition, from, last),
-            Some(_) => self.acquire_in_flight(&mut acquisition, from, &in_flight),
+        if in_flight.is_empty() {
+            self.acquire_new(&mut acquisition, from, last);
+        } else {
+            self.acquire_in_flight(&mut acquisition, from, &in_flight);
         }
+
         self.filter_aborted(request.fetched, acquisition.acquired)
     }
 
@@ -168,26 +178,32 @@ impl SharePartition {
     }
 
     /// Acquires available in-flight records, undelivered records in gaps between them, and new records after
-    /// them.
+    /// them. `in_flight` has the first offsets of the in-flight batches that overlap the fetched ones.
     fn acquire_in_flight(&mut self, acquisition: &mut Acquisition<'_>, from: Offset, in_flight: &[Offset]) {
         let mut next_offset = from;
         for key in in_flight {
             if acquisition.left() <= 0 {
                 break;
             }
+
+            // After a load, the offsets before this batch may have records that were never delivered.
             if self.open_gap().is_some() && next_offset < *key {
                 self.acquire_new(acquisition, next_offset, key.plus(-1));
                 if acquisition.left() <= 0 {
                     break;
                 }
             }
+
             let Some(batch) = self.batches.get_mut(key) else { continue };
             next_offset = batch.last().next();
+
+            // After a stop, the lowered maximum ends this loop, and also prevents new records below.
             if let Flow::Stop = acquire_batch(acquisition, batch, self.limits.delivery_count_max) {
                 acquisition.records_max = acquisition.count;
             }
             self.deadline = self.deadline.min(acquisition.until);
         }
+
         let last_in_flight = in_flight.last().and_then(|key| self.batches.get(key)).map(InFlightBatch::last);
         if let Some(last) = last_in_flight
             && acquisition.left() > 0
@@ -195,6 +211,7 @@ impl SharePartition {
         {
             self.acquire_new(acquisition, last.next(), acquisition.last);
         }
+
         if let Some(last) = acquisition.acquired.last() {
             self.narrow_gap(last.last.next());
         } else if acquisition.left() > 0 {
@@ -207,11 +224,17 @@ impl SharePartition {
     /// Source: Kafka `SharePartition.acquireNewBatchRecords`.
     fn acquire_new(&mut self, acquisition: &mut Acquisition<'_>, first: Offset, last: Offset) {
         let request = acquisition.request;
+
+        // With nothing in flight, the end offset is the next one to deliver. The fetched batch may start
+        // before it.
         let is_first = self.batches.is_empty();
         let first = if is_first { first.max(self.end_offset) } else { first };
         if first > last {
             return;
         }
+
+        // If the limit is reached before `last`, the range is rounded up to the end of that log batch. In a
+        // gap, it must not extend into the next in-flight batch.
         let left = acquisition.left();
         let gap = self.open_gap();
         let mut end = last;
@@ -221,23 +244,24 @@ impl SharePartition {
                 end = end.min(last);
             }
         }
+
         // With a strict limit the member gets only the start of the batch, and the rest stays available.
         let last_acquired = if request.is_record_limit_strict { end.min(first.plus(left - 1)) } else { end };
-        let parts = match request.is_record_limit_strict {
-            true => vec![(first, end)],
-            false => parts(request, first, end),
-        };
-        for (first, last) in parts {
-            let mut batch = InFlightBatch::new(Run::new(first, last, RecordState::Available, 0));
-            let last = last.min(last_acquired);
-            for run in batch.split_range(first, last) {
+        let parts =
+            if request.is_record_limit_strict { vec![(first, end)] } else { parts(request, first, end) };
+        for (part_first, part_end) in parts {
+            let mut batch = InFlightBatch::new(Run::new(part_first, part_end, RecordState::Available, 0));
+            let part_last = part_end.min(last_acquired);
+            for run in batch.split_range(part_first, part_last) {
                 run.acquire(&request.member, acquisition.until);
             }
+
             batch.is_divided = batch.runs().len() > 1;
             self.may_have_available |= batch.is_divided;
-            self.batches.insert(first, batch);
-            acquisition.push(Acquired { first, last, delivery_count: 1 });
+            self.batches.insert(part_first, batch);
+            acquisition.push(Acquired { first: part_first, last: part_last, delivery_count: 1 });
         }
+
         self.deadline = self.deadline.min(acquisition.until);
         if is_first {
             self.start_offset = first;
@@ -252,6 +276,7 @@ impl SharePartition {
         let (Some(first), Some(last)) = (acquired.first(), acquired.last()) else { return acquired };
         let first = first.first;
         let last = last.last;
+
         let aborted: Vec<(Offset, Offset)> = fetched
             .iter()
             .filter(|batch| batch.is_aborted && batch.last >= first && batch.first <= last)
@@ -260,17 +285,20 @@ impl SharePartition {
         if aborted.is_empty() {
             return acquired;
         }
+
         for (first, last) in &aborted {
             let key = self.floor(*first).map_or(*first, |(key, _)| key);
             self.archive(key, *first, *last, RecordState::Acquired);
         }
+
         // If only aborted records were read, no acknowledgement will follow to advance the start offset.
         self.advance_start();
         without(acquired, &aborted)
     }
 }
 
-/// Splits new records into ranges of about `batch_size` records, at batch boundaries.
+/// Splits new records into ranges of about `batch_size` records, at the boundaries of the log's batches. Each
+/// range has a first and a last offset.
 fn parts(request: &Acquire<'_>, first: Offset, last: Offset) -> Vec<(Offset, Offset)> {
     let mut parts = Vec::new();
     let mut from = first;
@@ -302,14 +330,20 @@ fn acquire_batch(
     let first = acquisition.first;
     let last = acquisition.last;
     let throttled_from = throttled_from(delivery_count_max);
+
     let wanted = batch.runs().iter().filter(|run| run.first <= last && run.last >= first);
     let Some(delivered) = wanted.filter(|run| run.is_available()).map(|run| run.delivery_count).max() else {
         return Flow::Continue;
     };
+
+    // Records that have been delivered often are *throttled*: they may be crashing their consumers, so they
+    // are not added to records that this acquisition already has.
     let is_throttled = delivered >= throttled_from;
     if is_throttled && acquisition.count > 0 {
         return Flow::Stop;
     }
+
+    // The common case is a batch that is delivered again as a whole.
     let is_inside = batch.first() >= first && batch.last() <= last;
     let exceeds_limit = acquisition.request.is_record_limit_strict && batch.len() > acquisition.left();
     let is_whole = is_inside && !batch.is_divided && batch.runs().iter().all(Run::is_available);
@@ -324,11 +358,13 @@ fn acquire_batch(
         }
         return Flow::Continue;
     }
+
     batch.is_divided = true;
-    let count = acquisition.count;
+    let count_before = acquisition.count;
     acquire_subset(acquisition, batch, delivery_count_max);
     batch.coalesce();
-    if is_throttled && acquisition.count > count { Flow::Stop } else { Flow::Continue }
+
+    if is_throttled && acquisition.count > count_before { Flow::Stop } else { Flow::Continue }
 }
 
 /// Acquires a subset of a batch. The higher a record's delivery count, the fewer records are delivered with
@@ -340,6 +376,7 @@ fn acquire_subset(acquisition: &mut Acquisition<'_>, batch: &mut InFlightBatch, 
     let left = acquisition.left();
     let throttled_from = throttled_from(delivery_count_max);
     let isolates_last_delivery = delivery_count_max > 2;
+
     let mut taken = 0_i64;
     let mut throttled_max = None;
     let mut acquired = Vec::<Acquired>::new();
@@ -353,45 +390,61 @@ fn acquire_subset(acquisition: &mut Acquisition<'_>, batch: &mut InFlightBatch, 
             at = run.last.next();
             continue;
         }
+
+        // A record's last delivery is alone, so it waits for the next acquisition if this one has records.
         let is_last_delivery = isolates_last_delivery && delivered >= delivery_count_max - 1;
         if is_last_delivery && taken > 0 {
             break;
         }
+
+        // The first throttled record sets the limit: half of the batch, and half again for each further
+        // delivery. For example, with a limit of 5 deliveries, a batch of 100 records is delivered 50 at a
+        // time after the third delivery.
         if delivered >= throttled_from && throttled_max.is_none() {
             let halvings = (delivered - throttled_from + 1).clamp(0, 62);
             throttled_max = Some((size >> halvings).max(1));
         }
-        let mut most = count(at, end);
+
+        // `take_count` is the number of records to take from this run.
+        let mut take_count = count(at, end);
         if is_last_delivery {
-            most = 1;
+            take_count = 1;
         }
         if acquisition.request.is_record_limit_strict {
-            most = most.min(left - taken);
+            take_count = take_count.min(left - taken);
         }
+
         // Earlier records with a lower delivery count may already exceed the throttle, which then does not
         // apply.
         if let Some(max) = throttled_max.filter(|max| *max > taken) {
-            most = most.min(max - taken);
+            take_count = take_count.min(max - taken);
         }
-        let last = at.plus(most - 1);
+
+        let last = at.plus(take_count - 1);
         for run in batch.split_range(at, last) {
             run.acquire(&acquisition.request.member, acquisition.until);
         }
-        taken += most;
+        taken += take_count;
+
         let delivery_count = delivered.saturating_add(1);
+        // The response has one range for adjacent records with the same delivery count.
         match acquired.last_mut() {
             Some(before) if before.last.next() == at && before.delivery_count == delivery_count => {
                 before.last = last;
             }
             _ => acquired.push(Acquired { first: at, last, delivery_count }),
         }
+
         let is_full = acquisition.request.is_record_limit_strict && taken == left;
         if is_last_delivery || is_full || throttled_max == Some(taken) {
             break;
         }
         at = last.next();
     }
-    acquired.into_iter().for_each(|acquired| acquisition.push(acquired));
+
+    for range in acquired {
+        acquisition.push(range);
+    }
 }
 
 /// Returns the delivery count from which records are throttled. Source: Kafka `throttleRecordsDeliveryLimit`.

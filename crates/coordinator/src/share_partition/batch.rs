@@ -49,8 +49,9 @@ impl RecordState {
         }
     }
 
-    /// Returns the state of a persisted batch. Locks are not persisted, so an acquired record becomes
-    /// available. Neither is the cause of a dead letter, which is inferred as in Kafka.
+    /// Returns the state of a persisted batch, or `None` if its id is unknown. Locks are not persisted, so an
+    /// acquired record becomes available. The cause of a dead letter is not persisted either, and is inferred
+    /// from the delivery count, as in Kafka.
     pub(super) fn stored(batch: &StateBatch, limits: &Limits) -> Option<Self> {
         match batch.delivery_state {
             0 | 1 => Some(Self::Available),
@@ -79,7 +80,9 @@ pub(super) struct Transition {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Run {
     pub(super) first: Offset,
+    /// The last offset, inclusive.
     pub(super) last: Offset,
+    /// The state, which is already the new one while a `transition` is in flight.
     pub(super) state: RecordState,
     pub(super) delivery_count: i16,
     /// The member that has acquired the records, if any.
@@ -88,15 +91,22 @@ pub(super) struct Run {
     pub(super) locked_until: Monotonic,
     /// The end of the backoff. Invariant: it is set only in the state `Available`.
     pub(super) backoff_until: Option<Monotonic>,
+    /// The change whose write is in flight, if any.
     pub(super) transition: Option<Transition>,
 }
 
 impl Run {
     pub(super) fn new(first: Offset, last: Offset, state: RecordState, delivery_count: i16) -> Self {
-        let holder = None;
-        let locked_until = Monotonic::NEVER;
-        let transition = None;
-        Self { first, last, state, delivery_count, holder, locked_until, backoff_until: None, transition }
+        Self {
+            first,
+            last,
+            state,
+            delivery_count,
+            holder: None,
+            locked_until: Monotonic::NEVER,
+            backoff_until: None,
+            transition: None,
+        }
     }
 
     /// Returns `true` if the records can be acquired now.
@@ -120,6 +130,8 @@ impl Run {
 
     /// Locks the records for `holder`, and counts the delivery.
     pub(super) fn acquire(&mut self, holder: &Arc<str>, until: Monotonic) {
+        debug_assert!(self.is_available(), "only available records are acquired");
+
         self.state = RecordState::Acquired;
         self.delivery_count = self.delivery_count.saturating_add(1);
         self.holder = Some(Arc::clone(holder));
@@ -172,7 +184,8 @@ impl Run {
 pub(super) struct InFlightBatch {
     /// Contiguous runs, in offset order.
     runs: Vec<Run>,
-    /// The records are tracked individually. This stays set even if their states become equal again.
+    /// `true` once a part of the batch has been treated differently from the rest. The batch is then never
+    /// acquired as a whole again, even if the states of its records become equal.
     pub(super) is_divided: bool,
 }
 
@@ -202,6 +215,7 @@ impl InFlightBatch {
     pub(super) fn split_range(&mut self, first: Offset, last: Offset) -> &mut [Run] {
         self.split_before(first);
         self.split_before(last.next());
+
         let from = self.runs.partition_point(|run| run.last < first);
         let to = self.runs.partition_point(|run| run.first <= last);
         self.runs.get_mut(from..to).unwrap_or_default()

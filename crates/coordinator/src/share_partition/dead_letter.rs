@@ -12,13 +12,13 @@ use super::{SharePartition, Write, count};
 /// Adjacent records whose dead letters are to be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeadLetterRange {
-    /// The first offset.
+    /// The offset of the first record of the range.
     pub first: Offset,
     /// The last offset, inclusive.
     pub last: Offset,
     /// Number of deliveries of each record.
     pub delivery_count: i16,
-    /// The reason.
+    /// The reason, which the dead letter names in a header.
     pub cause: DeadLetterCause,
 }
 

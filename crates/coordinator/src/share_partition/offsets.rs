@@ -18,20 +18,25 @@ impl SharePartition {
     /// Returns the offset for the next fetch: the first available record, or else the first that was never
     /// delivered.
     pub fn next_fetch_offset(&mut self) -> Offset {
+        // With nothing in flight, the end offset is the next offset to deliver. Otherwise it is the last one
+        // delivered.
         let last = self.batches.last_key_value().map(|(_, batch)| batch.last());
         if last.is_none_or(|last| self.start_offset > last) {
             self.may_have_available = false;
             return self.end_offset;
         }
+
         if self.may_have_available {
             if let Some(offset) = self.first_available() {
                 return offset;
             }
             self.may_have_available = false;
         }
+
         self.end_offset.next()
     }
 
+    /// Returns the first offset that is available, or that lies in a gap of the loaded state.
     fn first_available(&self) -> Option<Offset> {
         let mut gap = self.open_gap();
         for (first, batch) in &self.batches {
@@ -78,10 +83,10 @@ impl SharePartition {
 
     /// Records that no gap remains before `offset`.
     pub(super) fn narrow_gap(&mut self, offset: Offset) {
-        let end = self.end_offset;
-        self.gap = self
-            .gap
-            .and_then(|gap| (gap.end == end && offset <= gap.end).then_some(Gap { from: offset, ..gap }));
+        self.gap = match self.gap {
+            Some(gap) if gap.end == self.end_offset && offset <= gap.end => Some(Gap { from: offset, ..gap }),
+            _ => None,
+        };
     }
 
     /// Handles an increase of the log start offset, and archives the available records below it. Source:
@@ -93,12 +98,16 @@ impl SharePartition {
         if log_start_offset <= self.start_offset {
             return;
         }
-        let log_start_offset =
+
+        let new_start =
             self.first_possible_dead_letter().map_or(log_start_offset, |first| first.min(log_start_offset));
-        if log_start_offset <= self.start_offset {
+        if new_start <= self.start_offset {
             return;
         }
-        let last_lost = log_start_offset.plus(-1);
+
+        // `complete_count` covers only the records from the start offset on. Acquired records keep their
+        // state.
+        let last_lost = new_start.plus(-1);
         for key in self.keys(Offset::ZERO, last_lost) {
             let Some(batch) = self.batches.get_mut(&key) else { continue };
             for run in batch.split_range(self.start_offset, last_lost) {
@@ -110,8 +119,9 @@ impl SharePartition {
             }
             batch.is_divided = batch.is_divided || batch.runs().len() > 1;
         }
-        self.start_offset = log_start_offset;
-        self.end_offset = self.end_offset.max(log_start_offset);
+
+        self.start_offset = new_start;
+        self.end_offset = self.end_offset.max(new_start);
         self.may_have_available = true;
         self.advance_start();
     }
@@ -126,6 +136,7 @@ impl SharePartition {
         while let Some((first, batch)) = self.batches.first_key_value() {
             let first = *first;
             let last = batch.last();
+
             // Offsets between two batches that are not in a gap have no records.
             let mut done = first.max(self.start_offset);
             if let Some(gap) = self.open_gap()
@@ -135,19 +146,24 @@ impl SharePartition {
                 self.start_offset = self.start_offset.max(gap);
                 break;
             }
+
+            // `done` moves past the batch's leading records that are complete.
             for run in batch.runs().iter().filter(|run| run.last >= self.start_offset) {
                 if !run.is_complete() {
                     break;
                 }
                 done = run.last.next();
             }
+
             self.complete_count -= count(first.max(self.start_offset), done.plus(-1));
             self.start_offset = done;
+
             if done <= last {
                 break;
             }
             self.batches.remove(&first);
         }
+
         if self.batches.is_empty() {
             self.complete_count = 0;
             self.end_offset = self.end_offset.max(self.start_offset);

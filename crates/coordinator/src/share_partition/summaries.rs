@@ -31,7 +31,7 @@ pub enum Expiry {
 /// The properties of one record that decide about its delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordSummary {
-    /// The offset.
+    /// The record's position in the log.
     pub offset: Offset,
     /// The fingerprint of the key, or 0 for a null key, which is unordered.
     pub key: u64,
@@ -73,13 +73,14 @@ impl SharePartition {
         self.summaries.records.capacity() * size_of::<RecordSummary>()
     }
 
-    /// Returns the offset from which summaries are needed, if the window has space and the log has readable
-    /// records there. `bound` is their exclusive end. With `is_frugal`, only a few records are held.
-    /// The second value is the maximum number of summaries.
+    /// Returns the offset from which summaries are needed, and the maximum number to add. Returns `None` if a
+    /// window of them is held, or the log has no readable records there. `bound` is the exclusive end of the
+    /// readable records. With `is_frugal`, the window has only a few records.
     #[must_use]
     pub fn wanted_summaries(&self, bound: Offset, is_frugal: bool) -> Option<(Offset, usize)> {
         const FRUGAL_COUNT: usize = 16;
         let window = if is_frugal { FRUGAL_COUNT } else { self.limits.in_flight_max as usize };
+
         let from = self.summaries.end.max(self.start_offset);
         let held = self.summaries.records.len();
         (from < bound && held < window).then(|| (from, 2 * window - held))
@@ -104,27 +105,34 @@ impl SharePartition {
     /// unless a member holds them. The expiry takes effect when the returned write completes.
     pub fn admit_summarized(&mut self, now: CheckedTime) -> Option<Write> {
         self.admit();
+
         // Offsets without records may have made space.
         while self.advance_start() {
             self.admit();
         }
+
         let now = now.trusted()?;
         let state = match self.limits.expiry {
             Expiry::Deliver => return None,
             Expiry::Drop => RecordState::Dropped,
             Expiry::DeadLetter => RecordState::Archiving(DeadLetterCause::Expired),
         };
+
         let is_waiting = |run: &Run| run.state == RecordState::Available && run.transition.is_none();
         let expired = self.summarized().filter(|(record, run)| record.expires_at <= now && is_waiting(run));
         let expired: Vec<Offset> = expired.map(|(record, _)| record.offset).collect();
+
         let write = WriteToken(self.write_count);
         let mut changed = Vec::new();
         self.update_runs(&expired, |run| {
             run.begin(state, write);
             changed.push(run.to_state());
         });
+
         self.events.expired += expired.len() as u64;
-        self.complete_count += if state.is_terminal() { expired.len() as i64 } else { 0 };
+        if state.is_terminal() {
+            self.complete_count += expired.len() as i64;
+        }
         self.write(changed)
     }
 
@@ -139,22 +147,31 @@ impl SharePartition {
     pub fn acquire_unblocked(&mut self, request: &Acquire<'_>, member_count: usize) -> Vec<Acquired> {
         let Some(last_batch) = request.fetched.last() else { return Vec::new() };
         self.archive_lost(request.fetch_offset, request.fetched[0].first);
+
         let unblocked: Vec<(Offset, i16)> = self.unblocked().collect();
         let mut count_max = usize::try_from(request.records_max).unwrap_or(0);
         if self.limits.is_key_ordered {
+            // The keys that members hold count too, so that the share does not shrink as they acquire
+            // records.
             let key_count = unblocked.len() + self.record_counts().acquired as usize;
             count_max = count_max.min(key_count.div_ceil(member_count.max(1)));
         }
+
         // A record that may crash its consumer is delivered alone, so that it exhausts no other's deliveries.
         let throttled_from = throttled_from(self.limits.delivery_count_max);
         if unblocked.first().is_some_and(|(_, delivery_count)| *delivery_count >= throttled_from) {
             count_max = count_max.min(1);
         }
-        let chosen =
-            unblocked.iter().enumerate().take(count_max).take_while(|(index, (offset, delivery_count))| {
-                *offset <= last_batch.last && (*index == 0 || *delivery_count < throttled_from)
-            });
-        let chosen: Vec<Offset> = chosen.map(|(_, (offset, _))| *offset).collect();
+
+        let mut chosen = Vec::new();
+        for &(offset, delivery_count) in unblocked.iter().take(count_max) {
+            let is_throttled = delivery_count >= throttled_from;
+            if offset > last_batch.last || (is_throttled && !chosen.is_empty()) {
+                break;
+            }
+            chosen.push(offset);
+        }
+
         let until = request.now + self.limits.lock_duration;
         let mut acquired = Vec::new();
         self.update_runs(&chosen, |run| {
@@ -172,11 +189,14 @@ impl SharePartition {
     fn admit(&mut self) {
         let Summaries { records, end, admitted_end } = &mut self.summaries;
         records.drain(..records.partition_point(|record| record.offset < self.start_offset));
+
+        // With nothing in flight, the window skips the offsets that have no record.
         if self.batches.is_empty() {
             let first = records.front().map_or(*end, |record| record.offset).max(self.end_offset);
             self.start_offset = first;
             self.end_offset = first;
         }
+
         let window_end = self.start_offset.plus(self.limits.in_flight_max);
         let from = (*admitted_end).max(self.start_offset);
         let to = (*end).min(window_end);
@@ -184,8 +204,10 @@ impl SharePartition {
             return;
         }
         *admitted_end = to;
+
+        // A loaded state has batches already, with gaps between them. Each range in `from..to` that no batch
+        // covers becomes a new batch of available records.
         let mut next = self.floor(from).map_or(from, |(_, batch)| from.max(batch.last().next()));
-        // A loaded state has batches already, with gaps between them.
         for first in self.keys(next, to.plus(-1)).into_iter().chain([to]) {
             if next < first {
                 let mut batch = InFlightBatch::new(Run::new(next, first.plus(-1), RecordState::Available, 0));
@@ -194,11 +216,15 @@ impl SharePartition {
             }
             next = self.batches.get(&first).map_or(to, |batch| batch.last().next());
         }
+
         self.end_offset = self.end_offset.max(to.plus(-1));
         if self.open_gap().is_some_and(|gap| gap < to) {
             self.narrow_gap(to);
         }
         self.may_have_available = true;
+
+        // The offsets between two summaries have no record to deliver, and must not hold back the start
+        // offset.
         let records = &self.summaries.records;
         let admitted = records.range(records.partition_point(|record| record.offset < from)..);
         let offsets: Vec<Offset> =
@@ -220,7 +246,8 @@ impl SharePartition {
         })
     }
 
-    /// Iterates over the records that can be acquired, each with its delivery count. O(window).
+    /// Iterates over the records that can be acquired, each with its delivery count. With per-key order, the
+    /// first incomplete record of a key blocks all later ones, whatever its state. O(window).
     fn unblocked(&self) -> impl Iterator<Item = (Offset, i16)> {
         let is_complete = |run: &Run| {
             run.is_complete()
@@ -228,6 +255,7 @@ impl SharePartition {
                     && run.state != RecordState::Acquired
                     && !run.is_available())
         };
+
         let is_key_ordered = self.limits.is_key_ordered;
         let mut blocked = BTreeSet::new();
         self.summarized().filter(move |(_, run)| !is_complete(run)).filter_map(move |(record, run)| {
@@ -238,10 +266,11 @@ impl SharePartition {
 
     /// Calls `update` for the runs that consist of the sorted in-flight `offsets`.
     fn update_runs(&mut self, offsets: &[Offset], mut update: impl FnMut(&mut Run)) {
-        for range in offsets.chunk_by(|a, b| a.next() == *b) {
+        for range in offsets.chunk_by(|offset, next| offset.next() == *next) {
             let first = range[0];
             let last = range[range.len() - 1];
             let from = self.floor(first).map_or(first, |(key, _)| key);
+
             let mut updated = 0;
             for key in self.keys(from, last) {
                 let Some(batch) = self.batches.get_mut(&key) else { continue };

@@ -13,7 +13,8 @@ use super::interface::StateBatch;
 /// The batches may come in any order and overlap. O(n log n). Source: Kafka `PersisterStateBatchCombiner`.
 #[must_use]
 pub fn combine(batches: impl IntoIterator<Item = StateBatch>, start_offset: Offset) -> Vec<StateBatch> {
-    // Sweep over the start (+1) and end (-1) of each batch, with its state.
+    // Each batch has two edges: +1 at its first offset, and -1 after its last. A state is a pair of the
+    // delivery count and the delivery state, so that the winning state is the greatest.
     let mut edges = Vec::new();
     for batch in batches {
         let first = batch.first_offset.max(start_offset);
@@ -24,6 +25,8 @@ pub fn combine(batches: impl IntoIterator<Item = StateBatch>, start_offset: Offs
         }
     }
     edges.sort_unstable();
+
+    // The sweep counts the batches of each state that cover the offsets from `from` up to the next edge.
     let mut combined = Vec::<StateBatch>::new();
     let mut open = BTreeMap::<(i16, i8), i32>::new();
     let mut from = Offset::UNKNOWN;
@@ -42,6 +45,7 @@ pub fn combine(batches: impl IntoIterator<Item = StateBatch>, start_offset: Offs
                 _ => combined.push(batch),
             }
         }
+
         from = at;
         let count = open.entry(state).or_default();
         *count += change;
@@ -49,6 +53,7 @@ pub fn combine(batches: impl IntoIterator<Item = StateBatch>, start_offset: Offs
             open.remove(&state);
         }
     }
+
     combined
 }
 

@@ -23,10 +23,11 @@ use crate::host::{AppendToken, RequestToken};
 use crate::journal::{Batch, BatchKind, Decision, Journal, WriteResult, default_batch_size_max};
 use crate::memory::{self, Growth, MemoryBudget, adjust};
 
-/// Upper bounds in bytes: of a key without the group id, of a batch with one snapshot without its key and
-/// state batches, and of one state batch.
+/// Upper bound of the size of a key without its group id, in bytes.
 const KEY_SIZE: usize = 32;
+/// Upper bound of the size of a log batch with one snapshot, without its key and state batches, in bytes.
 const SNAPSHOT_SIZE: usize = 160;
+/// Upper bound of the size of one state batch in a record, in bytes.
 const STATE_BATCH_SIZE: usize = 20;
 /// Number of state batches that a share partition may have while the memory is full.
 const PREPAID_STATE_BATCHES: usize = 16;
@@ -143,7 +144,9 @@ impl ShareStateCoordinator {
     #[must_use]
     pub fn response_size(&self, request: &ShareStateRequest) -> usize {
         match request.operation {
-            Operation::Read { .. } => self.states.get(&request.key).map_or(0, |it| size_of_val(&*it.batches)),
+            Operation::Read { .. } => {
+                self.states.get(&request.key).map_or(0, |state| size_of_val(&*state.batches))
+            }
             _ => 0,
         }
     }
@@ -155,9 +158,12 @@ impl ShareStateCoordinator {
         if let Some((mut key, change)) = record::decode(offset, key, value)? {
             // The partitions of a group share one copy of its id.
             let neighbors = [self.states.range(..&key).next_back(), self.states.range(&key..).next()];
-            if let Some((known, _)) = neighbors.into_iter().flatten().find(|(it, _)| it.group == key.group) {
+            if let Some((known, _)) =
+                neighbors.into_iter().flatten().find(|(neighbor, _)| neighbor.group == key.group)
+            {
                 key.group = Arc::clone(&known.group);
             }
+
             self.committed_record(offset, replay_of(&key, &change));
             self.replay(&key, change);
         }
@@ -245,17 +251,20 @@ impl ShareStateCoordinator {
     }
 
     fn request(&mut self, token: RequestToken, request: &ShareStateRequest) {
-        let error = match self.phase {
-            Phase::Active => match self.decide(&request.key, &request.operation) {
-                Ok((change, response)) => return self.write(&request.key, change, Some((token, response))),
-                Err(error) => error,
-            },
-            Phase::Loading => (ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, None),
-            Phase::Unloaded => (ErrorCode::NOT_COORDINATOR, None),
+        let decided = match self.phase {
+            Phase::Active => self.decide(&request.key, &request.operation),
+            Phase::Loading => Err((ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, None)),
+            Phase::Unloaded => Err((ErrorCode::NOT_COORDINATOR, None)),
         };
-        let (error, text) = error;
-        let response = ShareStateResponse::Rejected(error, text.unwrap_or(error.message()).to_owned());
-        self.effects.push_back(Effect::Respond { token, response });
+
+        match decided {
+            Ok((change, response)) => self.write(&request.key, change, Some((token, response))),
+            Err((error, text)) => {
+                let response =
+                    ShareStateResponse::Rejected(error, text.unwrap_or(error.message()).to_owned());
+                self.effects.push_back(Effect::Respond { token, response });
+            }
+        }
     }
 
     /// Returns the change to write for a request, if any, and its response.
@@ -267,11 +276,13 @@ impl ShareStateCoordinator {
         if key.partition < 0 {
             return Err((ErrorCode::INVALID_REQUEST, Some("The partition id cannot be a negative number.")));
         }
+
         let state = self.states.get(key);
         match operation {
             Operation::Initialize { state_epoch, start_offset } => {
                 check_state_epoch(state, *state_epoch)?;
                 self.check_exists(key)?;
+
                 // A retry may arrive long after the successful attempt, with the group epoch of its time, and
                 // must not undo later acknowledgements. An offset reset differs from a retry in having a
                 // start offset.
@@ -281,10 +292,12 @@ impl ShareStateCoordinator {
                 if *start_offset == Offset::UNKNOWN && state.is_some_and(is_initialized) {
                     return Ok((None, ShareStateResponse::Done));
                 }
+
                 if state.is_none() && self.budget.is_full(Growth::Existing) {
                     return Err((memory::EXHAUSTED, Some(memory::EXHAUSTED_MESSAGE)));
                 }
                 check_offset(*start_offset)?;
+
                 let snapshot = self.initial(state, *state_epoch, *start_offset);
                 Ok((Some(Change::Snapshot(snapshot)), ShareStateResponse::Done))
             }
@@ -295,15 +308,18 @@ impl ShareStateCoordinator {
                 ))?;
                 check_leader_epoch(state, *leader_epoch)?;
                 self.check_exists(key)?;
+
                 let response = ShareStateResponse::State(PartitionState {
                     state_epoch: state.state_epoch,
                     start_offset: state.start_offset,
                     batches: state.batches.clone(),
                 });
-                let is_known =
-                    *leader_epoch == LeaderEpoch::UNKNOWN || *leader_epoch == state.leader_epoch_max;
-                let change = (!is_known).then(|| self.leader_epoch_change(state, *leader_epoch));
-                Ok((change, response))
+
+                // The read of a new leader records its epoch, which fences the writes of the previous leader.
+                if *leader_epoch == LeaderEpoch::UNKNOWN || *leader_epoch == state.leader_epoch_max {
+                    return Ok((None, response));
+                }
+                Ok((Some(self.leader_epoch_change(state, *leader_epoch)), response))
             }
             Operation::Write(write) => {
                 let known = state.ok_or((
@@ -313,9 +329,11 @@ impl ShareStateCoordinator {
                 check_leader_epoch(known, write.leader_epoch)?;
                 check_state_epoch(state, write.state_epoch)?;
                 self.check_exists(key)?;
+
                 let ends = write.batches.iter().flat_map(|batch| [batch.first_offset, batch.last_offset]);
                 ends.chain([write.start_offset]).try_for_each(check_offset)?;
                 self.check_growth(key, known, write)?;
+
                 let change = self.write_change(known, write, LeaderEpoch::UNKNOWN);
                 Ok((Some(change), ShareStateResponse::Done))
             }
@@ -345,15 +363,19 @@ impl ShareStateCoordinator {
         let fits = |count: usize| {
             SNAPSHOT_SIZE + KEY_SIZE + key.group.len() + count * STATE_BATCH_SIZE <= self.batch_size_max
         };
-        // Combining n ranges yields fewer than 2n.
+
+        // Combining n ranges yields fewer than 2n. So most writes are accepted without combining them.
         if fits(2 * (state.batches.len() + write.batches.len())) && !self.budget.is_full(Growth::Existing) {
             return Ok(());
         }
+
         let too_large =
             (from_append(ErrorCode::RECORD_LIST_TOO_LARGE), Some("The state does not fit one record."));
         if !fits(write.batches.len()) {
             return Err(too_large);
         }
+
+        // A write that does not grow the state is always accepted, so that a share partition can shrink it.
         let batches = state.batches.iter().chain(&write.batches).copied();
         match super::combine(batches, state.start_offset.max(write.start_offset)).len() {
             count if count <= state.batches.len() => Ok(()),
@@ -371,6 +393,7 @@ impl ShareStateCoordinator {
         if exists { Ok(()) } else { Err((ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, None)) }
     }
 
+    /// Returns the state after an initialization, which has no batches.
     fn initial(
         &self,
         before: Option<&Arc<ShareState>>,
@@ -416,16 +439,21 @@ impl ShareStateCoordinator {
         change: Option<Change>,
         reply: Option<(RequestToken, ShareStateResponse)>,
     ) {
+        // A response without a change may still reflect records that are not committed yet.
         let Some(change) = change else {
             if let Err(mut done) = self.journal.push_after_all(Done { reply, undo: None }, self.now) {
                 self.finish(&mut done, WriteResult::Committed);
             }
             return;
         };
+
+        // The change is replayed at once, so that later decisions see it. A tombstone is encoded only when
+        // its batch is appended.
         let replay = replay_of(key, &change);
         let record = (change != Change::Tombstone).then(|| record::to_record(key, &change));
         let before = self.replay(key, change);
         let done = Done { reply, undo: Some((key.clone(), before)) };
+
         match record {
             None => self.journal.push_tombstone(replay, KEY_SIZE + key.group.len(), Some(done), self.now),
             Some(record) => {
@@ -454,6 +482,7 @@ impl ShareStateCoordinator {
         let size = |state: &Option<Arc<ShareState>>| {
             state.as_ref().map_or(0, |state| base_size + state.batches.len() * size_of::<StateBatch>())
         };
+
         let added = size(&state);
         let before = match state {
             Some(state) => self.states.insert(key, state),
@@ -469,6 +498,7 @@ impl ShareStateCoordinator {
             self.committed_record(offset, replay);
             offset = offset.next();
         }
+
         for mut done in batch.done {
             self.finish(&mut done, WriteResult::Committed);
         }
@@ -483,8 +513,9 @@ impl ShareStateCoordinator {
         self.last_snapshot = offset;
     }
 
-    /// Handles a rejected batch, which also fails all later decisions. They are rolled back in reverse order,
-    /// so that each rollback finds the state that its decision left.
+    /// Handles a rejected batch, which also fails all later decisions. Their requests get errors in order.
+    /// The decisions are rolled back in reverse order, so that each rollback finds the state that its
+    /// decision left.
     fn rejected(&mut self, batch: AppendToken, error: ErrorCode) {
         let (mut batches, errors) = self.journal.rejected(batch, error);
         for (at, batch) in batches.iter_mut().enumerate() {
@@ -492,6 +523,7 @@ impl ShareStateCoordinator {
                 self.finish(done, WriteResult::Rejected(errors.of(at, index)));
             }
         }
+
         for done in batches.into_iter().rev().flat_map(|batch| batch.done.into_iter().rev()) {
             if let Some((key, before)) = done.undo {
                 self.replace_state(key, before);
@@ -522,18 +554,23 @@ impl ShareStateCoordinator {
 
     fn timer(&mut self) {
         let now = self.now.mono;
+
+        // The requests get an error, but the rollback entries stay, because the log may still reject the
+        // batch.
         for (batch, mut dones) in self.journal.take_expired(now) {
             for done in &mut dones {
                 self.finish(done, WriteResult::TimedOut);
             }
             self.journal.put_back(batch, dones);
         }
+
         if self.next_prune <= now {
             self.next_prune = now + millis(self.config.prune_interval_ms);
             // The log may have rejected the tombstones of a deleted topic.
             self.clean_up_missing_topics();
             self.prune();
         }
+
         if self.next_cold_snapshots <= now {
             self.next_cold_snapshots = now + millis(self.config.cold_snapshot_interval_ms);
             self.snapshot_cold();
@@ -543,6 +580,7 @@ impl ShareStateCoordinator {
     /// Requests the deletion of all records before the oldest snapshot that is still needed.
     /// Source: Kafka `ShareCoordinatorOffsetsManager`.
     fn prune(&mut self) {
+        // Without any share partition, everything before the last tombstone can go.
         let before = self.snapshots.values().min().copied().unwrap_or(self.last_snapshot);
         if before > self.pruned {
             self.pruned = before;
@@ -553,9 +591,12 @@ impl ShareStateCoordinator {
     /// Writes new snapshots of idle share partitions, so that they do not block pruning.
     /// Source: Kafka `ShareCoordinatorShard.snapshotColdPartitions`.
     fn snapshot_cold(&mut self) {
+        // The two timestamps differ only if the last snapshot was itself written for idleness. If that holds
+        // for every share partition, none is written again.
         if self.states.values().all(|state| state.create_timestamp != state.write_timestamp) {
             return;
         }
+
         let now_ms = self.now.wall.0;
         let interval_ms = i64::from(self.config.cold_snapshot_interval_ms);
         let cold = self.states.iter().filter(|(_, state)| now_ms - state.write_timestamp >= interval_ms);
@@ -567,6 +608,7 @@ impl ShareStateCoordinator {
             };
             (key.clone(), snapshot)
         });
+
         for (key, snapshot) in cold.collect::<Vec<_>>() {
             self.write(&key, Some(Change::Snapshot(snapshot)), None);
         }
@@ -625,6 +667,8 @@ fn millis(ms: i32) -> Duration {
 
 /// Rejects an offset with which the share partition could not be loaded.
 fn check_offset(offset: Offset) -> Result<(), Rejection> {
-    let is_valid = offset <= crate::share_partition::OFFSET_MAX;
-    is_valid.then_some(()).ok_or((ErrorCode::INVALID_REQUEST, Some("The offset is too large.")))
+    if offset > crate::share_partition::OFFSET_MAX {
+        return Err((ErrorCode::INVALID_REQUEST, Some("The offset is too large.")));
+    }
+    Ok(())
 }

@@ -33,11 +33,11 @@ impl fmt::Display for SharePartitionKey {
 /// The delivery state of a range of records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateBatch {
-    /// The first offset.
+    /// The offset of the first record of the range.
     pub first_offset: Offset,
     /// The last offset, inclusive.
     pub last_offset: Offset,
-    /// The record state: 0 is available, 2 acknowledged, 4 archived.
+    /// The record state: 0 is available, 2 acknowledged, 3 waiting for its dead letter, and 4 archived.
     pub delivery_state: i8,
     /// Number of deliveries of the records.
     pub delivery_count: i16,
@@ -146,6 +146,7 @@ impl StateSummary {
             if !is_complete || !(batch.first_offset..=batch.last_offset).contains(&self.start_offset) {
                 return;
             }
+
             let end = batch.last_offset.0.saturating_add(1);
             let skipped = i32::try_from(end.saturating_sub(self.start_offset.0)).unwrap_or(i32::MAX);
             // A count that is unknown stays so.

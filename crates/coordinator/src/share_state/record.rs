@@ -68,6 +68,7 @@ pub(super) fn to_record(key: &SharePartitionKey, change: &Change) -> Record {
     let group_id = key.group.to_string();
     let topic_id = key.topic_id.0;
     let partition = key.partition;
+
     match change {
         Change::Snapshot(state) => {
             let value = ShareSnapshotValue {
@@ -107,6 +108,7 @@ pub(super) fn decode(
 ) -> Result<Option<(SharePartitionKey, Change)>, LoadError> {
     let key_error = |source| LoadError::Key { offset, source };
     let value_error = |source| LoadError::Value { offset, source };
+
     let mut reader = Reader::new(key);
     match reader.i16().map_err(key_error)? {
         ShareSnapshotKey::RECORD_TYPE => {
@@ -124,6 +126,7 @@ pub(super) fn decode(
             let key = ShareUpdateKey::decode(&mut reader, 0).map_err(key_error)?;
             let value = value.map(decode_value::<ShareUpdateValue>).transpose().map_err(value_error)?;
             let Some(value) = value.flatten() else { return Ok(None) };
+
             let update = Update {
                 snapshot_epoch: value.snapshot_epoch,
                 leader_epoch: LeaderEpoch(value.leader_epoch),

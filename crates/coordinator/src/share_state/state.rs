@@ -15,8 +15,10 @@ pub(super) struct ShareState {
     pub(super) start_offset: Offset,
     pub(super) delivery_complete_count: i32,
     pub(super) batches: Vec<StateBatch>,
-    /// The creation time and the time of the last snapshot, in milliseconds since 1970.
+    /// The time of the initialization or of the last snapshot that a write has triggered, in milliseconds
+    /// since 1970.
     pub(super) create_timestamp: i64,
+    /// The time of the last snapshot, including those of an idle share partition, in milliseconds since 1970.
     pub(super) write_timestamp: i64,
     /// The highest leader epoch and state epoch of any record. Requests with lower ones are fenced.
     pub(super) leader_epoch_max: LeaderEpoch,
@@ -52,13 +54,21 @@ impl Change {
         match self {
             Self::Tombstone => None,
             Self::Snapshot(state) => {
-                let updates = before.map_or(0, |before| before.updates);
+                let Some(before) = before else {
+                    return Some(ShareState {
+                        leader_epoch_max: state.leader_epoch,
+                        state_epoch_max: state.state_epoch,
+                        updates: 0,
+                        ..state
+                    });
+                };
+
+                // The epochs that fence requests never decrease. The count of updates restarts only if it has
+                // reached its limit, and not for an initialization or the snapshot of an idle partition.
                 Some(ShareState {
-                    leader_epoch_max: before
-                        .map_or(state.leader_epoch, |before| before.leader_epoch_max.max(state.leader_epoch)),
-                    state_epoch_max: before
-                        .map_or(state.state_epoch, |before| before.state_epoch_max.max(state.state_epoch)),
-                    updates: if updates >= updates_per_snapshot { 0 } else { updates },
+                    leader_epoch_max: before.leader_epoch_max.max(state.leader_epoch),
+                    state_epoch_max: before.state_epoch_max.max(state.state_epoch),
+                    updates: if before.updates >= updates_per_snapshot { 0 } else { before.updates },
                     ..state
                 })
             }
@@ -111,12 +121,14 @@ impl ShareState {
         now_ms: i64,
     ) -> Change {
         let leader_epoch = or(leader_epoch, LeaderEpoch::UNKNOWN, self.leader_epoch);
+
         let is_reordered = write.start_offset != Offset::UNKNOWN && write.start_offset < self.start_offset;
         let (written_start, delivery_complete_count) = if is_reordered {
             (self.start_offset, self.delivery_complete_count)
         } else {
             (write.start_offset, write.delivery_complete_count)
         };
+
         let new = write.batches.iter().copied();
         if self.updates < updates_per_snapshot {
             return Change::Update(Update {
@@ -127,6 +139,7 @@ impl ShareState {
                 batches: combine(new, written_start),
             });
         }
+
         let start_offset = or(written_start, Offset::UNKNOWN, self.start_offset);
         Change::Snapshot(Self {
             snapshot_epoch: self.snapshot_epoch.wrapping_add(1),
