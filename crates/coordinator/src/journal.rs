@@ -93,9 +93,10 @@ pub(crate) struct Batch<R, D> {
     end_offset: Offset,
 }
 
-/// Size of a record batch header, and maximum framing size of one record (length, attributes, deltas, key and
-/// value lengths), in bytes.
+/// Size of a record batch header, in bytes.
 const BATCH_OVERHEAD: usize = 61;
+/// Maximum size in bytes of a record without its key and value: its length, attributes, two deltas, the
+/// lengths of key and value, and the header count.
 pub(crate) const RECORD_OVERHEAD: usize = 5 + 1 + 5 + 5 + 5 + 5 + 1;
 
 /// Maximum uncompressed size of the records of one atomic decision, in bytes, whatever `max.message.bytes`
@@ -110,14 +111,19 @@ const UNCOMMITTED_SIZE_MAX: usize = 8 << 20;
 /// The queue of decisions that are not yet committed.
 #[derive(Debug)]
 pub(crate) struct Journal<R, D> {
+    /// Batches that [`Self::poll`] has not returned yet, in order. Decisions are added to the last one.
     accumulating: VecDeque<Batch<R, D>>,
+    /// The batch whose append is in flight.
     appending: Option<Batch<R, D>>,
     /// Appended batches in offset order. Batches that timed out stay, so that they are replayed on commit.
     written: VecDeque<Batch<R, D>>,
     /// Total size of `written`, in bytes.
     written_size: usize,
+    /// Number of batches so far, which is the next [`AppendToken`].
     batch_count: u64,
+    /// Size in bytes up to which decisions share a batch: `max.message.bytes`.
     batch_size_max: usize,
+    /// Time from the start of a batch until its responses time out.
     timeout: Duration,
 }
 
@@ -166,6 +172,7 @@ impl<R, D> Journal<R, D> {
     pub(crate) fn push(&mut self, decision: Decision<R, D>, now: Now) -> AppendToken {
         let Decision { kind, records, done } = decision;
         let batch = self.reserve(kind, records.iter().map(|(record, _)| record_size(record)).sum(), now);
+
         batch.done.push(done);
         for (record, replay) in records {
             batch.records.push(Some(record));
@@ -205,6 +212,7 @@ impl<R, D> Journal<R, D> {
                 end_offset: Offset::UNKNOWN,
             });
         }
+
         let batch = self.accumulating.back_mut().expect("a batch was just created if there was none");
         batch.size += size;
         batch
@@ -246,9 +254,11 @@ impl<R, D> Journal<R, D> {
         if self.appending.is_some() || self.is_throttled() {
             return None;
         }
+
         let mut batch = self.accumulating.pop_front()?;
         let records = std::mem::take(&mut batch.records).into_iter().zip(&batch.replays);
         let records = records.map(|(record, replay)| record.unwrap_or_else(|| tombstone(replay))).collect();
+
         let polled = (batch.token, batch.kind, records);
         self.appending = Some(batch);
         Some(polled)
@@ -266,13 +276,17 @@ impl<R, D> Journal<R, D> {
     /// Handles the successful append of the in-flight batch.
     pub(crate) fn appended(&mut self, token: AppendToken, base_offset: Offset) {
         let mut batch = self.take_appending(token);
+
+        // A marker is one record in the log, however many replay actions it has.
         let count = match batch.kind {
             BatchKind::Marker(_) => 1,
             BatchKind::Plain | BatchKind::Transactional(..) => batch.replays.len(),
         };
+
         batch.base_offset = base_offset;
         batch.end_offset =
             base_offset.plus(i64::try_from(count).expect("a batch has less than 2^31 records"));
+
         if let Some(last) = self.written.back() {
             assert!(
                 last.end_offset <= base_offset,
@@ -280,6 +294,7 @@ impl<R, D> Journal<R, D> {
                 last.end_offset
             );
         }
+
         self.written_size += batch.size;
         self.written.push_back(batch);
     }
@@ -292,6 +307,9 @@ impl<R, D> Journal<R, D> {
         error: ErrorCode,
     ) -> (Vec<Batch<R, D>>, RejectionErrors) {
         let batch = self.take_appending(token);
+
+        // An error of the log as a whole applies to every decision. Any other error may be caused by the
+        // contents of one decision, so the others get an error that their clients retry.
         let is_log_error = matches!(
             error,
             ErrorCode::NETWORK_EXCEPTION
@@ -302,9 +320,11 @@ impl<R, D> Journal<R, D> {
                 | ErrorCode::KAFKA_STORAGE_ERROR
         );
         let others = if is_log_error { error } else { ErrorCode::NOT_ENOUGH_REPLICAS };
+
         // A plain batch may hold decisions of several groups, any of which may be the cause.
         let is_certain = batch.kind != BatchKind::Plain || batch.done.len() == 1;
         let errors = RejectionErrors { first: if is_certain { error } else { others }, others };
+
         (std::iter::once(batch).chain(self.accumulating.drain(..)).collect(), errors)
     }
 
@@ -316,8 +336,10 @@ impl<R, D> Journal<R, D> {
 
     /// Removes and returns the next batch that ends at or below `end_offset`.
     pub(crate) fn pop_committed(&mut self, end_offset: Offset) -> Option<Batch<R, D>> {
-        self.written_size -= self.written.front().filter(|first| first.end_offset <= end_offset)?.size;
-        self.written.pop_front()
+        let batch = self.written.pop_front_if(|first| first.end_offset <= end_offset)?;
+        self.written_size -= batch.size;
+        debug_assert!(!self.written.is_empty() || self.written_size == 0, "the size of no batches is 0");
+        Some(batch)
     }
 
     /// Takes the completion actions of each batch that has timed out, in order, with the token for
@@ -346,7 +368,11 @@ impl<R, D> Journal<R, D> {
     pub(crate) fn drain(&mut self) -> Vec<D> {
         self.written_size = 0;
         let written = self.written.drain(..);
-        written.chain(self.appending.take()).chain(self.accumulating.drain(..)).flat_map(|b| b.done).collect()
+        written
+            .chain(self.appending.take())
+            .chain(self.accumulating.drain(..))
+            .flat_map(|batch| batch.done)
+            .collect()
     }
 
     /// Returns the earliest timeout of a pending response, or [`Monotonic::NEVER`].

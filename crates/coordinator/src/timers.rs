@@ -57,9 +57,12 @@ impl<K> Timers<K> {
     ) {
         let deadline = now + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
         timer.deadline = Some(deadline);
+
+        // An entry that is due earlier stays, and `is_due` moves it to the new deadline.
         if timer.queue_key.is_some_and(|(at, _)| at <= deadline) {
             return;
         }
+
         self.remove_entry(timer);
         self.entry_count += 1;
         let queue_key = (deadline, self.entry_count);
@@ -97,6 +100,7 @@ impl<K> Timers<K> {
         if timer.queue_key != Some(entry.0) {
             return false;
         }
+
         timer.queue_key = None;
         match timer.deadline {
             None => false,

@@ -53,6 +53,7 @@ pub struct TransactionCoordinator {
     pub(super) transactions: BTreeMap<Arc<str>, Transaction>,
     /// In-flight [`Effect::WriteMarkers`] requests.
     pub(super) marker_requests: BTreeMap<MarkerToken, MarkerRequest>,
+    /// The number of the next [`MarkerToken`]. Its high 32 bits start as the coordinator epoch.
     pub(super) next_marker_token: u64,
     pub(super) scans: Scans,
     pub(super) timers: Timers<TimerKey>,
@@ -98,15 +99,18 @@ pub(super) struct Transaction {
     pub(super) pending: Option<TransactionState>,
     /// Set while the transaction's markers and completion record are being written.
     pub(super) completion: Option<Completion>,
+    /// The backoff before failed markers, or a rejected completion record, are written again.
     pub(super) retry: Timer,
     /// AddPartitions requests that wait for the pending transition.
     pub(super) queued: Vec<QueuedAdd>,
+    /// The timeout of `queued`, which starts with its first request.
     pub(super) queue_timer: Timer,
     /// The timeout of the open transaction, on the monotonic clock. The log stores the start in wall-clock
     /// time, which may jump.
     pub(super) times_out_at: Monotonic,
     /// `true` if one of the topics of the latest transaction was restored while it was open.
     pub(super) spans_restore: bool,
+    /// The reservation for [`memory_size`], which is charged to the id's owner.
     pub(super) memory: Reservation,
 }
 
@@ -138,6 +142,7 @@ impl Transaction {
             self.times_out_at = Monotonic::NEVER;
             return;
         }
+
         let timeout_ms = i64::from(metadata.timeout_ms).max(0);
         let elapsed_ms = now.wall.0.saturating_sub(metadata.start_timestamp.0).clamp(0, timeout_ms);
         self.times_out_at = now.mono + Duration::from_millis((timeout_ms - elapsed_ms).unsigned_abs());
@@ -147,18 +152,22 @@ impl Transaction {
 /// A committed record to replay: the transactional id and its metadata, or `None` for a tombstone.
 type Replay = (Arc<str>, Option<Metadata>);
 
+/// A request that waits for its record to be committed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PendingRequest {
+    pub(super) token: RequestToken,
+    /// Version of the request and of its response.
+    pub(super) api_version: i16,
+}
+
 /// The action to take when a transition is committed, rejected or timed out. A request is removed once its
 /// response is sent.
 #[derive(Debug)]
 pub(super) enum Done {
     /// Returns the id and epoch to a producer.
-    Initialized {
-        request: Option<(RequestToken, i16)>,
-        producer_id: ProducerId,
-        producer_epoch: ProducerEpoch,
-    },
+    Initialized { request: Option<PendingRequest>, producer_id: ProducerId, producer_epoch: ProducerEpoch },
     /// Responds to the AddPartitions requests of the transition.
-    Added { requests: Vec<(RequestToken, i16)> },
+    Added { requests: Vec<PendingRequest> },
     /// Starts writing the markers of a prepared transaction, and responds.
     Prepared { id: Arc<str>, reply: Option<EndReply> },
     /// Cleans up after a completed transaction.
@@ -243,7 +252,7 @@ impl TransactionCoordinator {
             TransactionRequest::DescribeTransactions { transactional_ids: ids } => ids
                 .iter()
                 .filter_map(|id| self.transactions.get(id.as_str()))
-                .map(|it| it.memory.amount())
+                .map(|transaction| transaction.memory.amount())
                 .sum(),
             TransactionRequest::ListTransactions(_) => {
                 self.transactions.keys().map(|id| 100 + id.len()).sum()
@@ -269,11 +278,18 @@ impl TransactionCoordinator {
         assert_eq!(self.phase, Phase::Loading, "the log is loaded only once");
         self.now = self.clock.for_timestamps(now);
         self.phase = Phase::Active;
-        let prepared = self.transactions.iter().filter(|(_, t)| t.metadata.state.is_prepared());
+
+        // The previous coordinator may have written some of the markers. The log does not show which, so all
+        // are written again.
+        let prepared =
+            self.transactions.iter().filter(|(_, transaction)| transaction.metadata.state.is_prepared());
         for id in prepared.map(|(id, _)| Arc::clone(id)).collect::<Vec<_>>() {
             self.begin_completion(&id);
         }
-        self.transactions.values_mut().for_each(|transaction| transaction.update_timeout(now));
+
+        for transaction in self.transactions.values_mut() {
+            transaction.update_timeout(now);
+        }
         self.schedule_scans();
     }
 
@@ -282,12 +298,14 @@ impl TransactionCoordinator {
     pub fn unload(&mut self) {
         self.phase = Phase::Unloaded;
         self.effects.retain(|effect| matches!(effect, Effect::Respond { .. }));
+
         for mut done in self.journal.drain() {
             self.fail_requests(&mut done, ErrorCode::NOT_COORDINATOR);
         }
         for (_, transaction) in std::mem::take(&mut self.transactions) {
             self.release(transaction, ErrorCode::NOT_COORDINATOR);
         }
+
         self.marker_requests = BTreeMap::new();
         self.timers = Timers::default();
     }
@@ -337,6 +355,8 @@ impl TransactionCoordinator {
         request: TransactionRequest,
         producer_ids: &mut dyn ProducerIds,
     ) {
+        // A transactional id that was loaded from the log has no owner, and is charged to the first tenant
+        // that uses it.
         let id = match &request {
             TransactionRequest::InitProducerId(request) => request.transactional_id.as_deref(),
             TransactionRequest::EndTxn(request) => Some(&*request.transactional_id),
@@ -348,6 +368,7 @@ impl TransactionCoordinator {
         {
             memory.transfer(&self.memory.usage.of(&self.sender));
         }
+
         match request {
             TransactionRequest::InitProducerId(request) => {
                 self.init_producer_id(token, api_version, &request, producer_ids);
@@ -385,9 +406,17 @@ impl TransactionCoordinator {
     /// Starts a transition by writing the new `metadata`. No other transition may start until it completes.
     pub(super) fn write(&mut self, id: &Arc<str>, metadata: Metadata, done: Done) {
         if let Some(transaction) = self.transactions.get_mut(id) {
+            // A prepared transaction stays pending until its completion record, which this may be.
+            debug_assert!(
+                transaction.pending.is_none() || transaction.completion.is_some(),
+                "a transactional id has at most one pending transition"
+            );
             transaction.pending = Some(metadata.state);
+
+            // The larger of the two sizes stays reserved until the record is committed or rejected.
             transaction.memory.resize(transaction.memory.amount().max(memory_size(id, &metadata)));
         }
+
         let record = record::transaction(id, Some(&metadata), self.transaction_version);
         self.push(id, (record, (Arc::clone(id), Some(metadata))), done);
     }
@@ -395,8 +424,10 @@ impl TransactionCoordinator {
     /// Writes the tombstone of a transactional id.
     pub(super) fn write_tombstone(&mut self, id: &Arc<str>) {
         if let Some(transaction) = self.transactions.get_mut(id) {
+            debug_assert!(transaction.pending.is_none(), "only an idle transactional id expires");
             transaction.pending = Some(TransactionState::Dead);
         }
+
         // The record type and the length of the id take 4 bytes.
         self.journal.push_tombstone((Arc::clone(id), None), 4 + id.len(), Some(Done::Removed), self.now);
     }
@@ -421,12 +452,16 @@ impl TransactionCoordinator {
                 self.transactions.insert(id, transaction);
             }
             (Some(metadata), Some(transaction)) => {
-                let is_same = transaction.metadata.state == metadata.state
+                let is_same_phase = transaction.metadata.state == metadata.state
                     && transaction.metadata.start_timestamp == metadata.start_timestamp;
+
                 transaction.memory.resize(memory_size(&id, &metadata));
                 transaction.metadata = metadata;
                 transaction.pending = None;
-                if !is_same {
+
+                // A record that only adds partitions leaves the deadline as it is. `spans_restore` ends with
+                // its transaction, except that the log message of an abort still needs it.
+                if !is_same_phase {
                     transaction.spans_restore &= transaction.metadata.state == TransactionState::PrepareAbort;
                     transaction.update_timeout(self.now);
                 }
@@ -434,16 +469,18 @@ impl TransactionCoordinator {
         }
     }
 
+    /// Replays the records of a committed batch, and then performs the actions that waited for them.
     fn committed(&mut self, batch: Batch<Replay, Done>) {
         let mut ids: Vec<Arc<str>> = Vec::with_capacity(batch.replays.len());
         for replay in batch.replays {
             ids.push(Arc::clone(&replay.0));
             self.replay(replay);
         }
+
         for mut done in batch.done {
             match &mut done {
                 Done::Initialized { request, producer_id, producer_epoch } => {
-                    if let Some((token, _)) = request.take() {
+                    if let Some(PendingRequest { token, .. }) = request.take() {
                         let response = InitProducerIdResponse {
                             producer_id: producer_id.0,
                             producer_epoch: producer_epoch.0,
@@ -453,7 +490,7 @@ impl TransactionCoordinator {
                     }
                 }
                 Done::Added { requests } => {
-                    for (token, api_version) in requests.drain(..) {
+                    for PendingRequest { token, api_version } in requests.drain(..) {
                         self.respond(token, add_response(ErrorCode::NONE, api_version));
                     }
                 }
@@ -468,6 +505,8 @@ impl TransactionCoordinator {
                 Done::Removed => {}
             }
         }
+
+        // The queued requests come last, because an action above may have started the next transition.
         for id in ids {
             self.add_queued(&id);
         }
@@ -480,12 +519,14 @@ impl TransactionCoordinator {
             for (id, _) in &batch.replays {
                 self.undo(id);
             }
+
             for (index, mut done) in batch.done.into_iter().enumerate() {
                 if let Done::Completed { id } = &done {
                     self.retry_later(id);
                 }
                 self.fail_requests(&mut done, from_append(errors.of(at, index)));
             }
+
             for (id, _) in &batch.replays {
                 self.add_queued(id);
             }
@@ -499,6 +540,7 @@ impl TransactionCoordinator {
             // The completion record is retried, so the transition stays pending.
             return;
         }
+
         transaction.pending = None;
         transaction.memory.resize(memory_size(id, &transaction.metadata));
         if transaction.metadata.producer_epoch == ProducerEpoch::NONE {
@@ -518,15 +560,16 @@ impl TransactionCoordinator {
         }
     }
 
+    /// Responds with `error` to the requests that wait for `done`, and removes them from it.
     fn fail_requests(&mut self, done: &mut Done, error: ErrorCode) {
         match done {
             Done::Initialized { request, .. } => {
-                if let Some((token, api_version)) = request.take() {
+                if let Some(PendingRequest { token, api_version }) = request.take() {
                     self.respond(token, init_error(error, api_version));
                 }
             }
             Done::Added { requests } => {
-                for (token, api_version) in requests.drain(..) {
+                for PendingRequest { token, api_version } in requests.drain(..) {
                     self.respond(token, add_response(error, api_version));
                 }
             }
@@ -541,6 +584,9 @@ impl TransactionCoordinator {
 
     fn timer(&mut self, producer_ids: &mut dyn ProducerIds) {
         let now = self.now.mono;
+
+        // The requests of a batch that has timed out get an error. Its actions stay, because the batch may
+        // still be committed, and a prepared transaction must then get its markers.
         if let Some(error) = WriteResult::TimedOut.error() {
             for (batch, mut dones) in self.journal.take_expired(now) {
                 for done in &mut dones {
@@ -549,6 +595,7 @@ impl TransactionCoordinator {
                 self.journal.put_back(batch, dones);
             }
         }
+
         while let Some((entry, key)) = self.timers.pop(now) {
             match key {
                 TimerKey::TimedOut => self.on_timeout_scan_timer(&entry, producer_ids),

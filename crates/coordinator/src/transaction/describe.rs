@@ -34,6 +34,7 @@ impl TransactionCoordinator {
         let Some(Transaction { metadata, .. }) = self.transactions.get(transactional_id) else {
             return describe_error(transactional_id, ErrorCode::TRANSACTIONAL_ID_NOT_FOUND);
         };
+
         let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
         for TopicPartition { topic, partition } in &metadata.partitions {
             topics.entry(topic).or_default().push(*partition);
@@ -41,6 +42,7 @@ impl TransactionCoordinator {
         let topics = topics
             .into_iter()
             .map(|(topic, partitions)| DescribedTopic { topic: topic.to_owned(), partitions });
+
         TransactionDescription {
             error_code: ErrorCode::NONE.into(),
             transactional_id: transactional_id.to_owned(),
@@ -63,6 +65,7 @@ impl TransactionCoordinator {
                 ..ListTransactionsResponse::default()
             };
         }
+
         let is_wanted = |transaction: &Transaction| {
             let metadata = &transaction.metadata;
             let age_ms = self.now.wall.0.saturating_sub(metadata.start_timestamp.0);
@@ -72,6 +75,7 @@ impl TransactionCoordinator {
                 && (states.is_empty() || states.iter().any(|name| name == metadata.state.name()))
                 && (request.duration_filter < 0 || age_ms > request.duration_filter)
         };
+
         let wanted = self.transactions.iter().filter(|(_, transaction)| is_wanted(transaction));
         let states = wanted.map(|(id, Transaction { metadata, .. })| ListedTransaction {
             transactional_id: id.to_string(),

@@ -10,6 +10,7 @@ use ottla_protocol::types::{ProducerEpoch, ProducerId};
 use super::coordinator::{Done, Transaction, TransactionCoordinator};
 use super::error::{end_error, init_error};
 use super::interface::{AbortCause, AbortedTransaction, Effect, ProducerIds, TransactionResponse};
+use super::markers::Completion;
 use super::metadata::Metadata;
 use super::state::TransactionState;
 use crate::host::RequestToken;
@@ -71,6 +72,7 @@ impl TransactionCoordinator {
         self.check_active()?;
         let found = self.transactions.get_key_value(request.transactional_id.as_str());
         let (id, transaction) = found.ok_or(ErrorCode::INVALID_PRODUCER_ID_MAPPING)?;
+
         let action = if api_version >= EPOCH_BUMP_FROM {
             end_with_epoch_bump(transaction, request, self.now.wall, producer_ids)?
         } else {
@@ -87,6 +89,7 @@ impl TransactionCoordinator {
         else {
             return;
         };
+
         self.effects.push_back(Effect::LogAbort(AbortedTransaction {
             transactional_id: Arc::clone(id),
             producer_id: metadata.producer_id,
@@ -110,10 +113,13 @@ impl TransactionCoordinator {
                 // The response has the producer id and epoch for the next transaction.
                 let completion =
                     self.transactions.get(id).and_then(|transaction| transaction.completion.as_ref());
-                let after = completion
-                    .map(|completion| (completion.complete.producer_id, completion.complete.producer_epoch));
-                let (producer_id, epoch) = after.unwrap_or((ProducerId::NONE, ProducerEpoch::NONE));
-                self.respond(token, end_response(api_version, producer_id, epoch));
+                let response = match completion {
+                    Some(Completion { complete, .. }) => {
+                        end_response(api_version, complete.producer_id, complete.producer_epoch)
+                    }
+                    None => end_response(api_version, ProducerId::NONE, ProducerEpoch::NONE),
+                };
+                self.respond(token, response);
             }
             EndReply::Fenced { token, api_version } => {
                 self.respond(token, init_error(ErrorCode::CONCURRENT_TRANSACTIONS, api_version));
@@ -166,9 +172,13 @@ fn end_in_same_epoch(
     if metadata.producer_epoch != ProducerEpoch(request.producer_epoch) {
         return Err(ErrorCode::PRODUCER_FENCED);
     }
+
     if transaction.pending.is_some() {
         return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
     }
+
+    // A request with the result that the transaction already has counts as a retry. It succeeds once the
+    // markers are written.
     let is_same_result = result_of(metadata.state) == result_of(prepared_state(request.committed));
     match metadata.state {
         TransactionState::Ongoing => {
@@ -197,12 +207,16 @@ fn end_with_epoch_bump(
     let metadata = &transaction.metadata;
     let producer_id = ProducerId(request.producer_id);
     let epoch = ProducerEpoch(request.producer_epoch);
-    // A retry after an epoch overflow has the last epoch of the previous producer id.
+
+    // The end of a transaction bumps the epoch, so its retry has the epoch before the current one. If that
+    // transaction has exhausted the epochs, the retry has the last epoch of the previous producer id.
     let is_retry_over_overflow = metadata.previous_producer_id == producer_id
         && epoch == ProducerEpoch(i16::MAX - 1)
         && metadata.producer_epoch == ProducerEpoch(0);
     let is_retry_over_bump = epoch.0.checked_add(1) == Some(metadata.producer_epoch.0);
     let is_retry = is_retry_over_bump || is_retry_over_overflow;
+
+    // In a prepared state, only a retry is valid. After the completion, the current epoch is valid too.
     let is_valid_epoch = match metadata.state {
         TransactionState::PrepareCommit | TransactionState::PrepareAbort => is_retry_over_bump,
         TransactionState::CompleteCommit | TransactionState::CompleteAbort => {
@@ -210,7 +224,8 @@ fn end_with_epoch_bump(
         }
         _ => epoch == metadata.producer_epoch || has_bug(Bug::EndAnyEpoch),
     };
-    // Checked first, because the producer may be using an id and epoch that are not committed yet.
+
+    // This is checked first, because the producer may be using an id and epoch that are not committed yet.
     if transaction.pending.is_some() {
         return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
     }
@@ -220,16 +235,22 @@ fn end_with_epoch_bump(
     if !is_valid_epoch {
         return Err(ErrorCode::PRODUCER_FENCED);
     }
+
     let is_commit = request.committed;
     let is_same_result = result_of(metadata.state) == result_of(prepared_state(is_commit));
     match metadata.state {
         TransactionState::Ongoing => prepare(metadata, is_commit, now, producer_ids),
         TransactionState::Empty if !is_commit => prepare(metadata, false, now, producer_ids),
-        TransactionState::CompleteCommit | TransactionState::CompleteAbort => match (is_retry, is_commit) {
-            (true, _) if is_same_result => Ok(Action::AlreadyEnded),
-            (false, false) => prepare(metadata, false, now, producer_ids),
-            _ => Err(ErrorCode::INVALID_TXN_STATE),
-        },
+        TransactionState::CompleteCommit | TransactionState::CompleteAbort => {
+            if is_retry && is_same_result {
+                Ok(Action::AlreadyEnded)
+            } else if !is_retry && !is_commit {
+                // The current epoch has no open transaction, so it can only be aborted.
+                prepare(metadata, false, now, producer_ids)
+            } else {
+                Err(ErrorCode::INVALID_TXN_STATE)
+            }
+        }
         TransactionState::PrepareCommit | TransactionState::PrepareAbort if is_same_result => {
             Err(ErrorCode::CONCURRENT_TRANSACTIONS)
         }
@@ -238,6 +259,7 @@ fn end_with_epoch_bump(
     }
 }
 
+/// Returns the action that writes the prepare record under transaction version 2.
 fn prepare(
     metadata: &Metadata,
     is_commit: bool,
@@ -264,10 +286,13 @@ pub(super) fn abort_by_fencing(
     producer_ids: &mut dyn ProducerIds,
 ) -> Result<Metadata, ErrorCode> {
     let state = TransactionState::PrepareAbort;
+
+    // From transaction version 2, the prepare record itself bumps the epoch.
     if transaction_version >= 2 {
         let next = next_producer_id(metadata, producer_ids)?;
         return Ok(metadata.prepared(state, transaction_version, next, now));
     }
+
     let fenced = Metadata {
         producer_epoch: metadata.fencing_epoch(),
         last_producer_epoch: ProducerEpoch::NONE,

@@ -19,10 +19,12 @@ pub(super) fn from_append(error: ErrorCode) -> ErrorCode {
     }
 }
 
-/// The first version of InitProducerId, and of the other APIs, whose clients know PRODUCER_FENCED.
+/// The first version of InitProducerId whose clients know PRODUCER_FENCED.
 const INIT_FENCED_FROM: i16 = 4;
+/// The first version of AddPartitionsToTxn, AddOffsetsToTxn and EndTxn whose clients know PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
 
+/// Replaces PRODUCER_FENCED by INVALID_PRODUCER_EPOCH for a client that does not know it.
 fn fenced_as_known(error: ErrorCode, is_known: bool) -> ErrorCode {
     match error {
         ErrorCode::PRODUCER_FENCED if !is_known => ErrorCode::INVALID_PRODUCER_EPOCH,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::types::{ProducerEpoch, ProducerId};
 
-use super::coordinator::{Done, Transaction, TransactionCoordinator};
+use super::coordinator::{Done, PendingRequest, Transaction, TransactionCoordinator};
 use super::end::EndReply;
 use super::error::init_error;
 use super::interface::ProducerIds;
@@ -15,8 +15,12 @@ use crate::host::RequestToken;
 use crate::memory::{self, Growth, MemoryBudget};
 use crate::messages::{ErrorCode, InitProducerIdRequest};
 
-/// The producer id and epoch in the request, if it has them.
-type Known = Option<(ProducerId, ProducerEpoch)>;
+/// The producer id and epoch in the request of a running producer, which wants a new epoch after an error.
+#[derive(Clone, Copy)]
+struct KnownProducer {
+    id: ProducerId,
+    epoch: ProducerEpoch,
+}
 
 /// The action for a valid InitProducerId.
 enum Action {
@@ -41,7 +45,7 @@ impl TransactionCoordinator {
             Ok((id, Action::Write(metadata))) => {
                 let producer_id = metadata.producer_id;
                 let producer_epoch = metadata.producer_epoch;
-                let request = Some((token, api_version));
+                let request = Some(PendingRequest { token, api_version });
                 self.write(&id, metadata, Done::Initialized { request, producer_id, producer_epoch });
             }
             Ok((id, Action::Fence)) => {
@@ -51,6 +55,7 @@ impl TransactionCoordinator {
         }
     }
 
+    /// Validates the request, creates its transactional id if that is new, and returns the action for it.
     fn decide_init(
         &mut self,
         request: &InitProducerIdRequest,
@@ -59,12 +64,16 @@ impl TransactionCoordinator {
         let known = match (ProducerId(request.producer_id), ProducerEpoch(request.producer_epoch)) {
             (ProducerId::NONE, ProducerEpoch::NONE) => None,
             (ProducerId::NONE, _) | (_, ProducerEpoch::NONE) => return Err(ErrorCode::INVALID_REQUEST),
-            known => Some(known),
+            (id, epoch) => Some(KnownProducer { id, epoch }),
         };
+
         let transactional_id = request.transactional_id.as_deref().unwrap_or_default();
         if transactional_id.is_empty() {
             return Err(ErrorCode::INVALID_REQUEST);
         }
+
+        // Of two-phase commit (KIP-939), resuming a prepared transaction is not supported. The timeout
+        // `i32::MAX` marks a transaction that never times out.
         if request.enable_2pc && !self.config.is_two_phase_commit_enabled {
             return Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
         }
@@ -76,7 +85,11 @@ impl TransactionCoordinator {
             timeout_ms if (1..=self.config.timeout_ms_max).contains(&timeout_ms) => timeout_ms,
             _ => return Err(ErrorCode::INVALID_TRANSACTION_TIMEOUT),
         };
+
         self.check_active()?;
+
+        // A new id exists in memory before its first record is committed, so that it can have a pending
+        // transition. It is removed again if the log rejects that record.
         if !self.transactions.contains_key(transactional_id) {
             let budget = MemoryBudget { usage: self.memory.usage.of(&self.sender), ..self.memory };
             if budget.is_full(Growth::New) {
@@ -86,6 +99,7 @@ impl TransactionCoordinator {
             self.transactions
                 .insert(transactional_id.into(), Transaction::new(transactional_id, metadata, &budget));
         }
+
         let (id, transaction) = self
             .transactions
             .get_key_value(transactional_id)
@@ -103,6 +117,7 @@ impl TransactionCoordinator {
         producer_ids: &mut dyn ProducerIds,
     ) {
         let Some(transaction) = self.transactions.get(id) else { return };
+
         // The coordinator ends the transaction, so the cluster's transaction version applies, not the
         // client's.
         let version = self.transaction_version;
@@ -125,7 +140,7 @@ impl TransactionCoordinator {
 fn decide_action(
     transaction: &Transaction,
     timeout_ms: i32,
-    known: Known,
+    known: Option<KnownProducer>,
     now: ottla_protocol::time::Timestamp,
     producer_ids: &mut dyn ProducerIds,
 ) -> Result<Action, ErrorCode> {
@@ -133,17 +148,20 @@ fn decide_action(
     if transaction.pending.is_some() {
         return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
     }
-    if !known.is_none_or(|known| is_valid(metadata, known)) {
+    if known.is_some_and(|known| !is_valid(metadata, known)) {
         return Err(ErrorCode::PRODUCER_FENCED);
     }
+
     match metadata.state {
         TransactionState::PrepareCommit | TransactionState::PrepareAbort => {
             Err(ErrorCode::CONCURRENT_TRANSACTIONS)
         }
         TransactionState::Ongoing => Ok(Action::Fence),
         TransactionState::Empty | TransactionState::CompleteCommit | TransactionState::CompleteAbort => {
-            let epoch_matches = known.is_none_or(|(_, epoch)| epoch == metadata.producer_epoch);
-            // A producer that names its id could not repeat a request that has replaced it.
+            // The producer gets a new id if the current one has no epoch left, or may be from before a
+            // restore. The latter applies only to a request without an id: a producer that names its id could
+            // not repeat a request that has replaced it.
+            let epoch_matches = known.is_none_or(|known| known.epoch == metadata.producer_epoch);
             let is_outdated = known.is_none() && producer_ids.is_outdated(metadata.producer_id);
             if is_outdated || (metadata.is_epoch_exhausted() && epoch_matches) {
                 let next = producer_ids.next_producer_id()?;
@@ -154,7 +172,8 @@ fn decide_action(
                     now,
                 )));
             }
-            let expected = known.map(|(_, epoch)| epoch);
+
+            let expected = known.map(|known| known.epoch);
             metadata.with_next_epoch(timeout_ms, expected, now).map(Action::Write)
         }
         TransactionState::Dead | TransactionState::PrepareEpochFence => {
@@ -166,8 +185,8 @@ fn decide_action(
 
 /// Returns `true` if the request's producer id is the current one, or the previous one in a retry after an
 /// epoch overflow, or if the transactional id has expired in the meantime.
-fn is_valid(metadata: &Metadata, (producer_id, epoch): (ProducerId, ProducerEpoch)) -> bool {
+fn is_valid(metadata: &Metadata, known: KnownProducer) -> bool {
     metadata.producer_epoch == ProducerEpoch::NONE
-        || producer_id == metadata.producer_id
-        || (producer_id == metadata.previous_producer_id && is_epoch_exhausted(epoch))
+        || known.id == metadata.producer_id
+        || (known.id == metadata.previous_producer_id && is_epoch_exhausted(known.epoch))
 }

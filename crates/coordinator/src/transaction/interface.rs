@@ -31,11 +31,11 @@ pub trait ProducerIds {
 /// AddPartitionsToTxn, or from an AddOffsetsToTxn (the group's partition of `__consumer_offsets`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TxnPartitions {
-    /// The transactional id.
+    /// The producer's `transactional.id`.
     pub transactional_id: String,
-    /// The producer id.
+    /// The producer id in the request, which must be the transactional id's current one.
     pub producer_id: ProducerId,
-    /// The producer epoch.
+    /// The producer epoch in the request, which must be the current one.
     pub producer_epoch: ProducerEpoch,
     /// The partitions. The host has checked that all of them exist and are authorized.
     pub partitions: Vec<TopicPartition>,
@@ -88,7 +88,7 @@ pub enum TransactionResponse {
 /// The verification result of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiedPartition {
-    /// The partition.
+    /// One of the partitions in the request.
     pub partition: TopicPartition,
     /// NONE if the partition is part of the transaction.
     pub error: ErrorCode,
@@ -101,9 +101,9 @@ pub struct MarkerToken(pub u64);
 /// The transaction markers to write to a set of partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Markers {
-    /// The producer id.
+    /// The producer id with which the transaction's records were written.
     pub producer_id: ProducerId,
-    /// The producer epoch in the markers.
+    /// The producer epoch in the markers. It is above that of the records if the end has bumped it.
     pub producer_epoch: ProducerEpoch,
     /// Epoch of this coordinator.
     pub coordinator_epoch: LeaderEpoch,

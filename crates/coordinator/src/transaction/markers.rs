@@ -39,9 +39,16 @@ impl TransactionCoordinator {
     /// Starts writing the markers after the prepare record is committed.
     pub(super) fn begin_completion(&mut self, id: &Arc<str>) {
         let Some(transaction) = self.transactions.get_mut(id) else { return };
+
+        debug_assert!(transaction.metadata.state.is_prepared(), "only a prepared transaction gets markers");
+
         let complete = transaction.metadata.completed(self.now.wall);
+
+        // The transition to the complete state is pending from now on, so other requests for this id get
+        // CONCURRENT_TRANSACTIONS while the markers are written.
         transaction.pending = Some(complete.state);
         transaction.completion = Some(Completion { complete, unsent: BTreeSet::new() });
+
         let partitions = transaction.metadata.partitions.clone();
         self.send_markers(id, partitions);
     }
@@ -54,11 +61,13 @@ impl TransactionCoordinator {
         }
     }
 
+    /// Sends markers to `partitions`. Without any, only the completion record can be left to write.
     fn send_markers(&mut self, id: &Arc<str>, partitions: BTreeSet<TopicPartition>) {
         let Some(transaction) = self.transactions.get(id) else { return };
         if partitions.is_empty() {
             return self.maybe_complete(id);
         }
+
         let metadata = &transaction.metadata;
         let markers = Markers {
             producer_id: metadata.producer_id,
@@ -68,6 +77,7 @@ impl TransactionCoordinator {
             transaction_version: metadata.client_transaction_version,
             partitions: partitions.iter().cloned().collect(),
         };
+
         let token = MarkerToken(self.next_marker_token);
         self.next_marker_token += 1;
         self.marker_requests.insert(token, MarkerRequest { id: Arc::clone(id), partitions });
@@ -83,13 +93,19 @@ impl TransactionCoordinator {
     ) {
         let Some(request) = self.marker_requests.get_mut(&token) else { return };
         let id = Arc::clone(&request.id);
+
+        // Only the first result for each partition of the request counts.
         let results = outcomes.into_iter().filter(|(partition, _)| request.partitions.remove(partition));
         let results: Vec<_> = results.collect();
         if request.partitions.is_empty() {
             self.marker_requests.remove(&token);
         }
+
         let Some(transaction) = self.transactions.get_mut(&id) else { return };
         let Some(completion) = &mut transaction.completion else { return };
+
+        // A partition is done, or the transaction is no longer this coordinator's to complete, or the marker
+        // is retried.
         let mut is_abandoned = false;
         for (partition, outcome) in results {
             match outcome {
@@ -99,7 +115,7 @@ impl TransactionCoordinator {
                     // A partition that does not support markers has no records of the transaction either.
                     | ErrorCode::UNSUPPORTED_FOR_MESSAGE_FORMAT
                     | ErrorCode::UNSUPPORTED_VERSION
-                    // Nor has a mirror topic.
+                    // A mirror topic accepts no producers, and so has no such records.
                     | ErrorCode::POLICY_VIOLATION,
                 ) => {
                     transaction.metadata.partitions.remove(&partition);
@@ -112,6 +128,7 @@ impl TransactionCoordinator {
                 }
             }
         }
+
         if is_abandoned {
             // A newer producer epoch or coordinator has taken over, and completes the transaction.
             transaction.completion = None;

@@ -28,12 +28,15 @@ pub(super) struct Metadata {
     pub(super) producer_epoch: ProducerEpoch,
     /// The previous epoch, which distinguishes a retry from a fenced producer.
     pub(super) last_producer_epoch: ProducerEpoch,
+    /// The producer's `transaction.timeout.ms`, or `i32::MAX` for two-phase commit.
     pub(super) timeout_ms: i32,
     /// Partitions of the transaction. In a prepared state, only those whose marker is not written yet.
     pub(super) partitions: BTreeSet<TopicPartition>,
     /// [`Timestamp::NONE`] before the first transaction.
     pub(super) start_timestamp: Timestamp,
+    /// The time of the last transition, from which an idle id's expiration counts.
     pub(super) last_update_timestamp: Timestamp,
+    /// The transaction version of the last request that has added partitions or ended the transaction.
     pub(super) client_transaction_version: i16,
 }
 
@@ -80,21 +83,29 @@ impl Metadata {
         if self.is_epoch_exhausted() {
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
         }
+
         let next = self.fencing_epoch();
         let (producer_epoch, last_producer_epoch) = match expected {
+            // A new producer fences every earlier one, so no retry with an earlier epoch is accepted.
             None => (next, ProducerEpoch::NONE),
+
+            // The current producer wants a new epoch. Its old one is kept, to recognize a retry.
             Some(epoch) if epoch == self.producer_epoch || self.producer_epoch == ProducerEpoch::NONE => {
                 (next, self.producer_epoch)
             }
+
+            // This is the retry of such a request, whose response was lost. It gets the same epoch.
             Some(epoch) if epoch == self.last_producer_epoch => {
                 (self.producer_epoch, self.last_producer_epoch)
             }
             Some(_) => return Err(ErrorCode::PRODUCER_FENCED),
         };
+
         Ok(Self { producer_epoch, last_producer_epoch, ..self.emptied(timeout_ms, now) })
     }
 
-    /// Switches to a new producer id, because the epochs of the current one are exhausted.
+    /// Switches to a new producer id, because the current one has no epochs left, or may be from before a
+    /// restore. `is_epoch_known` is `true` if the request has named the current epoch.
     pub(super) fn with_next_producer_id(
         &self,
         producer_id: ProducerId,
@@ -111,6 +122,7 @@ impl Metadata {
         }
     }
 
+    /// Returns a copy in the state Empty, without a transaction.
     fn emptied(&self, timeout_ms: i32, now: Timestamp) -> Self {
         Self {
             timeout_ms,
@@ -154,10 +166,12 @@ impl Metadata {
             next.producer_epoch = ProducerEpoch(self.producer_epoch.0.saturating_add(1));
             next.last_producer_epoch = self.producer_epoch;
         }
+
         if self.state.is_idle() {
             // No transaction was open, so there is no start time.
             next.start_timestamp = now;
         }
+
         next.next_producer_id = next_producer_id;
         next.last_update_timestamp = now;
         next.client_transaction_version = client_transaction_version;
@@ -170,11 +184,13 @@ impl Metadata {
             TransactionState::PrepareCommit => TransactionState::CompleteCommit,
             _ => TransactionState::CompleteAbort,
         };
+
         let mut next = self.transition(state);
         if self.client_transaction_version >= EPOCH_BUMP_FROM && self.next_producer_id != ProducerId::NONE {
             next.producer_id = self.next_producer_id;
             next.producer_epoch = ProducerEpoch(0);
         }
+
         next.next_producer_id = ProducerId::NONE;
         next.partitions = BTreeSet::new();
         next.last_update_timestamp = now;

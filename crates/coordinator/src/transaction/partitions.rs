@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_protocol::types::ProducerEpoch;
 
-use super::coordinator::{Done, TimerKey, TransactionCoordinator};
+use super::coordinator::{Done, PendingRequest, TimerKey, TransactionCoordinator};
 use super::error::add_response;
 use super::interface::{TransactionResponse, TxnPartitions, VerifiedPartition};
 use super::metadata::Metadata;
@@ -42,10 +42,12 @@ impl TransactionCoordinator {
         if client_transaction_version >= QUEUE_FROM && self.may_queue(&partitions) {
             return self.queue_add(QueuedAdd { token, api_version, partitions, client_transaction_version });
         }
+
         match self.decide_add(partitions, client_transaction_version) {
             Err(error) => self.respond(token, add_response(error, api_version)),
             Ok((id, metadata)) => {
-                self.write(&id, metadata, Done::Added { requests: vec![(token, api_version)] });
+                let requests = vec![PendingRequest { token, api_version }];
+                self.write(&id, metadata, Done::Added { requests });
             }
         }
     }
@@ -82,15 +84,18 @@ impl TransactionCoordinator {
         if transaction.pending.is_some() || transaction.queued.is_empty() {
             return;
         }
+
         let queued = std::mem::take(&mut transaction.queued);
         self.timers.cancel(&mut transaction.queue_timer);
+
+        // Each request is checked by itself, so that an invalid one does not fail the others.
         let mut merged: Option<QueuedAdd> = None;
         let mut requests = Vec::new();
         for add in queued {
             match self.decide_add(add.partitions.clone(), add.client_transaction_version) {
                 Err(error) => self.respond(add.token, add_response(error, add.api_version)),
                 Ok(_) => {
-                    requests.push((add.token, add.api_version));
+                    requests.push(PendingRequest { token: add.token, api_version: add.api_version });
                     match &mut merged {
                         None => merged = Some(add),
                         Some(whole) => whole.partitions.partitions.extend(add.partitions.partitions),
@@ -98,12 +103,13 @@ impl TransactionCoordinator {
                 }
             }
         }
+
         let Some(QueuedAdd { partitions, client_transaction_version, .. }) = merged else { return };
         match self.decide_add(partitions, client_transaction_version) {
             Ok((id, metadata)) => self.write(&id, metadata, Done::Added { requests }),
             // Another shard may have filled the memory budget since the check of each request.
             Err(error) => {
-                for (token, api_version) in requests {
+                for PendingRequest { token, api_version } in requests {
                     self.respond(token, add_response(error, api_version));
                 }
             }
@@ -136,26 +142,33 @@ impl TransactionCoordinator {
         self.check_active()?;
         let found = self.transactions.get_key_value(request.transactional_id.as_str());
         let (id, transaction) = found.ok_or(ErrorCode::INVALID_PRODUCER_ID_MAPPING)?;
-        // Checked first, because the producer may be using an id and epoch that are not committed yet.
+
+        // This is checked first, because the producer may be using an id and epoch that are not committed
+        // yet.
         if transaction.pending.is_some() {
             return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
         }
+
         let metadata = &transaction.metadata;
         check_producer(metadata, &request)?;
         if metadata.producer_epoch == ProducerEpoch::NONE {
             // The first InitProducerId is not committed, so no producer can have this epoch.
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
         }
+
+        // Nothing has to be written, so the request succeeds at once.
         let contains_all = request.partitions.iter().all(|partition| metadata.partitions.contains(partition));
         if metadata.state == TransactionState::Ongoing && contains_all {
             return Err(ErrorCode::NONE);
         }
+
         if !TransactionState::Ongoing.may_follow(metadata.state) {
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
         }
         if self.memory.is_full_for(&transaction.memory, Growth::Existing) {
             return Err(memory::EXHAUSTED);
         }
+
         let next = metadata.with_partitions(request.partitions, client_transaction_version, self.now.wall);
         Ok((Arc::clone(id), next))
     }

@@ -76,7 +76,7 @@ fn value(metadata: &Metadata) -> TransactionLogValue {
         producer_epoch: metadata.producer_epoch.0,
         transaction_timeout_ms: metadata.timeout_ms,
         transaction_status: metadata.state.id(),
-        transaction_partitions: (!is_empty).then(|| partitions.collect()),
+        transaction_partitions: if is_empty { None } else { Some(partitions.collect()) },
         transaction_last_update_timestamp_ms: metadata.last_update_timestamp.0,
         transaction_start_timestamp_ms: metadata.start_timestamp.0,
         client_transaction_version: metadata.client_transaction_version,
@@ -99,12 +99,14 @@ pub(super) fn decode(
     }
     let key = TransactionLogKey::decode(&mut reader, 0).map_err(key_error)?;
     let Some(value) = value else { return Ok(Some((key.transactional_id, None))) };
+
     let mut reader = Reader::new(value).trusted();
     let value_error = |source| LoadError::Value { offset, source };
     let version = reader.i16().map_err(value_error)?;
     if !TransactionLogValue::VERSIONS.contains(&version) {
         return Ok(None);
     }
+
     let value = TransactionLogValue::decode(&mut reader, version).map_err(value_error)?;
     let state = TransactionState::from_id(value.transaction_status)
         .ok_or(LoadError::State { offset, state: value.transaction_status })?;
@@ -118,6 +120,7 @@ fn metadata(value: TransactionLogValue, state: TransactionState) -> Metadata {
         let topic = Arc::<str>::from(topic);
         partition_ids.into_iter().map(move |partition| TopicPartition::new(Arc::clone(&topic), partition))
     });
+
     Metadata {
         state,
         producer_id: ProducerId(value.producer_id),

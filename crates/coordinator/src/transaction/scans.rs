@@ -31,6 +31,14 @@ struct Scan {
     last: Option<Arc<str>>,
 }
 
+/// The result of scanning up to [`IDS_PER_SLICE`] transactional ids.
+struct Slice {
+    /// The ids that the scan looks for.
+    found: Vec<Arc<str>>,
+    /// The id after which the scan continues, or `None` if it has ended.
+    last: Option<Arc<str>>,
+}
+
 impl TransactionCoordinator {
     /// Schedules the first scans.
     pub(super) fn schedule_scans(&mut self) {
@@ -54,11 +62,16 @@ impl TransactionCoordinator {
         if !self.timers.is_due(timer, entry, TimerKey::TimedOut, self.now.mono) {
             return;
         }
+
         let after = self.scans.timed_out.last.take();
-        let (found, last) = self.scan_slice(after, Self::must_abort);
-        for id in found.into_iter().filter(|_| !has_bug(Bug::KeepAbandoned)) {
-            self.fence_and_abort(&id, None, producer_ids);
+        let Slice { found, last } = self.scan_slice(after, Self::must_abort);
+        if !has_bug(Bug::KeepAbandoned) {
+            for id in found {
+                self.fence_and_abort(&id, None, producer_ids);
+            }
         }
+
+        // The next slice follows after a millisecond, and the next scan after the interval.
         let next_ms = if last.is_some() { 1 } else { self.config.abort_timed_out_interval_ms };
         self.scans.timed_out.last = last;
         self.arm_timed_out(next_ms);
@@ -76,8 +89,11 @@ impl TransactionCoordinator {
             }
         }
 
-        // One with a pending transition is left to the next scan.
-        let due = self.transactions.iter().filter(|(_, t)| t.spans_restore && self.must_abort(t));
+        // A transaction with a pending transition is left to the next scan.
+        let due = self
+            .transactions
+            .iter()
+            .filter(|(_, transaction)| transaction.spans_restore && self.must_abort(transaction));
         for id in Vec::from_iter(due.map(|(id, _)| Arc::clone(id))) {
             self.fence_and_abort(&id, None, producer_ids);
         }
@@ -89,26 +105,26 @@ impl TransactionCoordinator {
         if !self.timers.is_due(timer, entry, TimerKey::Expired, self.now.mono) {
             return;
         }
+
         let after = self.scans.expired.last.take();
+
+        // The idle time depends on the wall clock, so an untrusted clock ends this scan.
         if self.clock.check(self.now).trusted().is_none() {
             return self.arm_expired(self.config.remove_expired_interval_ms);
         }
-        let (found, last) = self.scan_slice(after, Self::is_expired);
+
+        let Slice { found, last } = self.scan_slice(after, Self::is_expired);
         for id in found {
             self.write_tombstone(&id);
         }
+
         let next_ms = if last.is_some() { 1 } else { self.config.remove_expired_interval_ms };
         self.scans.expired.last = last;
         self.arm_expired(next_ms);
     }
 
-    /// Returns the ids in the next slice that satisfy `is_wanted`, and the slice's last id if the slice was
-    /// full.
-    fn scan_slice(
-        &self,
-        after: Option<Arc<str>>,
-        is_wanted: impl Fn(&Self, &Transaction) -> bool,
-    ) -> (Vec<Arc<str>>, Option<Arc<str>>) {
+    /// Returns the ids that satisfy `is_wanted`, in the slice that follows the id `after`.
+    fn scan_slice(&self, after: Option<Arc<str>>, is_wanted: impl Fn(&Self, &Transaction) -> bool) -> Slice {
         let after = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut found = Vec::new();
         for (index, (id, transaction)) in self.transactions.range((after, Bound::Unbounded)).enumerate() {
@@ -116,10 +132,10 @@ impl TransactionCoordinator {
                 found.push(Arc::clone(id));
             }
             if index + 1 == IDS_PER_SLICE {
-                return (found, Some(Arc::clone(id)));
+                return Slice { found, last: Some(Arc::clone(id)) };
             }
         }
-        (found, None)
+        Slice { found, last: None }
     }
 
     /// Returns `true` if an open transaction has timed out or spans a restore, and can be aborted now.
