@@ -142,6 +142,7 @@ enum DesiredBrokerState {
 /// A log directory that was online at startup.
 #[derive(Debug)]
 struct LogDirHandle {
+    /// Index in `log.dirs`. A separate metadata directory comes after the last entry.
     index: usize,
     path: PathBuf,
     directory_id: DirectoryId,
@@ -157,6 +158,7 @@ struct LogDirHandle {
 pub struct Node {
     disk: Arc<dyn Disk>,
     identity: Identity,
+    /// The offset of this broker's registration record; -1 until the broker is registered.
     broker_epoch: i64,
     shard_count: usize,
     /// `None` once the metadata log is closed.
@@ -171,7 +173,7 @@ pub struct Node {
     log_dirs: Vec<LogDirHandle>,
     checkpoints: CheckpointWriter,
     published: Arc<MetadataImage>,
-    /// Has the ACLs of `published`, once that has reached the high watermark.
+    /// The authorizer. It gets the ACLs of `published` once that image has reached the high watermark.
     authorizer: Authorizer,
     tls_validations: TlsValidations,
     /// Responses that wait for their records to commit, ordered by the offset that they wait for.
@@ -187,7 +189,7 @@ pub struct Node {
     budgets: BrokerBudgets,
     size_limit: MetadataSizeLimit,
     audit_rate: AuditRate,
-    /// The windows of `request_percentage`.
+    /// The sample windows of the `request_percentage` quota.
     quota_windows: QuotaWindows,
     /// The request quota of the client whose request is the current input.
     time_account: Option<QuotaAccount>,
@@ -229,14 +231,18 @@ impl Node {
             ..
         } = parts;
         let NodeParts { shard_count, metadata_dir, .. } = parts;
+
         let budgets = BrokerBudgets::new(parts.process_memory);
         let bytes_after_snapshot = control.bytes_after_snapshot();
         let authorizer =
             Authorizer::unloaded(&config, &budgets.audit).with_local_acls(|| control.local_acls());
+
+        // In single-node mode the broker has registered during the boot, so it has nothing to join.
         let phase = if controller_channel.is_some() { Phase::Joining } else { Phase::Starting };
         let sends_heartbeats = controller_channel.is_some() && config.node.roles.broker;
         let trust =
             if sends_heartbeats { ClockTrust::with_peers(now) } else { ClockTrust::without_peers(now) };
+
         Self {
             clock: NodeClock::open(trust, identity.node_id, &*disk, &metadata_dir, now),
             checkpoints: CheckpointWriter::new(Vec::new(), &config.log_manager, 0, now.mono),
@@ -295,6 +301,7 @@ impl Node {
         let all = MetadataChanges::between(&empty, &self.published);
         warnings::warn_of_ignored(&empty, &self.published, &all, self.identity.node_id);
         warnings::warn_of_ignored_acls(&self.authorizer, &self.published, &all);
+
         if self
             .controller_channel
             .as_ref()
@@ -304,11 +311,14 @@ impl Node {
             self.phase = Phase::Running;
             self.effects.push_back(NodeEffect::Ready);
         }
+
         self.schedule_cleaning();
         self.probe_new_brokers();
+
         if let Err(failure) = self.drain_quorum_events() {
             self.fail(failure);
         }
+
         self.send_due_requests();
         self.run_quorum_jobs();
     }
@@ -326,6 +336,7 @@ impl Node {
         let layers = self.control().layers(image);
         check_startup(&layers)?;
         warnings::warn_of_overridden_min_isr(&layers);
+
         let mut inventories = Vec::new();
         for (directory, clean_shutdown) in directories.online.iter().zip(clean_shutdowns) {
             let is_metadata = directory.dir.path() == directories.metadata;
@@ -334,6 +345,7 @@ impl Node {
                 take_inventory(directory, image, config, clean_shutdown?, random)
             })?);
         }
+
         let mut booted = booted_log_dirs(&directories, &inventories);
         let unneeded = recover_interrupted_moves(&*self.disk, image, self.identity.node_id, &mut booted)?;
         inventories[0].to_remove.extend(unneeded);
@@ -341,6 +353,8 @@ impl Node {
             return Err(BootError::NoLogDirs(config.node.log_dirs.clone()));
         }
         resolve_duplicate_replicas(&*self.disk, image, self.identity.node_id, &mut booted, &mut self.random)?;
+
+        // Keep a handle of each directory for failure reports, and pass its checkpoints to their writer.
         let mut checkpoint_dirs = Vec::new();
         let mut to_remove = Vec::new();
         for (directory, inventory) in directories.online.into_iter().zip(inventories) {
@@ -356,16 +370,20 @@ impl Node {
             checkpoint_dirs.push((directory.index, Arc::new(directory.dir), inventory.checkpoints));
             to_remove.extend(inventory.to_remove);
         }
+
         self.checkpoints =
             CheckpointWriter::new(checkpoint_dirs, &config.log_manager, self.shard_count, self.now.mono);
         for failed in self.log_dirs.iter().filter(|handle| handle.has_failed) {
             self.checkpoints.fail(failed.index);
         }
+
         self.write_incarnation_files();
+
         if !to_remove.is_empty() {
             let disk = Arc::clone(&self.disk);
             self.run(Work::RemoveDirs { disk, dirs: to_remove });
         }
+
         Ok(booted)
     }
 
@@ -384,10 +402,12 @@ impl Node {
         if self.phase == Phase::Ended {
             return;
         }
+
         self.now = now;
         self.clock.trust.observe(now);
         self.authorizer.tick(now);
         self.log_session();
+
         let handled = match input {
             NodeInput::FromShard(NodeMessage::Request(request)) => self.request(request),
             NodeInput::FromShard(NodeMessage::AllocateProducerIds { shard }) => {
@@ -447,12 +467,15 @@ impl Node {
             }
             NodeInput::Tick => self.tick(),
         };
+
+        // Any input can produce quorum events, advance the shutdown, or make a request to the controller due.
         let handled = handled.and_then(|()| self.drain_quorum_events());
         self.maybe_store_suspension();
         match handled.and_then(|()| self.maybe_close()) {
             Ok(()) => self.send_due_requests(),
             Err(failure) => self.fail(failure),
         }
+
         self.maybe_check_release_version();
         self.log_due_events();
     }
@@ -460,12 +483,14 @@ impl Node {
     /// Returns the next effect for the host to perform, or `None` if there is none at the moment.
     pub fn poll_effect(&mut self) -> Option<NodeEffect> {
         loop {
+            // Jobs begin only when no effect is left, so that all inputs up to that point share one sync.
             if self.effects.is_empty()
                 && self.phase != Phase::Ended
                 && let Err(failure) = self.begin_jobs()
             {
                 self.fail(failure);
             }
+
             match self.effects.pop_front()? {
                 // This node addressed the request to a previous active controller and has since handled it
                 // itself. No shard waits for the response.
@@ -478,6 +503,7 @@ impl Node {
     /// Returns the latest time at which to call [`Self::handle`] with [`NodeInput::Tick`].
     #[must_use]
     pub fn poll_deadline(&self) -> Monotonic {
+        // These are closures because the last two phases need neither deadline.
         let delayed =
             || self.delayed.iter().map(|response| response.deadline).min().unwrap_or(Monotonic::NEVER);
         let quorum = || {
@@ -488,6 +514,7 @@ impl Node {
             let tasks = self.periodic_tasks_deadline().min(self.event_log.deadline());
             quorum.min(self.controller_channel_deadline()).min(tasks)
         };
+
         match self.phase {
             Phase::Joining => delayed().min(quorum()),
             Phase::Starting => delayed().min(self.checkpoints.deadline()).min(quorum()),
@@ -530,6 +557,7 @@ impl Node {
         &self.budgets
     }
 
+    /// Passes the committed batches to the sender of `read`, or drops `read` if the log cannot be read now.
     fn read_metadata(&mut self, read: MetadataRead) {
         if let Some(control) = &mut self.control
             && let Some(committed) = control.metadata_log.read_committed(read.from)
@@ -546,6 +574,7 @@ impl Node {
         self.control.as_mut().expect("the metadata log is open")
     }
 
+    /// Passes a job to the host. The shutdown waits until the result of every job has returned.
     fn run(&mut self, work: Work) {
         self.jobs += 1;
         self.effects.push_back(NodeEffect::Run(NodeJob(work)));
@@ -561,6 +590,7 @@ impl Node {
     /// Starts the disk jobs that are due. Called once the host has delivered all pending inputs.
     fn begin_jobs(&mut self) -> Result<(), NodeFailure> {
         let now = self.now;
+
         // Nothing depends on the records appended at boot until the shards are ready, so those records share
         // the sync of the unfencing record.
         let may_defer_write = self.phase == Phase::Starting && self.controller_channel.is_none();
@@ -569,11 +599,15 @@ impl Node {
             control.metadata_log.drain_effects(now)?;
             control.metadata_log.maybe_sync(now)?;
             control.metadata_log.drain_effects(now)?;
+
+            // A failed write may have made the leader resign. The effects of that are performed above, before
+            // the error is handled.
             if let Err(error) = written {
                 self.on_write_error(error)?;
             }
             self.drain_quorum_events()?;
         }
+
         self.run_quorum_jobs();
         if matches!(self.phase, Phase::Starting | Phase::Running) {
             for work in self.checkpoints.poll(self.now.mono) {
@@ -583,21 +617,28 @@ impl Node {
         Ok(())
     }
 
+    /// Ends the node after a fatal error. Effects that the host has not taken yet are discarded.
     fn fail(&mut self, failure: NodeFailure) {
         self.event_log.flush();
         tracing::error!(%failure, "fatal control plane error; shutting down");
+
         self.phase = Phase::Ended;
         self.effects.clear();
         self.effects.push_back(NodeEffect::Fatal(failure));
     }
 
+    /// Handles the result of a job.
     fn job_done(&mut self, done: NodeJobDone) -> Result<(), NodeFailure> {
+        debug_assert!(self.jobs > 0, "the host returned the result of a job that is not in progress");
         self.jobs -= 1;
+
         match done.0 {
             WorkDone::Quorum(done) => {
                 let was_snapshot = matches!(done, QuorumJobDone::Snapshot(_));
                 let now = self.now;
                 self.control().metadata_log.handle(done, now)?;
+
+                // A new snapshot may allow older snapshots and segments to be deleted.
                 if was_snapshot { self.clean() } else { Ok(()) }
             }
             WorkDone::Checkpoints { log_dir, result } => {
@@ -608,14 +649,17 @@ impl Node {
                         self.checkpoints.write_again(log_dir);
                         Ok(())
                     }
-                    result => result.or_else(|error| self.directory_error(log_dir, &error)),
+                    Err(error) => self.directory_error(log_dir, &error),
+                    Ok(()) => Ok(()),
                 }
             }
             WorkDone::Closed { log_dir, result } => {
                 if let Phase::Closing(remaining) = &mut self.phase {
                     *remaining -= 1;
                 }
+
                 let result = result.or_else(|error| self.directory_error(log_dir, &error));
+
                 if self.phase == Phase::Closing(0) {
                     self.phase = Phase::Ended;
                     self.effects.push_back(NodeEffect::Stopped);
@@ -653,6 +697,7 @@ impl Node {
         loop {
             let Some(control) = &mut self.control else { return Ok(()) };
             let Some(event) = control.metadata_log.poll_event() else { break };
+
             match event {
                 QuorumEvent::Send(request) => self.effects.push_back(NodeEffect::SendToPeer(request)),
                 QuorumEvent::Respond(response) => self.effects.push_back(NodeEffect::Respond(response)),
@@ -670,9 +715,11 @@ impl Node {
                 QuorumEvent::RoleChanged { epoch, role, end } => self.role_changed(epoch, role, end)?,
             }
         }
+
         if let Some(control) = &self.control {
             self.kraft_version.set(control.metadata_log.quorum().membership().kraft_version().level());
         }
+
         self.commit()
     }
 
@@ -680,12 +727,19 @@ impl Node {
     fn role_changed(&mut self, epoch: LeaderEpoch, role: Role, end: Offset) -> Result<(), NodeFailure> {
         let now = self.now;
         let control = self.control();
+
+        // An active controller belongs to one leadership, so any role change deactivates it.
         if control.is_active() {
             tracing::info!(%epoch, "resigned as the active controller");
             control.resign(end);
             self.size_limit.reset();
-            // The quorum has grown, and another node is about to lead it.
+
+            // The quorum of a node in single-node mode may have grown. The node then needs the channel to
+            // the next leader at once, to forward the requests below.
             self.enter_cluster_mode();
+
+            // It is unknown whether the records of the delayed responses will commit. Each request fails with
+            // `NOT_CONTROLLER`, or is forwarded to the next controller.
             for delayed in std::mem::take(&mut self.delayed) {
                 let is_on_controller_listener = delayed
                     .listener()
@@ -696,19 +750,24 @@ impl Node {
                 }
             }
         }
+
         self.enter_cluster_mode();
+
         // The lease must be shortened before this node sends anything as a leader.
         self.track_active_controller();
+
         let control = self.control();
         // Events that are still queued may have changed the role again.
         let quorum = control.metadata_log.quorum();
         if matches!(role, Role::Leader { .. }) && quorum.is_leader() && quorum.epoch() == epoch {
             control.activate(now)?;
             tracing::info!(%epoch, "became the active controller");
+
             self.clock.peers = PeerClocks::new(self.identity.node_id, now);
             self.handle_unsent_forwards()?;
             self.suspect_brokers();
         }
+
         Ok(())
     }
 
@@ -718,26 +777,33 @@ impl Node {
         let is_new = committed.is_some();
         let has_new_configs =
             committed.as_ref().is_some_and(|committed| committed.changes.has_broker_configs());
+
         if let Some(committed) = committed {
             let now = self.now.wall;
             self.control().count_commit(now);
             self.publish(committed)?;
         }
+
         self.maybe_load_authorizer();
+
         // Some responses wait only for a control record, such as the first record of an epoch.
         let high_watermark = self.control().metadata_log.high_watermark();
         while self.delayed.front().is_some_and(|delayed| delayed.end_offset <= high_watermark) {
             let delayed = self.delayed.pop_front().expect("the queue is not empty");
             self.effects.push_back(delayed.into_effect());
         }
+
         if has_new_configs && self.phase == Phase::Running {
             // `cordoned.log.dirs` may have changed.
             self.report_directories();
             self.apply_accepted_clock();
         }
+
+        // A repair may need a snapshot of the published image, which an open metadata transaction rules out.
         if let Some(control) = self.control.as_mut().filter(|control| !control.in_transaction()) {
             control.metadata_log.continue_repair(&self.published, self.now)?;
         }
+
         if is_new {
             self.maybe_snapshot();
         }
@@ -748,20 +814,25 @@ impl Node {
     fn maybe_check_release_version(&mut self) {
         let features = &self.published.features;
         let is_known = self.phase == Phase::Running && features.metadata_version.is_some();
-        if let Some(requested) = self.unchecked_release_version.take_if(|_| is_known) {
+        if is_known && let Some(requested) = self.unchecked_release_version.take() {
             warnings::warn_of_other_release(requested, features);
         }
     }
 
+    /// Makes a committed image the published one, and sends it to the shards if it has changes.
+    ///
     /// Errors: the image has another incarnation of this node. The shards take their broker epoch from the
     /// image, so they must never see that one.
     fn publish(&mut self, committed: Committed) -> Result<(), NodeFailure> {
         self.check_not_replaced(&committed.image)?;
+
         self.snapshots.bytes_since += committed.bytes;
         let image = Arc::new(committed.image);
         if committed.changes.has_broker_configs() {
             self.control().configure_scrubber(&image);
         }
+
+        // These steps compare the new image with the previous one, which is still in `self.published`.
         if !committed.changes.is_empty() {
             self.count_isr_changes(&image, &committed.changes);
             self.track_fences(&image, &committed.changes);
@@ -769,13 +840,17 @@ impl Node {
             warnings::warn_of_ignored_acls(&self.authorizer, &image, &committed.changes);
             warnings::warn_of_moved_keys(&self.published, &image, &committed.changes);
             self.log_changes(&image, &committed.changes);
+
             let changes = Arc::new(committed.changes);
             self.effects.push_back(NodeEffect::Publish { image: Arc::clone(&image), changes });
         }
+
         if self.authorizer.is_loaded() {
             self.authorizer.update(&image);
         }
         self.published = image;
+
+        // Each of these steps waits for a certain state of the metadata, and does nothing until then.
         self.maybe_serve();
         self.maybe_enter_cluster_mode();
         self.probe_new_brokers();
@@ -785,7 +860,8 @@ impl Node {
         Ok(())
     }
 
-    /// Appends the records of a controller decision. Returns `None` if they do not fit one batch.
+    /// Appends the records of a controller decision. Returns its response, and the offset that the high
+    /// watermark must reach before the response is sent. Returns `None` if the records do not fit one batch.
     fn append<R>(&mut self, outcome: Outcome<R>) -> Option<(R, Offset)> {
         self.append_for(&Tenant::Unknown, &Origin::controller(Operation::Other), outcome)
     }
@@ -798,9 +874,13 @@ impl Node {
         outcome: Outcome<R>,
     ) -> Option<(R, Offset)> {
         let control = self.control.as_mut().expect("the metadata log is open");
+
+        // The items are identified before the append, because a deleted topic's name is unknown afterwards.
+        // They are measured after it, when the controller's image has their new sizes.
         let changed = self.size_limit.changed(&outcome.records, control.controller.image());
         let appended = control.append_from(origin, outcome, self.now.wall);
         self.size_limit.measure(changed, sender, control.controller.image());
+
         appended.inspect_err(|error| tracing::error!(%error, "metadata change rejected")).ok()
     }
 
@@ -810,8 +890,12 @@ impl Node {
         if !error.is_transient() {
             return Err(error.into());
         }
+
         tracing::error!(%error, "failed to write the metadata log; rejecting pending changes");
         self.size_limit.reset();
+
+        // The unwritten records were rolled back, so a response that waits for an offset above `end` would
+        // report a change that has not happened.
         let end = self.control().metadata_log.next_offset();
         for delayed in std::mem::take(&mut self.delayed) {
             if delayed.end_offset <= end {
@@ -833,19 +917,25 @@ impl Node {
         }
     }
 
+    /// Handles a shard that has opened its logs. After the last shard, the broker asks to be unfenced. In
+    /// single-node mode that happens at once, and [`NodeEffect::Ready`] follows when its records are
+    /// committed.
     fn shard_ready(&mut self, shard: ShardId) -> Result<(), NodeFailure> {
         if usize::from(shard.0) >= self.shard_count {
             // This is the extra shard that serves other nodes. It has no logs.
             return Ok(());
         }
+
         self.shards_ready.insert(shard);
         if self.phase != Phase::Starting || self.shards_ready.len() < self.shard_count {
             return Ok(());
         }
+
         if self.controller_channel.is_some() {
             self.logs_are_open();
             return Ok(());
         }
+
         self.phase = Phase::Running;
         if !self.failed_log_dirs().is_empty() {
             // Unfencing elects leaders, and replicas in failed directories must not be candidates: report
@@ -857,6 +947,7 @@ impl Node {
             Some((response, _)) => return Err(NodeFailure::Fenced(response.error_code.into())),
             None => return Err(NodeFailure::Fenced(ErrorCode::UNKNOWN_SERVER_ERROR)),
         }
+
         self.create_initial_topics()?;
         let end_offset = self.control().metadata_log.next_offset();
         self.respond_after_commit(DelayedResponse::ready(end_offset));
@@ -875,6 +966,7 @@ impl Node {
             want_shut_down: desired == DesiredBrokerState::ShutDown,
             ..Default::default()
         };
+
         let now = self.now;
         let seed = self.random.next_u64();
         let controller = &mut self.control().controller;
@@ -882,16 +974,20 @@ impl Node {
         self.append(outcome)
     }
 
+    /// Allocates a block of producer ids for `shard`, here or at the active controller. The shard receives
+    /// the block only once its record is committed, so that no later controller allocates the same ids.
     fn allocate_producer_ids(&mut self, shard: ShardId) -> Result<(), NodeFailure> {
         let Some(control) = &self.control else { return Ok(()) };
         let request = AllocateProducerIdsRequest {
             broker_id: self.identity.node_id.0,
             broker_epoch: self.broker_epoch,
         };
+
         if !control.is_active() {
             self.send_to_controller(Some(shard), &request);
             return Ok(());
         }
+
         let outcome = self.control().controller.allocate_producer_ids(&request);
         let (block, end_offset) = match self.append(outcome) {
             Some((response, end_offset)) if response.error_code == 0 => {
@@ -901,19 +997,24 @@ impl Node {
             Some((response, end_offset)) => (Err(ErrorCode::from(response.error_code)), end_offset),
             None => (Err(ErrorCode::UNKNOWN_SERVER_ERROR), Offset::ZERO),
         };
+
         let deadline = self.now.mono + api::TIMEOUT_DEFAULT;
         self.respond_after_commit(DelayedResponse::producer_ids(end_offset, deadline, shard, block));
         Ok(())
     }
 
+    /// Handles all deadlines that have passed.
     fn tick(&mut self) -> Result<(), NodeFailure> {
         if let Some(control) = &mut self.control {
             control.metadata_log.tick(self.now)?;
         }
+
         // The tick may have ended this node's quorum leadership; the controller must resign before it decides
         // anything.
         self.drain_quorum_events()?;
         self.tick_controller_channel()?;
+
+        // A request that times out is not canceled: its records may still commit.
         let now = self.now.mono;
         let mut remaining = VecDeque::new();
         for delayed in std::mem::take(&mut self.delayed) {
@@ -924,6 +1025,7 @@ impl Node {
             }
         }
         self.delayed = remaining;
+
         if matches!(
             self.phase,
             Phase::Running | Phase::Joining | Phase::Starting | Phase::ControlledShutdown(_)

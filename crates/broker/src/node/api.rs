@@ -66,6 +66,7 @@ pub(super) struct DelayedResponse {
     completion: Completion,
 }
 
+/// The effect that a [`DelayedResponse`] has once its records are committed.
 #[derive(Debug)]
 enum Completion {
     Respond { request: NodeRequest, frame: Vec<u8> },
@@ -183,24 +184,35 @@ fn response_frame<M: Message>(request: &NodeRequest, response: &M) -> Option<Vec
 }
 
 impl Node {
+    /// Handles a request that a shard has passed to the control plane: checks it, and then passes it to the
+    /// quorum, forwards it to the active controller, or runs its handler.
     pub(super) fn request(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {
-        // After a pause, the controller must resign before old fetches or a stale decision can precede that.
-        if let Some(control) = self.control.as_mut().filter(|it| it.is_active())
+        // If the process was paused, the quorum's timers have expired unnoticed, and another node may lead by
+        // now. They are handled first. Otherwise fetches that waited in a socket would count as recent, or
+        // the controller would decide this request although it must resign.
+        if let Some(control) = self.control.as_mut().filter(|control| control.is_active())
             && control.metadata_log.poll_deadline() <= self.now.mono
         {
             control.metadata_log.tick(self.now)?;
             self.drain_quorum_events()?;
         }
+
         let api = request.context.api_key;
         self.time_account =
-            QuotaAccount::find(&self.published.client_quotas, ClientQuotaType::Request, &request.context)
-                .filter(|_| request.is_from_client());
+            QuotaAccount::find(&self.published.client_quotas, ClientQuotaType::Request, &request.context);
+        if !request.is_from_client() {
+            self.time_account = None;
+        }
+
         let is_on_controller_listener =
             self.controller_listeners.iter().any(|name| **name == *request.context.listener);
         let Some(is_active) = self.control.as_ref().map(QuorumController::is_active) else {
+            // The metadata log is closed, so the node is about to exit.
             self.effects.push_back(respond(&request, None));
             return Ok(());
         };
+
+        // A request that this node will forward is authorized by the active controller, and not here.
         let listener = if is_on_controller_listener { Listener::Controller } else { Listener::Broker };
         let is_from_client = request.envelope.is_none() && !is_on_controller_listener;
         let is_for_other_node = is_from_client && !is_active && !is_served_by_any_node(api);
@@ -208,6 +220,7 @@ impl Node {
             self.effects.push_back(respond(&request, error_frame(&request, code)));
             return Ok(());
         }
+
         if controller_limits::is_too_large(
             &request.context,
             &request.body,
@@ -219,6 +232,8 @@ impl Node {
             self.effects.push_back(respond(&request, frame));
             return Ok(());
         }
+
+        // The quorum's own requests are served in every role and phase, because elections depend on them.
         if is_on_controller_listener && route(api).handler(Listener::Controller) == Some(Handler::Quorum) {
             let published = Arc::clone(&self.published);
             let now = self.now;
@@ -226,26 +241,34 @@ impl Node {
             metadata_log.add_known_controllers(published.cluster.controllers.keys().copied());
             return Ok(metadata_log.request(request, now)?);
         }
+
         if self.controller_channel.is_none() && self.phase != Phase::Running {
             // The broker is about to close its connections.
             self.effects.push_back(respond(&request, None));
             return Ok(());
         }
+
         if acls::is_malformed(&request) {
             self.effects.push_back(respond(&request, None));
             return Ok(());
         }
+
         if let Some(rejection) = self.token_rejection(&request) {
             self.effects.push_back(rejection);
             return Ok(());
         }
+
+        // Only the host can read key stores. It passes the request to this function again, with its result.
         if let Some(change) = self.tls_change(&request, is_from_client) {
             return self.validate_tls(request, change);
         }
+
         let is_served_here = is_active
             || is_served_by_any_node(api)
             || (is_from_client && self.responds_without_controller(&request));
         if !is_served_here {
+            // Clients of a controller listener find the active controller themselves. Clients of a broker
+            // rely on it to forward their requests.
             if is_on_controller_listener {
                 let frame = error_frame(&request, ErrorCode::NOT_CONTROLLER);
                 self.effects.push_back(respond(&request, frame));
@@ -254,6 +277,7 @@ impl Node {
             }
             return Ok(());
         }
+
         let Some(handler) = route(api).node_api() else {
             self.effects.push_back(respond(&request, None));
             return Ok(());
@@ -262,6 +286,7 @@ impl Node {
             self.effects.push_back(respond(&request, error_frame(&request, code)));
             return Ok(());
         }
+
         self.run_handler(handler, request, is_from_client)
     }
 
@@ -276,6 +301,10 @@ impl Node {
         check_synchronizer(configs, request.context.client_id.as_deref())
     }
 
+    /// Calls the handler of an API. Most handlers let the controller decide: [`Self::decide`] waits for the
+    /// commit for the default timeout, and [`Self::decide_within`] for the timeout in the request.
+    /// [`Self::describe`] only reads. `is_from_client` is `true` if a client has sent the request directly to
+    /// this broker.
     fn run_handler(
         &mut self,
         handler: NodeApi,
@@ -423,14 +452,17 @@ impl Node {
         }
     }
 
+    /// Collects the state against which this node validates the config changes of `request`.
     fn local_configs(&mut self, request: &NodeRequest, is_from_client: bool) -> configs::Local {
         let node_id = self.identity.node_id;
         let log_levels = Arc::clone(&self.log_levels);
         let published = Arc::clone(&self.published);
         let access = self.access(request);
+
         let control = self.control();
         let is_active = control.is_active();
         let layers = control.layers(if is_active { control.controller.image() } else { &published });
+
         let tls_error = self.tls_validations.result.clone().and_then(Result::err);
         configs::Local { tls_error, node_id, is_from_client, is_active, layers, log_levels, access }
     }
@@ -443,6 +475,7 @@ impl Node {
             self.effects.push_back(respond(request, None));
             return Ok(());
         };
+
         match envelope::open(&sealed, &request.context.listener) {
             Ok((context, body)) if is_served_by_node(context.api_key, Listener::Broker) => {
                 let envelope = Some(Box::new(request.context.clone()));
@@ -479,6 +512,7 @@ impl Node {
         self.effects.push_back(respond(request, frame));
     }
 
+    /// Like [`Self::decide_as`], for a request without a timeout field.
     fn decide<R: Request>(
         &mut self,
         request: NodeRequest,
@@ -487,6 +521,7 @@ impl Node {
         self.decide_within(request, |_| TIMEOUT_DEFAULT_MS, decide)
     }
 
+    /// Like [`Self::decide_as`], for a request that has no audit operation of its own.
     fn decide_within<R: Request>(
         &mut self,
         request: NodeRequest,
@@ -507,33 +542,44 @@ impl Node {
         decide: impl FnOnce(&Controller, &R, &mut RequestContext<'_>) -> Outcome<R::Response>,
     ) -> Result<(), NodeFailure> {
         let version = request.context.api_version;
+
         // A body that cannot be decoded closes the connection, as in Kafka.
         let Ok(body) = R::decode(&mut Reader::new(&request.body), version) else {
             self.effects.push_back(respond(&request, None));
             return Ok(());
         };
+
         let Ok(timeout_ms @ 1..) = u64::try_from(timeout_ms(&body)) else {
             let frame = error_frame(&request, ErrorCode::REQUEST_TIMED_OUT);
             self.effects.push_back(respond(&request, frame));
             return Ok(());
         };
+
         let now = self.now;
         let seed = self.random.next_u64();
         let sender = self.authorizer.tenant(&request.context.principal, request.context.client_address);
-        let restricted = Some(&sender).filter(|_| self.authorizer.is_restricted(&request.context));
+        let is_restricted = self.authorizer.is_restricted(&request.context);
+        let restricted = if is_restricted { Some(&sender) } else { None };
         let mut quota =
             self.mutation_quotas.of(&self.published.client_quotas, &request.context, restricted, now.mono);
         let access = self.access(&request);
-        // By a clock that is behind, an entry of the trash would expire early.
+
+        // Records get their timestamps from the corrected clock. With a clock that is behind, a topic would
+        // seem to have entered the trash earlier than it did, and would be purged too early.
         let corrected_now = self.shared_clock().for_timestamps(now);
         let controller = &self.control().controller;
         let mut outcome = with_context(corrected_now, seed, version, |context| {
             decide(controller, &body, &mut RequestContext { access: &access, quota: &mut quota, ..*context })
         });
+
         // The broker of a forwarded request learns only from the response how much time its client has used.
-        let throttle = self.time_account.map(|it| self.meter().record_request_time(it, Duration::ZERO));
+        let throttle =
+            self.time_account.map(|account| self.meter().record_request_time(account, Duration::ZERO));
         let throttle_ms = i32::try_from(throttle.unwrap_or_default().as_millis()).unwrap_or(i32::MAX);
         outcome.response.set_throttle_time_ms(quota.throttle_time_ms().max(throttle_ms));
+
+        // Nothing is appended yet, so a decision can still be dropped. That happens if its sender causes too
+        // many audit events, or if it would make the metadata too large.
         let control = self.control.as_ref().expect("the metadata log is open");
         let latest = control.controller.image();
         if let Some(tenant) = restricted
@@ -547,17 +593,18 @@ impl Node {
 
         let is_allowed = self.size_limit.allows(&outcome.records, &sender, latest, now.mono);
         let origin = Origin { author: author_of(&request.context), operation };
-        let Some((response, end_offset)) =
-            is_allowed.then(|| self.append_for(&sender, &origin, outcome)).flatten()
-        else {
+        let appended = if is_allowed { self.append_for(&sender, &origin, outcome) } else { None };
+        let Some((response, end_offset)) = appended else {
             let frame = error_frame(&request, ErrorCode::POLICY_VIOLATION);
             self.effects.push_back(respond(&request, frame));
             return Ok(());
         };
+
         let Some(frame) = response_frame(&request, &response) else {
             self.effects.push_back(respond(&request, None));
             return Ok(());
         };
+
         let timeout = Duration::from_millis(timeout_ms).max(COMMIT_TIMEOUT_MIN);
         let completion = Completion::Respond { request, frame };
         self.respond_after_commit(DelayedResponse { end_offset, deadline: now.mono + timeout, completion });

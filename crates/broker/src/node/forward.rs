@@ -59,6 +59,7 @@ pub struct Forwarded {
     pub result: Result<Vec<u8>, ErrorCode>,
 }
 
+/// A request that waits to be sent, or for its response.
 #[derive(Debug)]
 struct InFlightForward {
     request: NodeRequest,
@@ -72,6 +73,7 @@ pub struct Forwarder {
     /// The requests by id, which is their arrival order.
     requests: BTreeMap<u64, InFlightForward>,
     next_id: u64,
+    /// The end of the backoff, which delays all requests so that they keep their order.
     retry_at: Monotonic,
 }
 
@@ -98,8 +100,10 @@ impl Forwarder {
         if self.retry_at > now {
             return None;
         }
+
         let (id, next) = self.requests.iter_mut().find(|(_, request)| !request.is_sent)?;
         next.is_sent = true;
+
         let context = &next.request.context;
         let (api_key, api_version, body) = if needs_envelope(context) {
             let mut body = Writer::new();
@@ -121,10 +125,12 @@ impl Forwarder {
         } else {
             inter_node_response(context, body)
         };
+
         if matches!(result, Err(ErrorCode::NOT_CONTROLLER)) {
             self.on_failure(id, now);
             return None;
         }
+
         // Errors between broker and controller are not exposed to the client.
         let result = result.map_err(|code| {
             if code == ErrorCode::UNSUPPORTED_VERSION {
@@ -133,6 +139,7 @@ impl Forwarder {
             tracing::warn!(%code, api = %context.api_key, "forwarded request rejected by the active controller");
             ErrorCode::UNKNOWN_SERVER_ERROR
         });
+
         let request = self.requests.remove(&id)?.request;
         Some(Forwarded { request, result })
     }
@@ -195,9 +202,13 @@ fn inter_node_response(context: &RequestContext, body: &Bytes) -> Result<Vec<u8>
         // The responses of all inter-node APIs begin with a throttle time and an error code.
         reader.i32().and_then(|_| reader.i16())
     };
+
+    // Only `NOT_CONTROLLER` matters here, because it makes the forwarder retry. The sender handles other
+    // errors.
     if ErrorCode::from(code.map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?) == ErrorCode::NOT_CONTROLLER {
         return Err(ErrorCode::NOT_CONTROLLER);
     }
+
     let mut writer = Writer::with_capacity(body.len() + 16);
     let start =
         frame::begin_response(&mut writer, context.api_key, context.api_version, context.correlation_id);

@@ -43,6 +43,7 @@ impl Node {
             let outcome = with_context(now, seed, *CreateTopicsRequest::VERSIONS.end(), |context| {
                 control.controller.create_topics(&request, context)
             });
+
             let rejection = match control.append(outcome, now.wall) {
                 Ok((response, _)) => {
                     let rejected = response.topics.into_iter().find(|topic| topic.error_code != 0);
@@ -50,7 +51,7 @@ impl Node {
                 }
                 Err(error) => Some(error.to_string()),
             };
-            if let Some(reason) = rejection.filter(|_| is_required) {
+            if is_required && let Some(reason) = rejection {
                 return Err(NodeFailure::InitialTopic { name, reason });
             }
         }

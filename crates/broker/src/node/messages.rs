@@ -78,7 +78,7 @@ pub enum NodeEffect {
     ValidateTls {
         /// The request that proposes the configs.
         request: Box<NodeRequest>,
-        /// Its effect.
+        /// The TLS configs that the node would have after the request.
         change: Box<TlsChange>,
     },
     /// Start the shards, which then report [`NodeMessage::ShardReady`]. Emitted in cluster mode, once the
@@ -97,7 +97,7 @@ pub enum NodeEffect {
     ProducerIds {
         /// The requesting shard.
         shard: ShardId,
-        /// The block.
+        /// The first id and the number of ids, or the reason why none were allocated.
         block: Result<ProducerIdBlock, ErrorCode>,
     },
     /// Notify every shard of a log directory failure that the control plane has detected.

@@ -158,6 +158,7 @@ impl Node {
         status.clock_suspension = self.clock.trust.suspension();
         status.last_applied_at =
             Some(self.published.provenance.last_contained_log_timestamp).filter(|at| at.0 > 0);
+
         if let Some(control) = &self.control {
             status.quorum = self.quorum_status(control.metadata_log.quorum());
             status.counters = ControllerCounters {
@@ -167,6 +168,7 @@ impl Node {
                 ..control.counters
             };
         }
+
         status.early_fences = self.silence_detector.early_fences(self.now.mono).collect();
     }
 
@@ -174,12 +176,17 @@ impl Node {
     /// its previous incarnations, which do not count.
     pub(super) fn count_isr_changes(&mut self, image: &MetadataImage, changes: &MetadataChanges) {
         let is_serving = matches!(self.phase, Phase::Running | Phase::ControlledShutdown(_));
-        let Some(control) = self.control.as_mut().filter(|_| is_serving) else { return };
+        if !is_serving {
+            return;
+        }
+        let Some(control) = &mut self.control else { return };
+
+        // Only the leader of a partition counts its changes.
         for (topic_id, topic) in &changes.topics {
             for partition in &topic.partitions {
                 let id = PartitionId { topic_id: *topic_id, partition: *partition };
-                if let Some(after) =
-                    image.topics.partition(id).filter(|it| it.leader == self.identity.node_id)
+                if let Some(after) = image.topics.partition(id)
+                    && after.leader == self.identity.node_id
                     && let Some(before) = self.published.topics.partition(id)
                 {
                     let exceeds = |a: &[BrokerId], b: &[BrokerId]| a.iter().any(|id| !b.contains(id));
@@ -212,22 +219,28 @@ impl Node {
         self.controller_channel.as_ref().is_none_or(|channel| channel.is_about_to_serve)
     }
 
+    /// Returns this node's view of the quorum.
     fn quorum_status(&self, quorum: &Quorum) -> QuorumStatus {
+        // The progress of the voters is taken from a DescribeQuorum response, in which only the leader lists
+        // it, and negative values mean that it is unknown.
         let partitions = vec![PartitionData { partition_index: METADATA_PARTITION }];
         let topics = vec![TopicData { topic_name: METADATA_TOPIC.into(), partitions }];
         let described = quorum.describe(&DescribeQuorumRequest { topics }, self.now);
+
         let log_end_offset = quorum.log().end_offset();
         let voter = |id: BrokerId| {
             let partitions = described.topics.iter().flat_map(|topic| &topic.partitions);
-            let progress = partitions.flat_map(|it| &it.current_voters).find(|it| it.replica_id == id.0);
-            let end_offset = progress.map(|it| it.log_end_offset).filter(|offset| *offset >= 0);
-            let last_fetch = progress.map(|it| Timestamp(it.last_fetch_timestamp));
+            let mut voters = partitions.flat_map(|partition| &partition.current_voters);
+            let progress = voters.find(|voter| voter.replica_id == id.0);
+            let end_offset = progress.map(|progress| progress.log_end_offset).filter(|offset| *offset >= 0);
+            let last_fetch = progress.map(|progress| Timestamp(progress.last_fetch_timestamp));
             VoterStatus {
                 id,
                 lag: end_offset.map(|offset| (log_end_offset.0 - offset).max(0)),
                 last_fetch_at: last_fetch.filter(|at| at.0 >= 0 && id != self.identity.node_id),
             }
         };
+
         QuorumStatus {
             role: match quorum.role() {
                 Role::Unattached => QuorumRole::Unattached,
@@ -243,10 +256,10 @@ impl Node {
             voted_for: quorum.election().voted.map(|voted| voted.id),
             high_watermark: quorum.high_watermark(),
             log_end_offset,
-            leader_contact_at: quorum
-                .last_leader_contact()
-                .map(|(_, at)| at)
-                .filter(|_| quorum.is_caught_up()),
+            leader_contact_at: match quorum.last_leader_contact() {
+                Some((_, at)) if quorum.is_caught_up() => Some(at),
+                _ => None,
+            },
             voters: quorum.membership().voters().ids().map(voter).collect(),
         }
     }

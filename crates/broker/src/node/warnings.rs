@@ -21,10 +21,12 @@ pub(super) fn warn_of_ignored(
     changes: &MetadataChanges,
     node_id: BrokerId,
 ) {
+    // The configs of other brokers do not concern this node.
     let own = ConfigResource::broker(node_id);
     let applies = |resource: &&ConfigResource| {
         resource.kind != ConfigResourceType::Broker || resource.name.is_empty() || **resource == own
     };
+
     // Thousands of topics can have the same key; one line for each key is enough.
     let mut warned = BTreeSet::new();
     for resource in changes.configs.iter().filter(applies) {
@@ -78,6 +80,7 @@ pub(super) fn warn_of_other_release(requested: MetadataVersion, features: &Featu
     if differences.is_empty() {
         return;
     }
+
     let differences = differences.join("; ");
     let is_upgrade = features.metadata_version <= Some(requested)
         && requested.default_levels().any(|(name, level)| features.level(name) < level);
@@ -86,6 +89,7 @@ pub(super) fn warn_of_other_release(requested: MetadataVersion, features: &Featu
     } else {
         format!("Omit the option, or run `kafka-features.sh downgrade --release-version {requested}`")
     };
+
     tracing::warn!(
         differences,
         "--release-version has no effect: the cluster already exists, with other feature levels. {remedy}"

@@ -19,22 +19,29 @@ pub(super) fn is_malformed(request: &NodeRequest) -> bool {
     match request.context.api_key {
         ApiKey::CreateAcls => has_unknown(request, |body: CreateAclsRequest| {
             let creations = body.creations.into_iter();
-            creations
-                .flat_map(|it| [it.resource_type, it.resource_pattern_type, it.operation, it.permission_type])
+            creations.flat_map(|acl| {
+                [acl.resource_type, acl.resource_pattern_type, acl.operation, acl.permission_type]
+            })
         }),
         ApiKey::DeleteAcls => has_unknown(request, |body: DeleteAclsRequest| {
             let filters = body.filters.into_iter();
-            filters.flat_map(|it| {
-                [it.resource_type_filter, it.pattern_type_filter, it.operation, it.permission_type]
+            filters.flat_map(|filter| {
+                [
+                    filter.resource_type_filter,
+                    filter.pattern_type_filter,
+                    filter.operation,
+                    filter.permission_type,
+                ]
             })
         }),
-        ApiKey::DescribeAcls => has_unknown(request, |it: DescribeAclsRequest| {
-            [it.resource_type_filter, it.pattern_type_filter, it.operation, it.permission_type]
+        ApiKey::DescribeAcls => has_unknown(request, |body: DescribeAclsRequest| {
+            [body.resource_type_filter, body.pattern_type_filter, body.operation, body.permission_type]
         }),
         _ => false,
     }
 }
 
+/// Returns `true` if the request cannot be decoded, or if one of the `codes` of its body is [`UNKNOWN`].
 fn has_unknown<R: Request, C: IntoIterator<Item = i8>>(
     request: &NodeRequest,
     codes: impl FnOnce(R) -> C,

@@ -34,6 +34,7 @@ impl Node {
         {
             return;
         }
+
         self.authorizer.update(&self.published);
         let changes = Arc::new(MetadataChanges { caught_up: true, ..Default::default() });
         self.effects.push_back(NodeEffect::Publish { image: Arc::clone(&self.published), changes });
@@ -47,6 +48,7 @@ impl Node {
         let authorizer = self.authorizer_for(request);
         let context = &request.context;
         authorizer.check_ready(context)?;
+
         match *route(context.api_key).permissions(listener) {
             [Permission { operation, resource_type: cluster @ ResourceType::Cluster }]
                 if !authorizer.authorize(context, operation, cluster, CLUSTER_NAME) =>
@@ -57,6 +59,7 @@ impl Node {
         }
     }
 
+    /// Returns the permissions of the request's principal, for the handlers that check each item.
     pub(super) fn access(&self, request: &NodeRequest) -> ClientAccess {
         ClientAccess {
             authorizer: self.authorizer_for(request),
@@ -77,9 +80,9 @@ impl Node {
 pub(super) struct ClientAccess {
     authorizer: Authorizer,
     context: RequestContext,
-    /// CREATE on the cluster.
+    /// Cached result of the check for CREATE on the cluster.
     may_create_any: OnceCell<bool>,
-    /// DELETE on the cluster.
+    /// Cached result of the check for DELETE on the cluster.
     may_delete_any: OnceCell<bool>,
 }
 
@@ -113,7 +116,9 @@ impl ClientAccess {
         Access::new(&self.authorizer, &self.context).cluster_rights_cover(operation, topic)
     }
 
-    /// Checks a permission that topic ACLs can replace, so only a grant is an entry of the audit log.
+    /// Checks a permission on the cluster, once for each request. A denial is not written to the audit log,
+    /// because an ACL on the topic may still allow the operation. So `is_allowed`, which logs nothing, comes
+    /// first, and `authorize` only logs the grant.
     fn on_cluster(&self, operation: AclOperation, cache: &OnceCell<bool>) -> bool {
         let Self { authorizer, context, .. } = self;
         *cache.get_or_init(|| {

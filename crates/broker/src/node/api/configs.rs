@@ -43,6 +43,7 @@ pub(super) fn is_for_broker_alone(request: &IncrementalAlterConfigsRequest, loca
         resource.resource_type == ConfigResourceType::BrokerLogger.id()
             || check_broker(resource.resource_type, &resource.resource_name, Some(local.node_id)).is_err()
     };
+
     let mut first = first_of_each();
     let is_rejected = |resource: &AlterConfigsResource| {
         !is_local(resource)
@@ -50,6 +51,7 @@ pub(super) fn is_for_broker_alone(request: &IncrementalAlterConfigsRequest, loca
             && (!local.may_change(resource.resource_type, &resource.resource_name)
                 || local.check(resource).is_err())
     };
+
     (!request.resources.is_empty() && request.resources.iter().all(is_local))
         || request.resources.iter().any(is_rejected)
 }
@@ -74,7 +76,8 @@ fn first_of_each() -> impl FnMut(i8, &str) -> bool {
     }
 }
 
-/// Decides an AlterConfigs request.
+/// Decides an AlterConfigs request. The broker checks each resource first, and the controller decides on
+/// those that pass. The response has one entry for each resource, in the order of the request.
 pub(super) fn alter_configs(
     controller: &Controller,
     local: &Local,
@@ -91,11 +94,15 @@ pub(super) fn alter_configs(
         local.check_is_active()
     };
     let results: Vec<_> = request.resources.iter().map(checked).collect();
+
     let rest = AlterConfigsRequest {
         resources: kept(&request.resources, &results),
         validate_only: request.validate_only,
     };
     let outcome = controller.alter_configs(&rest, context);
+
+    // The controller responds in the order of `rest`. So each resource that has passed the checks takes the
+    // next of its responses.
     let mut decided = outcome.response.responses.into_iter();
     let response = |(resource, checked): (&LegacyResource, Result<(), ApiError>)| {
         let (error_code, error_message) = match checked {
@@ -110,6 +117,7 @@ pub(super) fn alter_configs(
         LegacyResponse { error_code, error_message, resource_type, resource_name }
     };
     let responses = request.resources.iter().zip(results).map(response).collect();
+
     let response = AlterConfigsResponse { throttle_time_ms: 0, responses };
     Outcome { records: outcome.records, response, atomic: outcome.atomic }
 }
@@ -164,26 +172,35 @@ impl Local {
         Ok(())
     }
 
+    /// Fails with the host's error if it has rejected the TLS settings. Those belong to this node's own
+    /// resource, so the cluster default, whose name is empty, is not affected.
     fn check_tls(&self, resource_name: &str) -> Result<(), ApiError> {
-        let error = self.tls_error.clone().filter(|_| !resource_name.is_empty());
-        error.map_or(Ok(()), |reason| Err(ApiError::invalid_request(reason)))
+        match &self.tls_error {
+            Some(reason) if !resource_name.is_empty() => Err(ApiError::invalid_request(reason.clone())),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the dynamic configs that `request` proposes for this node, if the change is authorized and
     /// passes all checks that need no file.
     pub(super) fn proposed(&self, request: &IncrementalAlterConfigsRequest) -> Option<validate::Configs> {
-        let own =
-            request.resources.iter().find(|it| self.may_change_own(it.resource_type, &it.resource_name))?;
+        let own = request
+            .resources
+            .iter()
+            .find(|resource| self.may_change_own(resource.resource_type, &resource.resource_name))?;
         check_broker_changes(&self.layers, own).ok()
     }
 
     /// Like [`Self::proposed`], for AlterConfigs.
     pub(super) fn proposed_legacy(&self, request: &AlterConfigsRequest) -> Option<validate::Configs> {
-        let own =
-            request.resources.iter().find(|it| self.may_change_own(it.resource_type, &it.resource_name))?;
+        let own = request
+            .resources
+            .iter()
+            .find(|resource| self.may_change_own(resource.resource_type, &resource.resource_name))?;
         self.check_legacy(own).ok().map(|()| legacy_values(own))
     }
 
+    /// Returns `true` if the resource is this node, and the principal may change its configs.
     fn may_change_own(&self, resource_type: i8, name: &str) -> bool {
         resource_type == ConfigResourceType::Broker.id()
             && name.parse() == Ok(self.node_id.0)
@@ -198,7 +215,8 @@ impl Local {
             && (self.is_from_client || name.parse() == Ok(self.node_id.0)))
     }
 
-    /// A request with rejected broker configs is not forwarded, so its other resources fail too.
+    /// Fails unless this node is the active controller. Any other node gets here only if it has rejected a
+    /// broker resource. It then does not forward the request, so the other resources must fail too.
     fn check_is_active(&self) -> Result<(), ApiError> {
         if self.is_active {
             return Ok(());
@@ -211,7 +229,11 @@ impl Local {
 
 /// Returns the values of an AlterConfigs resource, without the null values, which the controller rejects.
 fn legacy_values(resource: &LegacyResource) -> validate::Configs {
-    resource.configs.iter().filter_map(|it| Some((it.name.clone(), it.value.clone()?))).collect_map()
+    resource
+        .configs
+        .iter()
+        .filter_map(|config| Some((config.name.clone(), config.value.clone()?)))
+        .collect_map()
 }
 
 /// Decides an IncrementalAlterConfigs request. Logger levels change at once and are not persisted.
@@ -224,6 +246,8 @@ pub(super) fn incremental_alter_configs(
     let keys =
         request.resources.iter().map(|resource| (resource.resource_type, resource.resource_name.as_str()));
     let repeated = repeated(keys);
+
+    // The broker checks each resource first, and changes logger levels itself.
     let checked = |resource: &AlterConfigsResource| {
         let kind = resource.resource_type;
         let name = resource.resource_name.as_str();
@@ -232,15 +256,18 @@ pub(super) fn incremental_alter_configs(
         {
             return Preprocessed::Done(Err(error));
         }
+
         if kind == ConfigResourceType::BrokerLogger.id() {
             return Preprocessed::Done(alter_loggers(local, resource, request.validate_only));
         }
-        local
-            .check(resource)
-            .and_then(|()| local.check_is_active())
-            .map_or_else(|error| Preprocessed::Done(Err(error)), |()| Preprocessed::ForController)
+
+        match local.check(resource).and_then(|()| local.check_is_active()) {
+            Ok(()) => Preprocessed::ForController,
+            Err(error) => Preprocessed::Done(Err(error)),
+        }
     };
     let results: Vec<_> = request.resources.iter().map(checked).collect();
+
     let others = request.resources.iter().zip(&results);
     let others = others.filter(|(_, checked)| matches!(checked, Preprocessed::ForController));
     let rest = IncrementalAlterConfigsRequest {
@@ -248,6 +275,9 @@ pub(super) fn incremental_alter_configs(
         validate_only: request.validate_only,
     };
     let outcome = controller.incremental_alter_configs(&rest, context);
+
+    // The controller responds in the order of `rest`. So each resource that was left to it takes the next of
+    // its responses.
     let mut decided = outcome.response.responses.into_iter();
     let response = |(resource, checked): (&AlterConfigsResource, Preprocessed)| {
         let (error_code, error_message) = match checked {
@@ -262,6 +292,7 @@ pub(super) fn incremental_alter_configs(
         IncrementalResponse { error_code, error_message, resource_type, resource_name }
     };
     let responses = request.resources.iter().zip(results).map(response).collect();
+
     let response = IncrementalAlterConfigsResponse { throttle_time_ms: 0, responses };
     Outcome { records: outcome.records, response, atomic: outcome.atomic }
 }
@@ -274,6 +305,7 @@ enum Preprocessed {
     Done(Result<(), ApiError>),
 }
 
+/// Returns the number of occurrences of each pair of resource type and name.
 fn repeated<'a>(keys: impl Iterator<Item = (i8, &'a str)>) -> BTreeMap<(i8, &'a str), usize> {
     let mut counts = BTreeMap::new();
     for key in keys {
@@ -293,6 +325,7 @@ fn check_appears_once(
     Ok(())
 }
 
+/// Returns the resources whose result is `Ok`.
 fn kept<T: Clone>(resources: &[T], results: &[Result<(), ApiError>]) -> Vec<T> {
     let kept = resources.iter().zip(results).filter(|(_, checked)| checked.is_ok());
     kept.map(|(resource, _)| resource.clone()).collect()
@@ -304,16 +337,17 @@ fn check_broker(resource_type: i8, name: &str, node_id: Option<BrokerId>) -> Res
     if resource_type != ConfigResourceType::Broker.id() || name.is_empty() {
         return Ok(());
     }
+
     let id: i32 = name
         .parse()
         .map_err(|_| ApiError::invalid_request(format!("Node id must be an integer, but it is: {name}")))?;
-    match node_id.filter(|expected| expected.0 != id) {
-        None => Ok(()),
-        Some(expected) => {
-            let reason = format!("Unexpected broker id, expected {expected}, but received {name}");
-            Err(ApiError::invalid_request(reason))
-        }
+    if let Some(expected) = node_id
+        && expected.0 != id
+    {
+        let reason = format!("Unexpected broker id, expected {expected}, but received {name}");
+        return Err(ApiError::invalid_request(reason));
     }
+    Ok(())
 }
 
 /// Changes the logger levels of one resource atomically.
@@ -326,6 +360,7 @@ fn alter_loggers(
     if counts.values().any(|count| *count > 1) {
         return Err(ApiError::invalid_request("Error due to duplicate config keys"));
     }
+
     let nulls =
         resource.configs.iter().filter(|config| config.config_operation != DELETE && config.value.is_none());
     let nulls: Vec<_> = nulls.map(|config| config.name.as_str()).collect();
@@ -333,6 +368,8 @@ fn alter_loggers(
         let reason = format!("Null value not supported for : {}", nulls.join(", "));
         return Err(ApiError::invalid_request(reason));
     }
+
+    // Logger levels are not in the metadata, so only the named node itself can change them.
     let name = &resource.resource_name;
     let expected = local.node_id;
     let id: i32 = name
@@ -342,6 +379,8 @@ fn alter_loggers(
         let reason = format!("Unexpected node id. Expected {expected}, but received {id}");
         return Err(ApiError::invalid_request(reason));
     }
+
+    // All changes are checked before the first is made, so that an invalid one changes nothing.
     let mut changes = Vec::new();
     for config in &resource.configs {
         let logger = config.name.as_str();
@@ -349,6 +388,7 @@ fn alter_loggers(
         local.log_levels.check(logger, change)?;
         changes.push((logger, change));
     }
+
     if !validate_only {
         for (logger, change) in changes {
             local.log_levels.change(logger, change);

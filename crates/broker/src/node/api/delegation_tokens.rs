@@ -28,8 +28,9 @@ use crate::security::operations::AclOperation;
 const NOT_ALLOWED: ErrorCode = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED;
 
 impl Node {
-    /// Returns the response to a token request that its principal may not send. Only a user that has
-    /// authenticated without a token may, so that a token cannot extend its own life.
+    /// Returns the error response to a token request that its principal may not send, or `None` if the
+    /// request may proceed. Only a user that has authenticated without a token may send such requests, so
+    /// that a token cannot extend its own life.
     ///
     /// Both the broker and the controller check this, as in Kafka, whose controller accepts any principal
     /// that is forwarded over a plaintext listener.
@@ -38,11 +39,15 @@ impl Node {
         let is_user = matches!(context.principal, Principal::User(_));
         let error_code = NOT_ALLOWED.into();
         let expiry_timestamp_ms = -1;
+
         let frame = match context.api_key {
             ApiKey::CreateDelegationToken => {
                 let mut reader = Reader::new(&request.body);
                 let requester = context.principal.name();
                 let body = CreateDelegationTokenRequest::decode(&mut reader, context.api_version).ok()?;
+
+                // A user may create a token for itself. A token for another owner needs CREATE_TOKENS on that
+                // user.
                 let (owner_type, owner_name) = token_owner(&body, requester);
                 let owner = format!("{owner_type}:{owner_name}");
                 let may_create = || {
@@ -76,8 +81,11 @@ impl Node {
         let image = self.published.clone();
         let authorizer = self.authorizer.clone();
         let secret = DelegationTokenConfig::resolve(&self.control().layers(&image)).secret;
+
         let context = &request.context;
         let principal = request.context.principal.to_string();
+
+        // A principal sees the tokens that name it, such as its own, and those that an ACL lets it describe.
         let is_visible = |id: &str, token: &DelegationToken| {
             token.principals().any(|related| *related == principal)
                 || authorizer.is_allowed(context, AclOperation::Describe, ResourceType::DelegationToken, id)
@@ -88,12 +96,15 @@ impl Node {
                     &token.owner,
                 )
         };
+
         self.read(request, |body: &DescribeDelegationTokenRequest| {
             let Some(secret) = &secret else {
                 return DescribeDelegationTokenResponse::from_error(
                     ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED,
                 );
             };
+
+            // A request without a list of owners asks for all tokens.
             let owners: Option<BTreeSet<_>> = body.owners.as_ref().map(|owners| {
                 owners
                     .iter()
@@ -105,6 +116,7 @@ impl Node {
                     .as_ref()
                     .is_none_or(|owners| token.principals().any(|related| owners.contains(related)))
             };
+
             let tokens = image.delegation_tokens.by_id.iter();
             let tokens = tokens.filter(|(id, token)| is_requested(token) && is_visible(id, token));
             let tokens = tokens.map(|(id, token)| describe_token(secret, id, token)).collect();

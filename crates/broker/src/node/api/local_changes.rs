@@ -1,4 +1,4 @@
-//! The audit events of the control plane's changes that are no metadata records
+//! The audit events of those changes of the control plane that have no metadata record, such as logger levels
 //! (docs/design/security.md#audit-queue).
 
 use std::collections::BTreeMap;

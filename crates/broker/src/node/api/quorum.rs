@@ -30,6 +30,7 @@ impl Node {
         let image = Arc::clone(&self.published);
         let cluster_id = self.identity.cluster_id.clone();
         let authorizer = self.authorizer.clone();
+
         self.read(request, |body| {
             let mut response = describe_cluster::controllers(&cluster_id, &image, leader, body);
             if response.cluster_authorized_operations != NOT_REQUESTED {

@@ -21,6 +21,7 @@ pub(super) fn list(
             known.map(|(topic, requested)| of_topic(topic, requested.partition_indexes.iter())).collect()
         }
     };
+
     ListPartitionReassignmentsResponse {
         error_message: None,
         topics: topics.into_iter().filter(|topic| !topic.partitions.is_empty()).collect(),
@@ -28,6 +29,7 @@ pub(super) fn list(
     }
 }
 
+/// Lists the ongoing reassignments among the `partitions` of `topic`. Unknown partitions are skipped.
 fn of_topic<'a>(topic: &TopicImage, partitions: impl Iterator<Item = &'a i32>) -> OngoingTopicReassignment {
     let ids = |ids: &[BrokerId]| ids.iter().map(|id| id.0).collect();
     let ongoing = |index: &i32| -> Option<OngoingPartitionReassignment> {
@@ -39,6 +41,7 @@ fn of_topic<'a>(topic: &TopicImage, partitions: impl Iterator<Item = &'a i32>) -
             removing_replicas: ids(&partition.removing_replicas),
         })
     };
+
     OngoingTopicReassignment {
         name: topic.name.to_string(),
         partitions: partitions.filter_map(ongoing).collect(),

@@ -19,12 +19,13 @@ use crate::message::NodeRequest;
 use crate::node::messages::TlsChange;
 use crate::node::{Node, NodeEffect, NodeFailure};
 
-/// Maximum number of requests that wait for the host. Each may take it a second.
+/// Maximum number of requests that wait for the host. One validation may take a second.
 const PENDING_MAX: usize = 16;
 
 /// The state of the validations of one node.
 #[derive(Debug, Default)]
 pub(in crate::node) struct TlsValidations {
+    /// Number of requests whose result has not returned yet.
     pending_count: usize,
     /// The host's result for the request that is being handled.
     pub(super) result: Option<Result<(), String>>,
@@ -33,25 +34,38 @@ pub(in crate::node) struct TlsValidations {
 impl Node {
     /// Returns the change that the host must validate before `request` is handled, if any.
     pub(super) fn tls_change(&mut self, request: &NodeRequest, is_from_client: bool) -> Option<TlsChange> {
+        // A request that already has a result is being handled for the second time.
         let api = request.context.api_key;
         if !matches!(api, ApiKey::AlterConfigs | ApiKey::IncrementalAlterConfigs)
             || self.tls_validations.result.is_some()
         {
             return None;
         }
+
         let local = self.local_configs(request, is_from_client);
         let mut reader = Reader::new(&request.body);
         let version = request.context.api_version;
         let (configs, mut keys): (_, Vec<_>) = if api == ApiKey::AlterConfigs {
             let request = AlterConfigsRequest::decode(&mut reader, version).ok()?;
-            let named = request.resources.iter().flat_map(|it| &it.configs).map(|it| it.name.clone());
+            let named = request
+                .resources
+                .iter()
+                .flat_map(|resource| &resource.configs)
+                .map(|config| config.name.clone());
             (local.proposed_legacy(&request)?, named.collect())
         } else {
             let request = IncrementalAlterConfigsRequest::decode(&mut reader, version).ok()?;
-            let named = request.resources.iter().flat_map(|it| &it.configs).map(|it| it.name.clone());
+            let named = request
+                .resources
+                .iter()
+                .flat_map(|resource| &resource.configs)
+                .map(|config| config.name.clone());
             (local.proposed(&request)?, named.collect())
         };
         keys.retain(|key| key.contains("ssl."));
+
+        // A request that names an `ssl.*` key is validated even if no value changes. Setting the location of
+        // a key store again announces that its file was renewed.
         let layers = local.layers.with_dynamic(to_map(configs), true);
         let is_changed = !tls_configs(layers.broker()).eq(tls_configs(local.layers.broker()));
         ((is_changed || !keys.is_empty()) && uses_tls(&layers)).then_some(TlsChange { layers, keys })
@@ -63,11 +77,13 @@ impl Node {
         request: NodeRequest,
         change: TlsChange,
     ) -> Result<(), NodeFailure> {
+        // A rejected request is counted too, because `on_tls_validated` subtracts it again.
         self.tls_validations.pending_count += 1;
         if self.tls_validations.pending_count > PENDING_MAX {
             let reason = "Too many TLS configuration changes are in progress; try again.";
             return self.on_tls_validated(request, Err(reason.to_owned()));
         }
+
         self.effects
             .push_back(NodeEffect::ValidateTls { request: Box::new(request), change: Box::new(change) });
         Ok(())
@@ -79,7 +95,9 @@ impl Node {
         request: NodeRequest,
         result: Result<(), String>,
     ) -> Result<(), NodeFailure> {
+        debug_assert!(self.tls_validations.pending_count > 0, "a TLS validation ended that had not begun");
         self.tls_validations.pending_count -= 1;
+
         self.tls_validations.result = Some(result);
         let handled = self.request(request);
         self.tls_validations.result = None;
@@ -104,6 +122,7 @@ fn uses_tls(layers: &ConfigLayers) -> bool {
     else {
         return false;
     };
+
     let bound = config.node.listeners.iter().map(|listener| &listener.name);
     let mut used = bound.chain(&config.node.controller_listener_names).filter_map(|name| protocols.get(name));
     used.any(|protocol| matches!(*protocol, SecurityProtocol::SSL | SecurityProtocol::SASL_SSL))

@@ -35,6 +35,7 @@ pub fn seal(request: &NodeRequest) -> EnvelopeRequest {
     let _ =
         frame::begin_request(&mut data, key, version, context.correlation_id, context.client_id.as_deref());
     data.raw(&request.body);
+
     let client_host_address = match context.client_address {
         IpAddr::V4(address) => Bytes::copy_from_slice(&address.octets()),
         IpAddr::V6(address) => Bytes::copy_from_slice(&address.octets()),
@@ -54,6 +55,7 @@ fn encode_principal(principal: &Principal) -> Option<Bytes> {
         Principal::Token(_) => true,
         Principal::Internal => return None,
     };
+
     let data =
         DefaultPrincipalData { r#type: USER_TYPE.into(), name: principal.name().into(), token_authenticated };
     let mut writer = Writer::new();
@@ -82,6 +84,7 @@ fn decode_principal(bytes: &[u8]) -> Option<Principal> {
 pub fn open(envelope: &EnvelopeRequest, listener: &Arc<str>) -> Result<(RequestContext, Bytes), ErrorCode> {
     let principal = envelope.request_principal.as_deref().and_then(decode_principal);
     let principal = principal.ok_or(ErrorCode::PRINCIPAL_DESERIALIZATION_FAILURE)?;
+
     let client_address = match *envelope.client_host_address {
         [a, b, c, d] => IpAddr::from([a, b, c, d]),
         _ => {
@@ -89,11 +92,13 @@ pub fn open(envelope: &EnvelopeRequest, listener: &Arc<str>) -> Result<(RequestC
             IpAddr::from(octets.map_err(|_| ErrorCode::INVALID_REQUEST)?)
         }
     };
+
     let head =
         frame::decode_request_head(&envelope.request_data).map_err(|_| ErrorCode::UNSUPPORTED_VERSION)?;
     if !head.api_key.is_forwardable() || !head.is_version_known() {
         return Err(ErrorCode::INVALID_REQUEST);
     }
+
     let context = RequestContext {
         api_key: head.api_key,
         api_version: head.api_version,
@@ -128,6 +133,7 @@ pub fn seal_response(context: &RequestContext, response: Result<&[u8], ErrorCode
         },
         Err(code) => EnvelopeResponse { response_data: None, error_code: code.into() },
     };
+
     let mut writer = Writer::new();
     let version = context.api_version;
     let start = frame::begin_response(&mut writer, ApiKey::Envelope, version, context.correlation_id);
@@ -146,6 +152,7 @@ pub fn open_response(body: &Bytes, version: i16) -> Result<Vec<u8>, ErrorCode> {
     if code != ErrorCode::NONE {
         return Err(code);
     }
+
     let data = envelope.response_data.ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
     let length = i32::try_from(data.len()).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
     let mut response = Vec::with_capacity(FRAME_LENGTH_SIZE + data.len());
