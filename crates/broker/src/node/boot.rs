@@ -140,11 +140,16 @@ impl Node {
         let layers = ConfigLayers::of_static(Arc::clone(&setup.static_config));
         let config = BrokerConfig::resolve(&layers)?;
         check_startup(&layers)?;
+
         let directories = open_directories(&disk, setup, &config, now, &mut random)?;
         let origin = directories.of_metadata().origin;
         let mut control = QuorumController::open(&disk, setup, &config, &directories, now, &mut random)?;
+
+        // The check is repeated, because the metadata log has added the dynamic configs.
         check_startup(&control.layers(&control.committed_image()))?;
         control.start(now)?;
+
+        // Reading a clean shutdown marker also removes it, so that it cannot describe this run after a crash.
         let clean_shutdowns: Vec<_> =
             directories.online.iter().map(|directory| directory.dir.take_clean_shutdown()).collect();
         let identity = Identity {
@@ -152,6 +157,9 @@ impl Node {
             cluster_id: directories.cluster_id.clone(),
             incarnation_id: random.uuid(),
         };
+
+        // The controller keeps this broker's replicas eligible only if the registration names the epoch of a
+        // previous incarnation that has lost no data.
         let markers = directories.online.iter().zip(&clean_shutdowns);
         let markers = markers.filter(|(directory, _)| directory.holds_replicas);
         let clean_shutdown_epoch =
@@ -174,6 +182,7 @@ impl Node {
             && roles.broker
             && roles.controller
             && !control.has_other_brokers(identity.node_id);
+
         let registration_info = RegistrationInfo {
             lifecycle: lifecycle_config(&config),
             broker: roles.broker.then(|| {
@@ -186,7 +195,11 @@ impl Node {
             }),
             controller: roles.controller.then(|| registration::of_controller(setup, &identity)),
         };
+
         let mut broker_epoch = -1;
+
+        // In single-node mode the node registers with its own controller at once. In cluster mode the channel
+        // registers it later, and keeps the directories until the broker has caught up.
         let (registration_info, controller_channel, opened, image) = if is_single_node {
             control.activate(now)?;
             control.register_controller(setup, &identity, now)?;
@@ -201,6 +214,7 @@ impl Node {
                 registration_info.into_controller_channel(Some(unscanned), now.mono, random.next_u64());
             (None, Some(controller_channel), None, control.committed_image())
         };
+
         let image = Arc::new(image);
         let local_scram_credentials = control.local_scram_credentials();
         let cluster_id = identity.cluster_id.clone();
@@ -218,12 +232,14 @@ impl Node {
             random,
             config: config.clone(),
         };
+
         let mut node = Self::new(parts, now);
         let mut booted_dirs = Vec::new();
         if let Some((directories, clean_shutdowns)) = opened {
             node.broker_epoch = broker_epoch;
             booted_dirs = node.open_log_dirs(&config, directories, clean_shutdowns, &image)?;
         }
+
         node.begin();
         Ok(Booted {
             log_levels: Arc::clone(&node.log_levels),
@@ -281,6 +297,8 @@ pub(super) struct NodeParts {
     pub(super) random: Random,
 }
 
+/// Returns the directories of `log.dirs`, online or not, in that order. `inventories` has one entry for each
+/// online directory.
 pub(super) fn booted_log_dirs(directories: &Directories, inventories: &[Inventory]) -> Vec<BootedLogDir> {
     let online = directories.online.iter().zip(inventories);
     let online = online.filter(|(directory, _)| directory.holds_replicas);
@@ -291,8 +309,9 @@ pub(super) fn booted_log_dirs(directories: &Directories, inventories: &[Inventor
     log_dirs
 }
 
-/// Keeps one directory of each replica that two log directories have: the one that the metadata names. The
-/// other is the source of a move that could not be deleted, or on a disk that was missing, and becomes stray.
+/// Resolves each replica that exists in two log directories. The one in the directory that the metadata names
+/// is kept, and the other becomes stray. The other is the source of a move that could not be deleted, or was
+/// on a disk that was missing.
 ///
 /// Errors: the metadata names neither. Source: Kafka `LogManager.loadLog`, which always fails.
 pub(super) fn resolve_duplicate_replicas(
@@ -302,6 +321,8 @@ pub(super) fn resolve_duplicate_replicas(
     log_dirs: &mut [BootedLogDir],
     random: &mut Random,
 ) -> Result<(), BootError> {
+    // `locations` has the log directory of each replica so far. `strays` has the index of the log directory
+    // and the name of each replica that has lost to its duplicate.
     let mut locations: BTreeMap<&str, &BootedLogDir> = BTreeMap::new();
     let mut strays = Vec::new();
     for dir in &*log_dirs {
@@ -310,6 +331,7 @@ pub(super) fn resolve_duplicate_replicas(
                 locations.insert(&replica.name, dir);
                 continue;
             };
+
             let topic = image.topics.by_name(&replica.topic);
             let assigned = topic.and_then(|topic| topic.partition(replica.partition)?.directory(node_id));
             if assigned == Some(dir.directory_id) {
@@ -324,10 +346,13 @@ pub(super) fn resolve_duplicate_replicas(
             }
         }
     }
+
     for dir in log_dirs {
         for (_, name) in strays.iter().filter(|(index, _)| *index == dir.index) {
             dir.replicas.retain(|replica| replica.name != *name);
-            // A disk that is still read-only keeps the name, and the next start decides in the same way.
+
+            // The rename fails on a disk that is still read-only. The replica then keeps its name, and the
+            // next start decides in the same way.
             let path = dir.path.join(name);
             let stray = mark_stray(disk, &path, random.uuid()).unwrap_or(path);
             report_stray(

@@ -47,6 +47,7 @@ struct Directory {
 #[derive(Debug)]
 pub(super) struct CheckpointWriter {
     directories: Vec<Directory>,
+    /// The latest report of each shard, with one entry for each of its logs.
     by_shard: BTreeMap<ShardId, Vec<PartitionCheckpoint>>,
     /// Number of shards that must report before any file is written; an earlier write would drop entries.
     shard_count: usize,
@@ -86,6 +87,7 @@ impl CheckpointWriter {
             log_start_offset: millis(config.log_start_checkpoint_interval_ms.into()),
             high_watermark: millis(config.high_watermark_checkpoint_interval_ms),
         };
+
         let file = |kind, written| File {
             kind,
             written: Some(written),
@@ -104,6 +106,7 @@ impl CheckpointWriter {
             is_writing: false,
             has_failed: false,
         };
+
         Self {
             directories: directories.into_iter().map(directory).collect(),
             by_shard: BTreeMap::new(),
@@ -118,9 +121,11 @@ impl CheckpointWriter {
         if before == Some(&entries) {
             return;
         }
+
         let has_removed_name = before.is_some_and(|before| has_removed_name(before, &entries));
         let was_complete = self.is_complete();
         self.by_shard.insert(shard, entries);
+
         // The entry of a deleted replica or a canceled move must not be applied to a later replica of the
         // same name, so it is removed from the files at once.
         let has_removed_entry =
@@ -144,10 +149,10 @@ impl CheckpointWriter {
     /// report.
     fn has_stale_entries(&self) -> bool {
         let entries = self.by_shard.values().flatten();
-        let reported = entries.map(|it| (it.log_dir, &*it.topic, it.partition)).collect_set();
+        let reported = entries.map(|entry| (entry.log_dir, &*entry.topic, entry.partition)).collect_set();
         self.directories.iter().any(|directory| {
             let mut stored = directory.files.iter().flat_map(|file| &file.written).flat_map(Entries::keys);
-            stored.any(|it| !reported.contains(&(directory.index, &*it.topic, it.partition)))
+            stored.any(|key| !reported.contains(&(directory.index, &*key.topic, key.partition)))
         })
     }
 
@@ -174,6 +179,7 @@ impl CheckpointWriter {
         }
     }
 
+    /// Returns `true` once every shard has reported.
     fn is_complete(&self) -> bool {
         self.by_shard.len() >= self.shard_count
     }
@@ -194,14 +200,16 @@ impl CheckpointWriter {
         if !self.is_complete() {
             return jobs;
         }
-        for at in 0..self.directories.len() {
-            let directory = &self.directories[at];
+
+        for position in 0..self.directories.len() {
+            let directory = &self.directories[position];
             if directory.is_writing || directory.has_failed {
                 continue;
             }
-            let files = self.take_changed(at, now, |file| file.is_dirty && file.due <= now);
+
+            let files = self.take_changed(position, now, |file| file.is_dirty && file.due <= now);
             if !files.is_empty() {
-                let directory = &mut self.directories[at];
+                let directory = &mut self.directories[position];
                 directory.is_writing = true;
                 let dir = Arc::clone(&directory.dir);
                 jobs.push(Work::Checkpoints { log_dir: directory.index, dir, files });
@@ -213,10 +221,12 @@ impl CheckpointWriter {
     /// Returns each directory with the files to write at shutdown; `None` for a failed directory.
     pub(super) fn close(&mut self, now: Monotonic) -> Vec<(usize, Arc<LogDir>, Option<Vec<CheckpointFile>>)> {
         let mut closing = Vec::new();
-        for at in 0..self.directories.len() {
+        for position in 0..self.directories.len() {
+            // Without the reports of all shards, the files keep their old content, because a write would drop
+            // entries.
             let is_complete = self.is_complete();
-            let files = self.take_changed(at, now, |_| is_complete);
-            let directory = &self.directories[at];
+            let files = self.take_changed(position, now, |_| is_complete);
+            let directory = &self.directories[position];
             closing.push((
                 directory.index,
                 Arc::clone(&directory.dir),
@@ -227,20 +237,22 @@ impl CheckpointWriter {
     }
 
     /// Returns the new content of each file that `select` accepts and that has changed, and marks it as
-    /// written.
+    /// written. `position` is the directory's position in `self.directories`, which lacks the offline ones.
     fn take_changed(
         &mut self,
-        at: usize,
+        position: usize,
         now: Monotonic,
         select: impl Fn(&File) -> bool,
     ) -> Vec<CheckpointFile> {
-        let index = self.directories[at].index;
+        let index = self.directories[position].index;
         let mut changed = Vec::new();
-        for file in self.directories[at].files.iter_mut().filter(|file| select(file)) {
+        for file in self.directories[position].files.iter_mut().filter(|file| select(file)) {
             let entries = self.by_shard.values().flatten().filter(|entry| entry.log_dir == index);
             let current: Entries = entries.filter_map(|entry| file_entry(file.kind, entry)).collect_map();
+
             file.is_dirty = false;
             file.due = now + self.intervals.of(file.kind);
+
             if file.written.as_ref() != Some(&current) {
                 let entries =
                     current.iter().map(|(partition, offset)| (partition.clone(), *offset)).collect();

@@ -235,6 +235,7 @@ pub(crate) fn format_dirs(
     let cluster_id = agreed_cluster_id(dirs, options)?.unwrap_or_else(|| random.uuid().to_string());
     let kraft_version = kraft_version(options)?;
     let bootstrap = bootstrap_metadata(options)?.encode(now);
+
     let mut used: Vec<_> = dirs.iter().filter_map(|dir| dir.meta_properties()?.directory_id).collect();
     let mut directories = Vec::new();
     for dir in dirs.iter_mut().filter(|dir| dir.meta_properties().is_none()) {
@@ -244,9 +245,12 @@ pub(crate) fn format_dirs(
             Some(id) if is_metadata => id,
             _ => fresh_directory_id(random, &used),
         };
+
         let disk = Arc::clone(dir.disk());
-        // `--initial-controllers` gives a directory the id that it had before it was emptied.
+        // The directory may still have the evidence of an earlier metadata log. It would seem to apply to the
+        // new log, because `--initial-controllers` can give an emptied directory its former id.
         disk.remove_file(&dir.path().join(COMMITTED_METADATA))?;
+
         replace_file(&*disk, &dir.path().join(BOOTSTRAP_CHECKPOINT), &bootstrap)?;
         disk.make_private(&dir.path().join(BOOTSTRAP_CHECKPOINT));
         if matches!(kind, DirectoryKind::DynamicMetadata | DirectoryKind::DynamicMetadataVoter)
@@ -254,6 +258,8 @@ pub(crate) fn format_dirs(
         {
             write_first_snapshot(&*disk, dir.path(), kraft_version, &voters, Vec::new(), now)?;
         }
+
+        // This file marks the directory as formatted, so it comes last. An interrupted run is then repeated.
         dir.write_meta_properties(MetaProperties::new(cluster_id.clone(), options.node_id, directory_id))?;
         used.push(directory_id);
         directories.push((dir.path().to_path_buf(), kind, directory_id));
@@ -270,10 +276,12 @@ fn agreed_cluster_id(dirs: &[&mut LogDir], options: &FormatOptions) -> Result<Op
         if !options.ignore_formatted {
             return Err(FormatError::AlreadyFormatted(dir.path().to_path_buf()));
         }
+
         let path = dir.path().join(ottla_storage::layout::META_PROPERTIES);
         if let Some(found) = properties.node_id.filter(|id| *id != options.node_id) {
             return Err(FormatError::OtherNode { path, expected: options.node_id, found });
         }
+
         match (&agreed, &properties.cluster_id) {
             (Some(expected), Some(found)) if expected != found => {
                 let expected = expected.clone();
@@ -291,9 +299,11 @@ fn bootstrap_metadata(options: &FormatOptions) -> Result<BootstrapMetadata, Form
     if options.features.contains_key(METADATA_VERSION) {
         return Err(FormatError::MetadataVersionAsFeature);
     }
+
     let others = options.features.iter().filter(|(name, _)| *name != KRAFT_VERSION);
     let features = others.map(|(name, level)| (name.clone(), *level)).collect_map();
     let mut bootstrap = BootstrapMetadata::new(options.metadata_version, &features)?;
+
     if !options.scram_credentials.is_empty() && !options.metadata_version.is_scram_supported() {
         return Err(FormatError::NoScram);
     }
@@ -301,7 +311,8 @@ fn bootstrap_metadata(options: &FormatOptions) -> Result<BootstrapMetadata, Form
     Ok(bootstrap)
 }
 
-/// Source: Kafka `Formatter.effectiveKRaftFeatureLevel`.
+/// Returns the level of `kraft.version`: by default 0 for a static quorum and 1 for a dynamic one. An
+/// explicit level must fit the kind of quorum. Source: Kafka `Formatter.effectiveKRaftFeatureLevel`.
 fn kraft_version(options: &FormatOptions) -> Result<KRaftVersion, FormatError> {
     let is_dynamic = options.quorum != InitialQuorum::Static;
     let level = match options.features.get(KRAFT_VERSION) {
@@ -321,6 +332,7 @@ fn kraft_version(options: &FormatOptions) -> Result<KRaftVersion, FormatError> {
         }
         Some(level) => *level,
     };
+
     let unknown = || BootstrapError::UnknownLevel(KRAFT_VERSION.into(), level);
     Ok(KRaftVersion::from_level(level).ok_or_else(unknown)?)
 }
@@ -390,6 +402,7 @@ pub fn write_standalone_bootstrap(
     disk.sync_dir(metadata_log_dir)
 }
 
+/// Writes the snapshot at offset 0, from which a dynamic quorum learns its first voters.
 fn write_first_snapshot(
     disk: &dyn Disk,
     log_dir: &Path,
@@ -404,6 +417,7 @@ fn write_first_snapshot(
         voters: Some(voters.to_record()),
         records,
     };
+
     let dir = log_dir.join(CLUSTER_METADATA_DIR);
     disk.create_dir_all(&dir)?;
     disk.make_private(&dir);

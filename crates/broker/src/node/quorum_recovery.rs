@@ -99,6 +99,8 @@ impl QuorumRecovery {
         if disk.list(&log_path).is_err_and(|error| error.is_not_found()) {
             return Err(no_metadata());
         }
+
+        // The lock shows that the node is stopped, and keeps it from starting during the recovery.
         let dir = LogDir::open(Arc::clone(disk), path).map_err(|error| match error {
             LogDirError::Locked(path) => QuorumRecoveryError::Running(path),
             error => QuorumRecoveryError::LogDir(error),
@@ -112,6 +114,8 @@ impl QuorumRecovery {
         else {
             return Err(no_metadata());
         };
+
+        // The log is read through an overlay, so that its recovery changes nothing on the disk.
         let overlay = OverlayDisk::new(Arc::clone(disk)).shared();
         let StoredMetadata { image, end, voters, has_lost_records, .. } =
             read_stored(&overlay, &log_path, now)?;
@@ -119,12 +123,15 @@ impl QuorumRecovery {
         if DYNAMIC_QUORUM_RELEASE.parse().is_ok_and(|first: MetadataVersion| version < first) {
             return Err(QuorumRecoveryError::StaticOnly(version));
         }
+
+        // The snapshot's offset and epoch must be above any that the lost voters may have used.
         let (election, static_voters) = read_quorum_state(&**disk, &log_path)?;
         let former_voters = voters.map_or(static_voters, |voters| voters.ids().collect());
         let epoch = election.map_or(end.epoch, |election| election.epoch.max(end.epoch));
         let name =
             SnapshotName { offset: end.offset.plus(OFFSET_GAP), epoch: epoch.0.saturating_add(EPOCH_GAP) };
 
+        // Build the state of the snapshot: all brokers are fenced, and this node is the only voter.
         let lost: Vec<_> = former_voters.iter().copied().filter(|id| *id != node_id).collect();
         let config = ControllerConfig {
             node_id,
@@ -139,6 +146,7 @@ impl QuorumRecovery {
                 .unwrap_or_else(|| endpoint.into_iter().collect()),
             kraft_versions: KRAFT_VERSIONS,
         };
+
         Ok(Self {
             node_id,
             former_voters,
@@ -172,6 +180,7 @@ impl QuorumRecovery {
     pub fn apply(self, now: Timestamp) -> Result<(), StorageError> {
         let disk = &**self.dir.disk();
         let log_path = self.dir.path().join(CLUSTER_METADATA_DIR);
+
         let backup = self.backup_path();
         disk.create_dir_all(&backup)?;
         for entry in disk.list(&log_path)?.iter().filter(|entry| entry.kind == EntryKind::File) {
@@ -179,6 +188,7 @@ impl QuorumRecovery {
         }
         disk.sync_dir(&backup)?;
         disk.sync_dir(&log_path)?;
+
         let bytes = snapshot::encode(&self.snapshot, LeaderEpoch(self.name.epoch), now);
         replace_file(disk, &log_path.join(self.name.to_string()), &bytes)
     }
@@ -186,8 +196,9 @@ impl QuorumRecovery {
 
 /// Returns `image` after all brokers have been fenced: first those in `lost`, and the recovered node last.
 ///
-/// The brokers that are fenced last stay electable. Left to itself, the new controller would remove the
-/// restarted survivors from the ISRs first, and only the lost brokers would remain electable.
+/// The order matters, because the last member of an ISR to be fenced stays electable. Without this, the new
+/// controller would remove each survivor from the ISRs when it restarts, before the sessions of the lost
+/// brokers have expired. Only the lost brokers would then remain electable.
 fn fence_brokers(
     config: ControllerConfig,
     image: &MetadataImage,
@@ -196,6 +207,8 @@ fn fence_brokers(
 ) -> MetadataImage {
     let mut brokers: Vec<_> = image.cluster.unfenced_brokers().collect();
     brokers.sort_by_key(|broker| (broker.id == config.node_id, !lost.contains(&broker.id)));
+
+    // The controller fences a broker whose heartbeat asks for that.
     let mut controller = Controller::new(config, image, now);
     let mut at: Provenance = image.provenance;
     for broker in brokers {
@@ -212,6 +225,7 @@ fn fence_brokers(
             controller.replay(at, record).expect("the controller's own records apply to its state");
         }
     }
+
     controller.image().clone()
 }
 
@@ -221,6 +235,8 @@ fn fence_brokers(
 /// leader (docs/design/security.md#inter-broker-apis). Controllers register again when they start.
 fn recovered_records(mut image: MetadataImage) -> Vec<MetadataRecord> {
     image.cluster.controllers.clear();
+
+    // The lost voters may have assigned producer ids and epochs that this node does not know of.
     let next = image.producer_ids.next_producer_id.map_or(0, |next| next.0);
     image.producer_ids.next_producer_id = Some(ProducerId(next.saturating_add(PRODUCER_ID_GAP)));
     let mut records = snapshot::snapshot_records(&image);
@@ -235,22 +251,26 @@ fn recovered_records(mut image: MetadataImage) -> Vec<MetadataRecord> {
 
 fn registered_endpoints(image: &MetadataImage, node_id: BrokerId) -> Option<Vec<VoterEndpoint>> {
     let endpoints = image.cluster.controllers.get(&node_id)?.endpoints.iter();
-    let endpoints = endpoints.map(|at| VoterEndpoint {
-        listener: at.listener.clone(),
-        host: at.host.clone(),
-        port: at.port,
+    let endpoints = endpoints.map(|endpoint| VoterEndpoint {
+        listener: endpoint.listener.clone(),
+        host: endpoint.host.clone(),
+        port: endpoint.port,
     });
     Some(endpoints.collect())
 }
 
+/// Returns the names of the partitions whose electable replicas are all in `lost`. Those are the ISR and the
+/// ELR, or the last known ELR if both are empty.
 fn stranded_partitions(image: &MetadataImage, lost: &[BrokerId]) -> Vec<String> {
     let mut names = Vec::new();
     for topic in image.topics.iter() {
         for (index, partition) in &topic.partitions {
-            let mut electable = partition.isr.iter().chain(&partition.elr).peekable();
-            let has_electable = electable.peek().is_some();
-            let last_known = partition.last_known_elr.iter().filter(|_| !has_electable);
-            if electable.chain(last_known).all(|id| lost.contains(id)) {
+            let mut electable: Vec<_> = partition.isr.iter().chain(&partition.elr).collect();
+            if electable.is_empty() {
+                electable.extend(partition.last_known_elr.iter());
+            }
+
+            if electable.into_iter().all(|id| lost.contains(id)) {
                 names.push(format!("{}-{index}", topic.name));
             }
         }
@@ -264,6 +284,7 @@ pub(super) fn copy_durably(disk: &dyn Disk, from: &Path, to: &Path) -> Result<()
     let to = disk.open(to, OpenMode::Truncate)?;
     let mut buffer = vec![0; COPY_SIZE];
     let mut position = 0;
+
     loop {
         let size = from.read_at(&mut buffer, position)?;
         if size == 0 {

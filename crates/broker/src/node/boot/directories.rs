@@ -46,8 +46,10 @@ pub(in crate::node) struct Directory {
     pub(in crate::node) directory_id: DirectoryId,
     /// `true` if the directory is in `log.dirs`.
     pub(in crate::node) holds_replicas: bool,
+    /// The signs that the directory is a copy, or was restored from one.
     pub(in crate::node) origin: DirectoryOrigin,
-    /// The same, without a restore that preceded the previous incarnation.
+    /// The origin that applies to the incarnation file. It equals `origin`, unless the file was written after
+    /// the directory had been restored.
     pub(super) incarnation_origin: DirectoryOrigin,
 }
 
@@ -87,24 +89,32 @@ pub(in crate::node) fn open_directories(
     let metadata = PathBuf::from(&config.node.metadata_log_dir);
     let Locked { mut opened, mut offline } = lock(disk, config, &metadata)?;
     check_node_id(&opened, config.node.id)?;
+
+    // This check only reads, and precedes the formatting, so that a rejected directory stays unchanged.
     if let Some((_, dir)) = opened.iter().find(|(_, dir)| dir.path() == metadata) {
         let tiered_topics = check_compatibility(dir)?;
         if !config.remote_storage.is_enabled {
             opened.iter().try_for_each(|(_, dir)| reject_tiered_replicas(dir, &tiered_topics))?;
         }
     }
+
+    // An empty directory may be the mount point of a missing disk, which must not be formatted.
     if setup.auto_format != AutoFormat::Never {
         offline.extend(take_unmounted(&mut opened, setup, config, now));
     }
     format_if_needed(&mut opened, setup, config, &metadata, now.wall, random)?;
+
+    // Only `metadata.log.dir` may hold a metadata log. One in another directory would be ignored.
     for (_, dir) in &opened {
         let found = dir.path().join(CLUSTER_METADATA_DIR);
         if dir.path() != metadata && disk.list(&found).is_ok() {
             return Err(BootError::UnexpectedMetadataLog { found, configured: metadata });
         }
     }
+
     let identities = opened.iter().filter_map(|(_, dir)| Some((dir.path(), dir.meta_properties()?)));
     check_agreement(identities)?;
+
     let mut cluster_id = None;
     let mut online = Vec::new();
     for (index, mut dir) in opened {
@@ -117,6 +127,7 @@ pub(in crate::node) fn open_directories(
             None => assign_directory_id(&mut dir, &found, config.node.id, random)?,
         };
         cluster_id.get_or_insert(found);
+
         let holds_replicas = config.node.log_dirs.iter().any(|path| Path::new(path) == dir.path());
         let origin = DirectoryOrigin::detect(&**disk, dir.path());
         if origin.is_copy() {
@@ -125,6 +136,7 @@ pub(in crate::node) fn open_directories(
         let incarnation_origin = incarnation_origin(&**disk, dir.path(), origin);
         online.push(Directory { index, dir, directory_id, holds_replicas, origin, incarnation_origin });
     }
+
     if !online.iter().any(|directory| directory.holds_replicas) {
         return Err(BootError::NoLogDirs(config.node.log_dirs.clone()));
     }
@@ -141,12 +153,14 @@ struct Locked {
 /// Locks the directories. An unreadable directory is marked offline, unless it is the metadata directory,
 /// which is an error.
 fn lock(disk: &Arc<dyn Disk>, config: &BrokerConfig, metadata: &Path) -> Result<Locked, BootError> {
+    // The metadata directory is often one of `log.dirs`, and must be locked only once.
     let mut paths: Vec<PathBuf> = Vec::new();
     for path in config.node.log_dirs.iter().map(PathBuf::from).chain([metadata.to_path_buf()]) {
         if !paths.contains(&path) {
             paths.push(path);
         }
     }
+
     let mut opened = Vec::new();
     let mut offline = Vec::new();
     for (index, path) in paths.iter().enumerate() {
@@ -174,8 +188,9 @@ fn check_node_id(opened: &[(usize, LogDir)], expected: BrokerId) -> Result<(), B
     Ok(())
 }
 
-/// Removes and returns the unformatted directories, if they may be the mount points of missing disks: the
-/// local metadata names replicas that no formatted directory has, and that no other broker could replace.
+/// Removes and returns the unformatted directories, if they may be the mount points of missing disks. That is
+/// the case if the local metadata names a replica that no formatted directory has, and that no other broker
+/// could replace. Formatting such a directory would let the partition restart empty.
 fn take_unmounted(
     opened: &mut Vec<(usize, LogDir)>,
     setup: &NodeSetup,
@@ -184,14 +199,20 @@ fn take_unmounted(
 ) -> Vec<(usize, PathBuf)> {
     let is_unformatted = |dir: &LogDir| dir.meta_properties().is_none();
     let has_unformatted = opened.iter().any(|(_, dir)| is_unformatted(dir));
+    if !has_unformatted {
+        return Vec::new();
+    }
+
+    // The metadata log is read through an overlay, so that its recovery changes nothing on the disk.
     let mut formatted = opened.iter().map(|(_, dir)| dir).filter(|dir| !is_unformatted(dir));
     let metadata = formatted.find(|dir| dir.path() == Path::new(&config.node.metadata_log_dir));
-    let Some(metadata) = metadata.filter(|_| has_unformatted) else { return Vec::new() };
+    let Some(metadata) = metadata else { return Vec::new() };
     let overlay = OverlayDisk::new(Arc::clone(metadata.disk())).shared();
-    // Opening the metadata log reports an error again.
+    // An error is ignored here, because it is reported when the metadata log is opened later.
     let Ok(stored) = read_stored(&overlay, &metadata.path().join(CLUSTER_METADATA_DIR), now) else {
         return Vec::new();
     };
+
     if stored.has_lost_records {
         tracing::error!(
             "empty log directories stay offline, because the metadata log has lost the records that show whether \
@@ -200,14 +221,18 @@ fn take_unmounted(
         let unformatted = opened.extract_if(.., |(_, dir)| is_unformatted(dir));
         return unformatted.map(|(index, dir)| (index, dir.path().to_path_buf())).collect();
     }
+
+    // The operator gives up a lost disk by listing its id in `ottla.lost.log.dir.ids`.
     let layers = ConfigLayers::new(Arc::clone(&setup.static_config), &stored.image.configs, config.node.id);
-    let given_up = BrokerConfig::resolve(&layers).map(|it| it.node.lost_log_dir_ids).unwrap_or_default();
+    let given_up =
+        BrokerConfig::resolve(&layers).map(|config| config.node.lost_log_dir_ids).unwrap_or_default();
     let dirs: Vec<_> = opened.iter().map(|(_, dir)| dir).collect();
     let Some((partition, directory_id)) =
         irreplaceable_replica(&stored.image, config.node.id, &dirs, &given_up)
     else {
         return Vec::new();
     };
+
     let unmounted = opened.extract_if(.., |(_, dir)| is_unformatted(dir));
     let report = |(index, dir): (usize, LogDir)| {
         tracing::error!(
@@ -234,6 +259,7 @@ fn irreplaceable_replica(
     let present_ids: Vec<_> = dirs.iter().filter_map(|dir| dir.meta_properties()?.directory_id).collect();
     let replicas = dirs.iter().filter_map(|dir| dir.replicas().ok()).flat_map(|replicas| replicas.dirs);
     let present = replicas.map(|(name, _)| name.topic_partition).collect_set();
+
     image.topics.iter().find_map(|topic| {
         topic.partitions.iter().find_map(|(index, partition)| {
             let id = partition.directory(node_id).unwrap_or(DirectoryId::MIGRATING);
@@ -246,6 +272,8 @@ fn irreplaceable_replica(
     })
 }
 
+/// Formats the unformatted directories among `opened`. Fails if `setup` forbids that, or if formatting could
+/// hide existing data.
 fn format_if_needed(
     opened: &mut [(usize, LogDir)],
     setup: &NodeSetup,
@@ -260,10 +288,15 @@ fn format_if_needed(
     let AutoFormat::Always { cluster_id, scram_credentials } = &setup.auto_format else {
         return Err(BootError::NotFormatted(unformatted.1.path().to_path_buf()));
     };
+
+    // If only the metadata directory is unformatted, its disk is probably not mounted. Formatting it would
+    // start an empty metadata log next to existing replicas.
     let formatted = opened.iter().find(|(_, dir)| dir.meta_properties().is_some());
     let is_metadata_formatted =
         opened.iter().any(|(_, dir)| dir.path() == metadata && dir.meta_properties().is_some());
-    if let Some((_, other)) = formatted.filter(|_| !is_metadata_formatted) {
+    if let Some((_, other)) = formatted
+        && !is_metadata_formatted
+    {
         let metadata = metadata.to_path_buf();
         let other = other.path().to_path_buf();
         return Err(BootError::MetadataDirectoryMissing { metadata, other });
@@ -271,6 +304,8 @@ fn format_if_needed(
     for (_, dir) in opened.iter().filter(|(_, dir)| dir.meta_properties().is_none()) {
         check_has_no_logs(dir)?;
     }
+
+    // A directory that is added to a formatted node takes the cluster id of the others.
     let options = FormatOptions {
         cluster_id: if formatted.is_some() { None } else { cluster_id.clone() },
         node_id: config.node.id,
@@ -282,11 +317,13 @@ fn format_if_needed(
         scram_credentials: scram_credentials.clone(),
         ignore_formatted: true,
     };
+
     // Format the metadata directory first, so that no other directory is formatted without it.
     opened.sort_by_key(|(index, dir)| (dir.path() != metadata, *index));
     let mut dirs: Vec<_> = opened.iter_mut().map(|(_, dir)| dir).collect();
     let formatted = format_dirs(&mut dirs, &options, now, random)?;
     opened.sort_by_key(|(index, _)| *index);
+
     tracing::info!(cluster_id = formatted.cluster_id, "formatted the log directories");
     Ok(())
 }
@@ -368,11 +405,17 @@ pub(in crate::node) fn take_inventory(
     let dir = &directory.dir;
     let node_id = config.node.id;
     let mut journaled = read_journal(&**dir.disk(), dir.path(), image, clean_shutdown.is_some())?;
+
     let mut checkpoints = dir.checkpoints()?;
     let mut replica_dirs = dir.replicas()?.dirs;
+
+    // The next steps remove or lower the checkpoint entries that must not apply to the logs on the disk.
     if clean_shutdown.is_none() {
         forget_deleted(dir, &replica_dirs, &mut checkpoints)?;
     }
+
+    // `missing` gets the recovery points that these steps remove or lower. They are evidence of records that
+    // this broker once had.
     let mut missing: Vec<_> = checkpoints.recovery_points.clone().into_iter().collect();
     forget_absent(dir, &replica_dirs, &mut checkpoints)?;
     lower_recovery_points(dir, &mut checkpoints)?;
@@ -384,6 +427,9 @@ pub(in crate::node) fn take_inventory(
     for (path, reason) in &checkpoints.unreadable {
         tracing::warn!(path = %path.display(), reason, "checkpoint file is unreadable; recovering all segments");
     }
+
+    // The replicas of the trash are taken out first, because their topics no longer exist, and they would
+    // otherwise count as stray.
     let scan = TrashScan {
         disk: &**dir.disk(),
         log_dir: dir.path(),
@@ -397,14 +443,18 @@ pub(in crate::node) fn take_inventory(
     missing.retain(|(partition, _)| !former_names.contains(partition));
     let trashed = scan.move_in(found, random)?;
 
+    // Sort the remaining directories into replicas, copies of moves, pending deletions and strays.
     let mut replicas = Vec::new();
     let mut copies = Vec::new();
     let mut to_remove = Vec::new();
     let mut strays = Vec::new();
+
     // After a reboot, each of these files would otherwise wait for the disk in turn.
     dir.disk().prefetch(&Vec::from_iter(replica_dirs.iter().map(|(_, path)| path.join(PARTITION_METADATA))));
     for (name, path) in replica_dirs {
         let was_synced = clean_shutdown.is_some() || checkpoints.has_synced_records(&name.topic_partition);
+
+        // A replica that seems stray may only have a corrupt topic id. It is judged again after a repair.
         let find_reason = |disk: &dyn Disk| match stray_reason(disk, image, node_id, &name, &path)? {
             Some(_) if repair_topic_id(disk, image, node_id, &name, &path, was_synced)? => {
                 stray_reason(disk, image, node_id, &name, &path)
@@ -432,6 +482,7 @@ pub(in crate::node) fn take_inventory(
             ReplicaDirKind::Stray => report_stray(&path, &"it is left from an earlier run"),
         }
     }
+
     // The checkpoints of a stray replica must not apply to a later replica of the same name.
     let is_stray = |partition: &TopicPartition| {
         let mut current = strays.iter().filter(|(name, ..)| name.kind == ReplicaDirKind::Current);
@@ -445,13 +496,17 @@ pub(in crate::node) fn take_inventory(
         dir.disk().rename(from, to)?;
         journaled.logs.remove(name.as_str());
     }
+
     let file_size = config.log_manager.journal_file_bytes;
     let journal = Journal::new(Arc::clone(dir.disk()), dir.path(), file_size, journaled);
 
+    // Writes can be lost only if the machine went down. A process that was only killed has left them in the
+    // page cache, which its intact incarnation file shows.
     let has_logs = !replicas.is_empty() || !copies.is_empty() || trashed.iter().any(|dir| !dir.is_marked);
     let previous =
         ottla_storage::incarnation::read_if_intact(&**dir.disk(), dir.path(), directory.incarnation_origin);
     let was_only_killed = previous.is_some_and(|previous| !previous.may_have_lost_writes);
+
     let booted = BootedLogDir {
         index: directory.index,
         path: dir.path().to_path_buf(),
@@ -508,6 +563,8 @@ pub(crate) fn stray_reason(
             image.topics.by_name(topic_name)
         }
     };
+
+    // The id may belong to a topic with another name than the directory's.
     let topic = topic.filter(|topic| topic.name == *topic_name);
     let registration = topic.and_then(|topic| topic.partition(*partition));
     let is_ours = registration.is_some_and(|registration| registration.replicas.contains(&node_id));

@@ -31,6 +31,7 @@ pub(crate) fn dry_run(
 ) -> Result<DryRun, NodeFailure> {
     let layers = ConfigLayers::of_static(Arc::clone(&setup.static_config));
     let config = BrokerConfig::resolve(&layers).map_err(|error| Box::new(BootError::from(error)))?;
+
     let overlay = OverlayDisk::new(Arc::clone(disk)).shared();
     let mut node = Node::boot(overlay, setup, now, 0).map_err(Box::new)?.node;
     for effect in node.effects.drain(..) {
@@ -38,12 +39,15 @@ pub(crate) fn dry_run(
             return Err(failure);
         }
     }
+
+    // In cluster mode, `boot` leaves the scan of the log directories for later.
     let unscanned = node.controller_channel.as_mut().and_then(|channel| channel.unscanned.take());
     if let Some(UnscannedDirectories { directories, clean_shutdowns, .. }) = unscanned
         && config.node.roles.broker
     {
         node.open_log_dirs(&config, directories, clean_shutdowns, local_image).map_err(Box::new)?;
     }
+
     let has_voters = node.control().metadata_log.quorum().membership().voters().count() > 0;
     Ok(DryRun { has_controllers: has_voters || !config.quorum.bootstrap_servers.is_empty() })
 }

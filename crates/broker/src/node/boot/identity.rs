@@ -33,6 +33,8 @@ pub(super) fn forget_deleted(
     if deleted.is_empty() {
         return Ok(());
     }
+
+    // The name of a `-delete` directory may hold only the beginning of a long topic name.
     let is_deleted = |partition: &TopicPartition| {
         deleted.iter().any(|name| {
             let TopicPartition { topic, partition: index } = &name.topic_partition;
@@ -93,13 +95,14 @@ pub(super) fn lower_recovery_points(dir: &LogDir, checkpoints: &mut Checkpoints)
     let Checkpoints { recovery_points, high_watermarks, .. } = checkpoints;
     let mut is_changed = false;
     for (partition, recovery_point) in recovery_points.iter_mut() {
-        if let Some(high_watermark) =
-            high_watermarks.get(partition).filter(|high_watermark| **high_watermark < *recovery_point)
+        if let Some(high_watermark) = high_watermarks.get(partition)
+            && *high_watermark < *recovery_point
         {
             *recovery_point = *high_watermark;
             is_changed = true;
         }
     }
+
     if is_changed {
         let entries = recovery_points.iter().map(|(partition, offset)| (partition, *offset));
         ignore_transient(dir.write_checkpoint(CheckpointKind::RecoveryPoint, entries))?;
@@ -137,6 +140,7 @@ pub(crate) fn repair_topic_id(
     was_synced: bool,
 ) -> Result<bool, StorageError> {
     let Some(topic) = image.topics.by_name(&name.topic_partition.topic) else { return Ok(false) };
+
     let differing_bits = |id: TopicId| (id.0.as_u128() ^ topic.id.0.as_u128()).count_ones();
     let is_corrupt = match partition_metadata::read(disk, path)? {
         PartitionMetadata::Known(id) => (1..=CORRUPT_BITS_MAX).contains(&differing_bits(id)),
@@ -150,6 +154,7 @@ pub(crate) fn repair_topic_id(
             was_synced && partition.is_some_and(|partition| eligible(partition))
         }
     };
+
     if is_corrupt {
         let file = path.join(PARTITION_METADATA);
         tracing::warn!(path = %file.display(), topic_id = %topic.id, "rewriting corrupt partition.metadata");

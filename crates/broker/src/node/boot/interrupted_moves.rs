@@ -48,6 +48,8 @@ pub fn recover_interrupted_moves(
     let key = |replica: &ReplicaDir| (replica.topic.clone(), replica.partition);
     let mut present = dirs.iter().flat_map(|dir| dir.replicas.iter().map(key)).collect_set();
     let mut to_remove = Vec::new();
+
+    // A directory is gone if the metadata names a real id that no directory of `log.dirs` has.
     let known: Vec<_> = dirs.iter().map(|dir| dir.directory_id).collect();
     let is_gone = |id| {
         ![DirectoryId::MIGRATING, DirectoryId::UNASSIGNED, DirectoryId::LOST].contains(&id)
@@ -80,6 +82,8 @@ pub fn recover_interrupted_moves(
         let dir = &mut dirs[dir_index];
         let path = dir.path.join(&copy.name);
 
+        // The table at the top of the file lists these cases. A copy that matches none stays on the disk,
+        // unused, because its replica may be in the offline directory.
         if present.contains(&key(&copy)) {
             dir.copies.push(copy);
         } else if !has_offline && has_other_replicas && assigned.is_some_and(is_gone) {

@@ -26,10 +26,12 @@ pub(crate) fn read_journal(
     if had_clean_shutdown {
         journal::remove_files(disk, dir)?;
     }
+
     let mut contents = JournalContents::read(disk, dir)?;
     if let Some(corrupt) = contents.corruption.first() {
         return Err(corrupt.into());
     }
+
     select_live_topics(disk, dir, image, &mut contents)?;
     keep_existing_logs(disk, dir, image, &mut contents.logs)?;
     Ok(contents)
@@ -56,8 +58,9 @@ fn select_live_topics(
     Ok(())
 }
 
-/// Drops the batches of deleted topics and replicas, and restores the topic id of each remaining log. A
-/// commit makes a new log's directory durable, but not the files in it.
+/// Drops the batches of deleted topics and replicas, and restores the topic id of each remaining log. The id
+/// can be missing after a power loss: a journal commit makes a new log's directory durable, but not the files
+/// in it.
 pub(crate) fn keep_existing_logs(
     disk: &dyn Disk,
     dir: &Path,
@@ -66,17 +69,20 @@ pub(crate) fn keep_existing_logs(
 ) -> Result<(), StorageError> {
     for (name, batches) in std::mem::take(logs) {
         let topic =
-            ReplicaDirName::parse(&name).and_then(|it| image.topics.by_name(&it.topic_partition.topic));
+            ReplicaDirName::parse(&name).and_then(|name| image.topics.by_name(&name.topic_partition.topic));
         let path = dir.join(&name);
         if topic.is_none_or(|topic| topic.id != batches.topic_id()) || !disk.exists(&path)? {
             continue;
         }
+
         if !matches!(partition_metadata::read(disk, &path)?, PartitionMetadata::Known(_)) {
-            // The journal is kept until the next sync of the file system, so this needs none.
+            // The file needs no sync of its own. The journal, which has the id too, is kept until the next
+            // sync of the file system.
             let text = partition_metadata::format(batches.topic_id());
             let file = disk.open(&path.join(PARTITION_METADATA), OpenMode::Truncate)?;
             file.write_at(&[IoSlice::new(text.as_bytes())], 0)?;
         }
+
         logs.insert(name, batches);
     }
     Ok(())

@@ -16,7 +16,8 @@ pub(super) struct PreviousIncarnation {
     pub epoch: Option<i64>,
     /// See [`IncarnationFile::successor`].
     successor: Option<Uuid>,
-    /// `true` if every directory has a file, and none has [`IncarnationFile::may_have_lost_writes`].
+    /// `true` if every directory has an incarnation file, and none has
+    /// [`IncarnationFile::may_have_lost_writes`].
     has_all_writes: bool,
 }
 
@@ -28,12 +29,15 @@ impl PreviousIncarnation {
         log_dirs: impl Iterator<Item = &'a Directory>,
         clean_shutdown_epoch: Option<i64>,
     ) -> Self {
+        // The files count only if every directory has an intact one.
         let incarnations: Option<Vec<_>> = log_dirs
             .map(|found| incarnation::read_if_intact(disk, found.dir.path(), found.incarnation_origin))
             .collect();
         let has_all_writes =
             incarnations.as_ref().is_some_and(|files| files.iter().all(|file| !file.may_have_lost_writes));
         let incarnations = incarnations.unwrap_or_default();
+
+        // A file with another epoch than the clean shutdown markers is from another incarnation.
         let mut current = incarnations
             .iter()
             .filter(|incarnation| clean_shutdown_epoch.is_none_or(|epoch| epoch == incarnation.broker_epoch));
@@ -62,6 +66,7 @@ impl PreviousIncarnation {
                 tracing::warn!(%error, "failed to write the incarnation file; if startup is interrupted, the controller will not trust this broker's replicas");
             }
         }
+
         self.successor.unwrap_or(fresh)
     }
 }

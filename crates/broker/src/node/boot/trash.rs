@@ -37,7 +37,7 @@ pub(crate) struct TrashScan<'a> {
 /// A replica of the trash, which may still have the name from before the deletion.
 pub(crate) struct Found {
     pub(crate) dir: TrashedDir,
-    /// That name and its path, if the broker has missed the deletion.
+    /// The partition and the path under that name, if the broker has missed the deletion.
     pub(crate) former: Option<(TopicPartition, PathBuf)>,
 }
 
@@ -65,10 +65,15 @@ impl TrashScan<'_> {
             }
         }
 
+        // The journal knows these logs by their names from before the deletion. A directory with a trash
+        // marker is synced, and needs no batches.
         for Found { dir, .. } in &found {
             let Some(topic) = self.topic(dir.id.topic_id) else { continue };
             let key = (format!("{}-{}", topic.name, dir.id.partition), topic.id);
-            if let Some(batches) = journal.of_other_topics.remove(&key).filter(|_| !dir.is_marked) {
+            let batches = journal.of_other_topics.remove(&key);
+            if let Some(batches) = batches
+                && !dir.is_marked
+            {
                 journal.logs.insert(dir.name(), batches);
             }
         }
@@ -82,6 +87,8 @@ impl TrashScan<'_> {
         found: Vec<Found>,
         random: &mut Random,
     ) -> Result<Vec<TrashedDir>, StorageError> {
+        // The directories that are already in the trash come first, so that a missed deletion can displace
+        // one with the same name.
         let mut dirs: Vec<TrashedDir> = Vec::new();
         let (in_trash, missed): (Vec<_>, Vec<_>) =
             found.into_iter().partition(|found| found.former.is_none());
@@ -94,6 +101,7 @@ impl TrashScan<'_> {
                 }
                 self.disk.rename(&from, &dir.path)?;
             }
+
             if !dir.is_marked {
                 self.restore_topic_id(&dir)?;
             }
@@ -113,6 +121,7 @@ impl TrashScan<'_> {
         }
     }
 
+    /// Returns the replica for a directory that has a name in the trash, or `None` if the directory is stray.
     fn in_trash(&self, name: &ReplicaDirName, path: &Path) -> Result<Option<Found>, StorageError> {
         let Some(topic) = trash::topic_id_of(name).and_then(|id| self.topic(id)) else { return Ok(None) };
         let partition = name.topic_partition.partition;
@@ -133,6 +142,8 @@ impl TrashScan<'_> {
         Ok(Some(Found { dir, former: None }))
     }
 
+    /// Returns the replica for a directory that still has its own name although its topic is in the trash,
+    /// because the broker was down during the deletion. Returns `None` for any other directory.
     fn missed_deletion(
         &self,
         name: &ReplicaDirName,
@@ -143,10 +154,12 @@ impl TrashScan<'_> {
         if self.image.trash.is_empty() || has_bug(Bug::ForgetMissedMove) {
             return Ok(None);
         }
+
         let Some(entry) = self.topic_id_in(name, path, journal)?.and_then(|id| self.image.trash.get(id))
         else {
             return Ok(None);
         };
+
         let partition = &name.topic_partition;
         let registration = entry.topic.partition(partition.partition);
         let Some(assigned) = registration.and_then(|registration| registration.directory(self.node_id))

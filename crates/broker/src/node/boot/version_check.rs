@@ -34,18 +34,25 @@ pub(super) fn check_compatibility(dir: &LogDir) -> Result<BTreeSet<String>, Boot
         Err(error) if error.is_not_found() => Vec::new(),
         Err(error) => return Err(error.into()),
     };
-    let newest = names.iter().filter_map(|name| Some((SnapshotName::parse(name)?.offset, name))).max();
-    let bases = names.iter().filter_map(|name| FileName::parse(name));
-    let mut bases: Vec<Offset> = bases
+
+    let newest_snapshot =
+        names.iter().filter_map(|name| Some((SnapshotName::parse(name)?.offset, name))).max();
+    let files = names.iter().filter_map(|name| FileName::parse(name));
+    let mut bases: Vec<Offset> = files
         .filter(|file| (file.kind, file.state) == (FileKind::Log, FileState::Live))
         .map(|file| file.offset)
         .collect();
     bases.sort_unstable();
+
+    // The state is that of the newest snapshot, and of the records after it.
     let mut scan = Scan::default();
-    let from = newest.as_ref().map_or(Offset::ZERO, |(offset, _)| *offset);
-    if let Some((_, name)) = newest {
+    let from = newest_snapshot.as_ref().map_or(Offset::ZERO, |(offset, _)| *offset);
+    if let Some((_, name)) = newest_snapshot {
         scan.read(disk, &metadata.join(name), Offset::ZERO)?;
     }
+
+    // Without a metadata log, the directory is new and has only its bootstrap records, or is from a
+    // ZooKeeper-based cluster, whose `meta.properties` has version 0.
     if bases.is_empty() {
         let is_old = dir.meta_properties().is_some_and(|properties| properties.version == 0);
         if is_old && !dir.replicas()?.dirs.is_empty() {
@@ -53,11 +60,14 @@ pub(super) fn check_compatibility(dir: &LogDir) -> Result<BTreeSet<String>, Boot
         }
         scan.read(disk, &dir.path().join(BOOTSTRAP_CHECKPOINT), Offset::ZERO)?;
     }
-    for (at, base) in bases.iter().enumerate() {
-        if bases.get(at + 1).is_none_or(|next| *next > from) {
+
+    // A segment ends where the next begins. It is skipped if the snapshot covers all of it.
+    for (index, base) in bases.iter().enumerate() {
+        if bases.get(index + 1).is_none_or(|next| *next > from) {
             scan.read(disk, &FileName::live(*base, FileKind::Log).in_dir(&metadata), from)?;
         }
     }
+
     scan.check_features()?;
     Ok(scan.tiered_topics)
 }
@@ -98,9 +108,13 @@ impl Scan {
             Err(error) if error.is_not_found() => return Ok(()),
             Err(error) => return Err(error.into()),
         };
+
         let size = usize::try_from(file.len()?).unwrap_or(usize::MAX);
         let mut buffer = vec![0; size.min(CHUNK_SIZE)];
         let mut position = 0;
+
+        // Each read begins at a batch. A batch that the end of the buffer cuts off is read again by the next
+        // one.
         loop {
             let read = file.read_at(&mut buffer, position)?;
             let mut consumed = 0;
@@ -109,6 +123,7 @@ impl Scan {
                 if batch.header().next_offset() <= from {
                     continue;
                 }
+
                 match batch_content(&batch, path) {
                     Ok(BatchContent::Data(records)) => self.apply(records),
                     Ok(BatchContent::Control(_)) => {}
@@ -116,6 +131,7 @@ impl Scan {
                     Err(_) => return Ok(()),
                 }
             }
+
             if consumed == 0 {
                 return Ok(());
             }
@@ -123,6 +139,8 @@ impl Scan {
         }
     }
 
+    /// Tracks the feature levels and the topics with tiered storage. A `RemoveTopic` record has only an id,
+    /// while configs name their topic, so the names are tracked too.
     fn apply(&mut self, records: Vec<(Offset, MetadataRecord)>) {
         for (_, record) in records {
             match record {
@@ -152,6 +170,7 @@ impl Scan {
         }
     }
 
+    /// Fails if a feature is at a level that this version does not support. Level 0 means that it is off.
     fn check_features(&mut self) -> Result<(), BootError> {
         let all = supported_features();
         for (name, level) in std::mem::take(&mut self.levels).into_iter().filter(|(_, level)| *level != 0) {

@@ -34,6 +34,7 @@ pub fn info(disk: &dyn Disk, directories: &[PathBuf]) -> StorageInfo {
     let mut sorted = directories.to_vec();
     sorted.sort();
     sorted.dedup();
+
     let mut info = StorageInfo::default();
     for path in sorted {
         match disk.list(&path) {
@@ -44,6 +45,8 @@ pub fn info(disk: &dyn Disk, directories: &[PathBuf]) -> StorageInfo {
             Err(_) => info.problems.push(format!("{} is not a directory", path.display())),
         }
     }
+
+    // Version 0 of `meta.properties` is that of a ZooKeeper-based cluster.
     if info.metadata.as_ref().is_some_and(|metadata| metadata.version == 0) {
         info.problems.push(
             "The kafka configuration file appears to be for a cluster in KRaft mode, but the directories are formatted \
@@ -99,6 +102,7 @@ impl fmt::Display for StorageInfo {
             }
             writeln!(f)?;
         }
+
         if let Some(metadata) = &self.metadata {
             let mut fields = Vec::new();
             fields.extend(metadata.cluster_id.as_ref().map(|id| format!("cluster.id={id}")));
@@ -107,6 +111,7 @@ impl fmt::Display for StorageInfo {
             fields.push(format!("version={}", metadata.version));
             writeln!(f, "Found metadata: {{{}}}\n", fields.join(", "))?;
         }
+
         if !self.problems.is_empty() {
             let plural = if self.problems.len() == 1 { "problem" } else { "problems" };
             writeln!(f, "Found {plural}:")?;
