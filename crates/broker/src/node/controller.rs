@@ -140,11 +140,13 @@ pub(super) struct QuorumController {
     is_active: bool,
     /// The initial records of a new cluster.
     bootstrap: BootstrapMetadata,
+    /// The committed state, with the changes since the last image.
     committed: MetadataDelta,
     /// The committed records of the open metadata transaction, which a new controller must replay.
     open_transaction: Vec<(Provenance, MetadataRecord)>,
     /// Position of the last committed record.
     provenance: Provenance,
+    /// The batches in the log above the committed state, in the order of their offsets.
     uncommitted: VecDeque<Uncommitted>,
     /// Size in bytes of the log after the newest snapshot, at startup.
     bytes_after_snapshot: u64,
@@ -170,10 +172,13 @@ impl QuorumController {
             seed: random.next_u64(),
         };
         let (mut metadata_log, image) = MetadataLog::open(Arc::clone(disk), options, now)?;
+
+        // The only voter's records are all committed, or will be, so it replays the whole log.
         let mut loading = Loading::new(&image);
         let end = image.provenance.last_contained_offset.next();
         metadata_log.load(end, |batch| loading.replay(batch))?;
         metadata_log.check_static_voters()?;
+
         let mut uncommitted = VecDeque::new();
         if !metadata_log.is_only_voter() {
             // Records after the snapshot may still be truncated. They count as committed only once a leader
@@ -181,6 +186,7 @@ impl QuorumController {
             loading = Loading::new(&image);
             metadata_log.read_again(end, |batch| uncommitted.push_back(Uncommitted::from(batch)))?;
         }
+
         let controller_config = ControllerConfig {
             node_id: config.node.id,
             cluster_id: directories.cluster_id.clone(),
@@ -190,14 +196,19 @@ impl QuorumController {
         let controller = Controller::new(controller_config.clone(), &loading.delta.apply(), now);
         let Loading { delta: committed, provenance, bytes: bytes_after_snapshot, open_transaction, .. } =
             loading;
+
+        // Kafka 4.4 stores the bootstrap records in the snapshot at offset 0, and earlier versions in
+        // `bootstrap.checkpoint`.
         let records = metadata_log.take_bootstrap_records();
         let bootstrap = if records.is_empty() {
             read_bootstrap(&**disk, &directories.metadata)?
         } else {
             BootstrapMetadata { records }
         };
-        // The previous process may have ended before it recorded them.
+
+        // The previous process may have ended before it added these topics to the list of deleted topics.
         metadata_log.record_deleted_topics(committed.latest(), &loading.deleted_topics);
+
         Ok(Self {
             metadata_log,
             controller,
@@ -237,6 +248,7 @@ impl QuorumController {
             self.metadata_log.quorum().membership().voters().ids().collect();
         self.controller = self.rebuild_controller(now)?;
         self.is_active = true;
+
         let origin = Origin::controller(Operation::Bootstrap);
         self.append_from(&origin, self.controller.activate(&self.bootstrap), now.wall)?;
         Ok(())
@@ -252,11 +264,16 @@ impl QuorumController {
     /// Builds a controller that has replayed every record in the log.
     fn rebuild_controller(&self, now: Now) -> Result<Controller, ReplayFailure> {
         let mut controller = Controller::new(self.controller_config.clone(), &self.committed.apply(), now);
+
+        // The committed image lacks the records of an open transaction, so they are replayed too.
         let committed = self.open_transaction.iter().map(|(at, record)| (*at, record));
         for (at, record) in committed.chain(self.uncommitted.iter().flat_map(Uncommitted::with_provenance)) {
             let offset = at.last_contained_offset;
             controller.replay(at, record).map_err(|reason| ReplayFailure { offset, reason })?;
         }
+
+        // Every broker gets a whole session, except the one on the previous leader's node. It has probably
+        // failed together with that leader, so its session counts from their last contact.
         controller.begin_sessions(now.mono);
         let quorum = self.metadata_log.quorum();
         if let Some((predecessor, last_contact)) = quorum.last_leader_contact()
@@ -337,22 +354,25 @@ impl QuorumController {
     ) -> Result<i64, BootError> {
         let request = registration::of_broker(setup, config, identity, log_dirs, previous_epoch);
         self.check_features()?;
+
         // The previous incarnation is gone, because this process holds the locks on its directories. Register
         // at a time when its session has expired.
         let after_session = Now { mono: now.mono + LONGER_THAN_ANY_SESSION, ..now };
         let outcome = with_context(after_session, 0, *BrokerRegistrationRequest::VERSIONS.end(), |context| {
             self.controller.register_broker(&request, self.metadata_log.next_offset(), context)
         });
+
         let (response, _) = self.append(outcome, now.wall)?;
         let code = ErrorCode::from(response.error_code);
         if code != ErrorCode::NONE {
             return Err(BootError::Registration(ApiError::from(code)));
         }
+
         self.controller.broker_registered(identity.node_id, now.mono);
         Ok(response.broker_epoch)
     }
 
-    /// Errors: the cluster uses a feature at a level that this program does not support.
+    /// Fails if the cluster uses a feature at a level that this program does not support.
     fn check_features(&self) -> Result<(), BootError> {
         let supported = supported_features();
         for (name, level) in self.controller.image().features.finalized() {
@@ -372,8 +392,10 @@ impl QuorumController {
             self.provenance = last.appended.provenance;
         }
         image.provenance = self.provenance;
+
         self.bytes_after_snapshot +=
             self.uncommitted.iter().map(|uncommitted| uncommitted.appended.size).sum::<u64>();
+
         self.uncommitted.clear();
         self.open_transaction.clear();
         self.committed = MetadataDelta::new(&image);
@@ -416,6 +438,8 @@ impl QuorumController {
         delta.apply()
     }
 
+    /// Returns `true` if the log has the bootstrap records, committed or not. They set the first feature
+    /// levels.
     fn is_bootstrapped(&self) -> bool {
         let mut logged = self.uncommitted.iter().flat_map(|uncommitted| &uncommitted.records);
         self.committed.latest().features.metadata_version.is_some()
@@ -447,16 +471,18 @@ impl QuorumController {
         let Outcome { records, response, atomic } = outcome;
         if !records.is_empty() {
             let version = self.controller.metadata_version();
-            let sizes =
+            let batch_lengths =
                 if atomic { vec![records.len()] } else { MetadataLog::batch_lengths(&records, version) };
             let mut rest = records.into_iter();
-            for size in sizes {
-                self.append_batch(rest.by_ref().take(size).collect(), origin, now)?;
+            for length in batch_lengths {
+                self.append_batch(rest.by_ref().take(length).collect(), origin, now)?;
             }
         }
+
         Ok((response, self.metadata_log.next_offset()))
     }
 
+    /// Appends `records` as one batch, with their audit receipt, and replays them into the controller.
     fn append_batch(
         &mut self,
         mut records: Vec<MetadataRecord>,
@@ -466,10 +492,13 @@ impl QuorumController {
         let events = self.audit(&mut records, origin, now);
         let appended = self.metadata_log.append(&records, self.controller.metadata_version(), now)?;
         let uncommitted = Uncommitted { records, appended, events };
+
+        // The controller replays its records before they are committed, so that the next decision sees them.
         for (at, record) in uncommitted.with_provenance() {
             self.counters.appended_records += 1;
             self.counters.unclean_elections +=
                 u64::from(is_unclean_election(self.controller.image(), record));
+
             self.controller.assert_may_write(record);
             let replayed = self.controller.replay(at, record);
             replayed.unwrap_or_else(|error| {
@@ -477,6 +506,7 @@ impl QuorumController {
             });
             self.controller.assert_written(record);
         }
+
         self.uncommitted.push_back(uncommitted);
         Ok(())
     }
@@ -488,6 +518,8 @@ impl QuorumController {
     pub(super) fn write(&mut self, now: Now) -> Result<(), StorageError> {
         let written = self.metadata_log.maybe_write(now);
         if written.as_ref().is_err_and(StorageError::is_transient) {
+            // The controller has already replayed the discarded records, and cannot undo them, so it is
+            // rebuilt.
             self.metadata_log.discard_pending(now);
             self.truncate(self.metadata_log.next_offset());
             self.controller = self.rebuild_controller(now).expect("these records were replayed before");
@@ -502,6 +534,8 @@ impl QuorumController {
         let high_watermark = self.metadata_log.high_watermark();
         let mut bytes = 0;
         let mut deleted_topics = Vec::new();
+
+        // A batch is committed as a whole, once the high watermark has passed its last record.
         while let Some(next) = self
             .uncommitted
             .pop_front_if(|next| next.appended.provenance.last_contained_offset < high_watermark)
@@ -510,19 +544,25 @@ impl QuorumController {
                 let offset = at.last_contained_offset;
                 self.committed.replay(at, record).map_err(|reason| ReplayFailure { offset, reason })?;
                 deleted_topics.extend(deleted_topic(record));
+
+                // If this node becomes the active controller during the transaction, it must replay these
+                // records again.
                 if self.committed.in_transaction() {
                     self.open_transaction.push((at, record.clone()));
                 } else {
                     self.open_transaction.clear();
                 }
             }
+
             audit::log(&next.events);
             self.provenance = next.appended.provenance;
             bytes += next.appended.size;
         }
+
         if bytes == 0 {
             return Ok(None);
         }
+
         let mut image = self.committed.apply();
         image.provenance = self.provenance;
         self.metadata_log.record_deleted_topics(&image, &deleted_topics);
@@ -546,7 +586,8 @@ impl QuorumController {
     }
 }
 
-/// Returns the topic that `record` deletes, or removes from the trash. It may not be gone for good.
+/// Returns the topic that `record` deletes, or removes from the trash. The topic may still exist afterwards:
+/// it may have entered the trash, or have been restored from it.
 fn deleted_topic(record: &MetadataRecord) -> Option<TopicId> {
     match record {
         MetadataRecord::RemoveTopic(record) => Some(TopicId(record.topic_id)),
@@ -563,9 +604,13 @@ fn is_unclean_election(image: &MetadataImage, record: &MetadataRecord) -> bool {
     let MetadataRecord::PartitionChange(change) = record else { return false };
     let id = PartitionId { topic_id: TopicId(change.topic_id), partition: change.partition_id };
     let leader = BrokerId(change.leader);
+
     leader.0 >= 0
         && change.isr.as_deref() == Some(&[leader.0])
-        && image.topics.partition(id).is_some_and(|it| !it.isr.contains(&leader) && !it.elr.contains(&leader))
+        && image
+            .topics
+            .partition(id)
+            .is_some_and(|before| !before.isr.contains(&leader) && !before.elr.contains(&leader))
 }
 
 /// Calls `decide` with the context of a forwarded request that has full access and no quota.
@@ -619,6 +664,7 @@ impl Loading {
                 self.open_transaction.clear();
             }
         }
+
         self.provenance = batch.provenance;
         self.bytes += batch.size;
         Ok(())
@@ -635,13 +681,17 @@ fn read_bootstrap(disk: &dyn Disk, metadata_dir: &Path) -> Result<BootstrapMetad
     }
 }
 
+/// Translates the node's configuration into that of the quorum's state machine.
 fn quorum_config(setup: &NodeSetup, config: &BrokerConfig, directories: &Directories) -> QuorumReplicaConfig {
     let millis = |ms: i32| Duration::from_millis(u64::try_from(ms).unwrap_or(0));
+
+    // A bootstrap server is `host:port`, or `[address]:port` for IPv6. Malformed ones are skipped.
     let server = |server: &String| {
         let (host, port) = server.rsplit_once(':')?;
         let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         Some((host.to_string(), port.parse().ok()?))
     };
+
     let quorum = &config.quorum;
     let detection = config.node.failure_detection;
     let defaults = QuorumLimits::default();
@@ -664,9 +714,14 @@ fn quorum_config(setup: &NodeSetup, config: &BrokerConfig, directories: &Directo
             retry_backoff: millis(quorum.retry_backoff_ms),
             fetch_bytes_max: quorum.fetch_bytes_max,
             fetch_snapshot_bytes_max: quorum.fetch_snapshot_bytes_max,
-            // The election must be over before a broker that has hung with the leader can be fenced.
-            suspicion_timeout: detection.filter(|_| !quorum.is_fetch_timeout_fixed).map(|time| time * 7 / 10),
-            fetch_wait_max: detection.map_or(defaults.fetch_wait_max, |_| SHORT_FETCH_WAIT),
+            // A follower suspects its leader after 0.7 of the failure detection time, because the election
+            // must be over before a broker that has hung with the leader can be fenced.
+            suspicion_timeout: if quorum.is_fetch_timeout_fixed {
+                None
+            } else {
+                detection.map(|time| time * 7 / 10)
+            },
+            fetch_wait_max: if detection.is_some() { SHORT_FETCH_WAIT } else { defaults.fetch_wait_max },
         },
     }
 }
@@ -676,6 +731,7 @@ fn controller_listener(config: &BrokerConfig) -> String {
     config.node.controller_listener_names.first().cloned().unwrap_or_default()
 }
 
+/// Returns the voters of `controller.quorum.voters`. The set is empty if that is not configured.
 fn static_voters(config: &BrokerConfig) -> VoterSet {
     let listener = controller_listener(config);
     let voter = |voter: &ottla_metadata::config::QuorumVoter| Voter {

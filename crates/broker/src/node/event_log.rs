@@ -22,7 +22,8 @@ use self::burst::Burst;
 use super::{Node, Phase};
 use crate::log_event::LogEvent;
 
-/// The `tracing` target of changes of the cluster. Every node logs them, though each summarizes bursts alone.
+/// The `tracing` target of changes of the cluster. Every node logs them, but the nodes may summarize a burst
+/// of changes differently.
 pub const CLUSTER_EVENT_TARGET: &str = "ottla_broker::cluster";
 
 /// Time without an active controller after which the node warns. An election takes less.
@@ -61,10 +62,12 @@ impl Node {
         if !log.is_started || is_stopping_alone {
             return;
         }
+
         if !changes.brokers.is_empty() {
             // A change of a broker causes changes of partitions, so the order of the lines matters.
             log.flush();
         }
+
         nodes::log(&self.published, image, changes);
         collect(&mut log.burst, &self.published, image, changes);
         if log.burst.end_image(self.now.mono) {
@@ -76,9 +79,11 @@ impl Node {
     pub(super) fn log_due_events(&mut self) {
         let is_leaderless = self.is_leaderless_for(LEADERLESS_WARNING_DELAY);
         let log = &mut self.event_log;
+
         if log.deadline() <= self.now.mono || self.control.is_none() {
             log.flush();
         }
+
         let Some(control) = &self.control else { return };
         let quorum = control.metadata_log.quorum();
         let voters = quorum.membership().voters();
@@ -90,6 +95,9 @@ impl Node {
                 tracing::info!(target: CLUSTER_EVENT_TARGET, %from, %to, "quorum voters changed");
             }
         }
+
+        // The log starts once the node is current: in single-node mode when its broker is unfenced, and in
+        // cluster mode when it has caught up with the quorum.
         let Some(channel) = &self.controller_channel else {
             let own = self.published.cluster.broker(self.identity.node_id);
             log.is_started |= own.is_some_and(|broker| !broker.fenced);
@@ -97,14 +105,17 @@ impl Node {
             return;
         };
         log.is_started |= quorum.is_caught_up();
+
         if let Some((controller, _)) = channel.active
-            && log.controller.replace((controller, channel.active_epoch))
-                != Some((controller, channel.active_epoch))
+            && log.controller != Some((controller, channel.active_epoch))
         {
+            log.controller = Some((controller, channel.active_epoch));
             let epoch = channel.active_epoch;
             tracing::info!(target: CLUSTER_EVENT_TARGET, %controller, %epoch, "active controller changed");
         }
-        match (std::mem::replace(&mut log.is_leaderless, is_leaderless), is_leaderless) {
+
+        let was_leaderless = std::mem::replace(&mut log.is_leaderless, is_leaderless);
+        match (was_leaderless, is_leaderless) {
             (false, true) => tracing::warn!(
                 event = LogEvent::NodeStatus.as_field(),
                 voters = %change::list(&log.voters),
@@ -118,10 +129,15 @@ impl Node {
 
     /// Logs the expiry and the renewal of this broker's session. Runs before every input, which may renew it.
     pub(super) fn log_session(&mut self) {
+        if self.phase != Phase::Running {
+            return;
+        }
         let broker = self.controller_channel.as_ref().and_then(|channel| channel.broker.as_ref());
-        let Some(broker) = broker.filter(|_| self.phase == Phase::Running) else { return };
+        let Some(broker) = broker else { return };
+
         let is_expired = broker.session().expires_at <= self.now.mono;
-        match (std::mem::replace(&mut self.event_log.is_session_expired, is_expired), is_expired) {
+        let was_expired = std::mem::replace(&mut self.event_log.is_session_expired, is_expired);
+        match (was_expired, is_expired) {
             (false, true) => tracing::warn!(
                 event = LogEvent::NodeStatus.as_field(),
                 "broker session expired: no heartbeat was acknowledged within broker.session.timeout.ms, so \

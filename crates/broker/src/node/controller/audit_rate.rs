@@ -10,15 +10,16 @@ use ottla_protocol::budget::Tenant;
 use ottla_protocol::messages::metadata_record::MetadataRecord;
 use ottla_protocol::time::Monotonic;
 
-/// The time for which one record counts, which allows 20 per second.
+/// The cost of one record. Costs are times, and elapse in real time, so this allows 20 records per second.
 const RECORD_COST: Duration = Duration::from_millis(50);
-/// The time that a tenant may use in advance, which allows a burst of 20,000 records.
+/// Maximum cost that a tenant may have outstanding, which allows a burst of 20,000 records.
 const BURST: Duration = Duration::from_secs(1_000);
 
 /// The recent changes of the tenants whom ACLs restrict.
 #[derive(Debug, Default)]
 pub(in crate::node) struct AuditRate {
-    /// The time at which the cost of each tenant's changes has elapsed.
+    /// For each tenant, the time at which the cost of its changes will have elapsed. For example, 100 records
+    /// of an idle tenant set it to five seconds from now.
     paid_at: BTreeMap<Tenant, Monotonic>,
 }
 
@@ -39,6 +40,7 @@ impl AuditRate {
             return true;
         }
 
+        // A tenant whose cost has elapsed is forgotten, so idle time does not add to its burst.
         self.paid_at.retain(|_, paid_at| *paid_at > now);
         let paid_at = self.paid_at.entry(tenant.clone()).or_insert(now);
         if paid_at.since(now) >= BURST {

@@ -18,6 +18,10 @@ use crate::request::ConnectionId;
 
 /// Timeout of one probe of a broker's listener.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+// A response carries only the id of its request, so the id of a probe encodes all that its handler needs:
+//
+//     id = base of the kind of probe + endpoint index * ENDPOINT_ID_STEP + broker id
+
 /// First request id of failure probes; the broker id is added. Lower ids belong to the other requests on the
 /// lifecycle channel.
 const FAILURE_PROBE_ID_BASE: u64 = 1 << 32;
@@ -37,19 +41,24 @@ impl Node {
         if self.periodic_tasks_deadline() > self.now.mono {
             return;
         }
+
         let id = self.identity.node_id;
         let now = self.now.mono;
         if self.controller_channel.is_none() {
             // In single-node mode the local broker sends no heartbeats, so its session is renewed here.
             self.control().controller.broker_registered(id, now);
         }
+
         self.fence_silent_brokers();
+
         let time = self.now;
         let swept = self.control().controller.sweep_delegation_tokens(time);
         self.append(swept);
         let checked_time = self.shared_clock().check(time);
         let swept = self.control().controller.sweep_trash(now, checked_time);
         self.append(swept);
+
+        // Each step builds on the records of the previous one. Its response is `true` if another step is due.
         loop {
             let outcome = self.control().controller.run_periodic_tasks(now);
             let has_more = outcome.response;
@@ -59,24 +68,31 @@ impl Node {
         }
     }
 
+    /// Returns the time at which [`Self::run_periodic_tasks`] is due; never, unless this node is the active
+    /// controller.
     pub(in crate::node) fn periodic_tasks_deadline(&self) -> Monotonic {
         let may_decide = self.controller_channel.is_some() || self.phase == Phase::Running;
         let Some(control) = self.control.as_ref().filter(|control| may_decide && control.is_active()) else {
             return Monotonic::NEVER;
         };
+
+        // The only broker of a single node has no session that could expire, so an idle node need not wake
+        // for it.
         let mut unfenced = control.controller.image().cluster.unfenced_brokers();
-        let of_brokers = if unfenced
-            .any(|broker| self.controller_channel.is_some() || broker.id != self.identity.node_id)
-        {
+        let has_sessions =
+            unfenced.any(|broker| self.controller_channel.is_some() || broker.id != self.identity.node_id);
+        let of_brokers = if has_sessions {
             control.controller.periodic_tasks_deadline()
         } else {
             control.controller.partition_tasks_deadline()
         };
+
         let detectors = self.failure_detector.poll_deadline().min(self.silence_detector.poll_deadline());
         let sweeps = control.controller.token_sweep_deadline().min(control.controller.trash_sweep_deadline());
         of_brokers.min(detectors).min(sweeps)
     }
 
+    /// Performs the actions of the silence detector that are due.
     fn fence_silent_brokers(&mut self) {
         while let Some(control) = &self.control
             && let Some(action) =
@@ -118,12 +134,14 @@ impl Node {
     pub(in crate::node) fn suspect_brokers(&mut self) {
         // Connections recorded in an earlier epoch are out of date.
         self.failure_detector = FailureDetector::default();
+
         let own = self.identity.node_id;
         let now = self.now.mono;
         let control = self.control.as_ref().expect("the metadata log is open");
         let cluster = &control.controller.image().cluster;
         let predecessor = control.metadata_log.quorum().predecessor().and_then(|id| cluster.broker(id));
         self.silence_detector.activate(predecessor.map(|broker| &**broker), now);
+
         let brokers = cluster.unfenced_brokers().map(|broker| broker.id);
         for id in brokers.filter(|id| *id != own).collect::<Vec<_>>() {
             self.failure_detector.suspect(id, now);
@@ -145,11 +163,12 @@ impl Node {
     /// one.
     pub(in crate::node) fn probe_new_brokers(&mut self) {
         let own = self.identity.node_id;
-        let is_controller = self.registration_info.as_ref().is_some_and(|own| own.controller.is_some())
-            || self.controller_channel.as_ref().is_some_and(|own| own.controller.is_some());
+        let is_controller = self.registration_info.as_ref().is_some_and(|info| info.controller.is_some())
+            || self.controller_channel.as_ref().is_some_and(|channel| channel.controller.is_some());
         if !is_controller {
             return;
         }
+
         let published = Arc::clone(&self.published);
         for broker in published.cluster.unfenced_brokers().filter(|broker| broker.id != own) {
             if self.reachable_brokers.track(broker.id, broker.epoch.0) {
@@ -172,7 +191,10 @@ impl Node {
         self.send_probe(id, endpoint, FAILURE_PROBE_ID_BASE)
     }
 
+    /// Sends an ApiVersions request to the broker's endpoint with this index. `id_base` selects the kind of
+    /// probe. Returns `false` if the broker has no such endpoint.
     fn send_probe(&mut self, id: BrokerId, endpoint: u64, id_base: u64) -> bool {
+        // Only the active controller sends failure probes, and it has the newest registration.
         let image = if id_base == FAILURE_PROBE_ID_BASE {
             self.control().controller.image()
         } else {
@@ -181,6 +203,7 @@ impl Node {
         let Some(to) = image.cluster.broker(id).and_then(|broker| address(broker, endpoint)) else {
             return false;
         };
+
         self.effects.push_back(NodeEffect::SendToPeer(PeerRequest {
             to,
             channel: PeerChannel::Lifecycle,
@@ -198,12 +221,17 @@ impl Node {
     /// Handles the result of a probe, and fences the broker if its process is gone.
     pub(in crate::node) fn on_probe_response(&mut self, response: &PeerResponse) {
         let Ok(id) = i32::try_from(response.id % FAILURE_PROBE_ID_BASE).map(BrokerId) else { return };
+
+        // A response to the probe of a silent broker shows that the broker does not hang.
         if (SILENCE_PROBE_ID_BASE..REACHABILITY_PROBE_ID_BASE).contains(&response.id) {
             if response.result.is_ok() {
                 self.silence_detector.on_probe_response(id, self.now.mono);
             }
             return;
         }
+
+        // Any other probe may show that this node can reach the endpoint. A reachability probe that fails is
+        // repeated once on a new connection, or moves on to the broker's next endpoint.
         let is_reachability_probe = response.id >= REACHABILITY_PROBE_ID_BASE;
         let endpoint = response.id % REACHABILITY_PROBE_ID_BASE / ENDPOINT_ID_STEP;
         let is_repeated = response.id >= REPEATED_PROBE_ID_BASE;
@@ -222,6 +250,9 @@ impl Node {
             }
             Err(_) => {}
         }
+
+        // The rest handles failure probes. A refused connection proves a crash only if every endpoint refuses
+        // it, and if this node has reached the broker before.
         if is_reachability_probe || !self.control().is_active() {
             return;
         }
@@ -237,6 +268,7 @@ impl Node {
         if !self.failure_detector.on_probe_result(id, result, self.now.mono) {
             return;
         }
+
         if self.control().controller.image().cluster.is_active(id) {
             tracing::info!(broker = %id, "broker process is gone (connection refused); ending its session");
         }

@@ -13,21 +13,24 @@ use ottla_protocol::types::{BrokerId, Uuid};
 use crate::log_event::LogEvent;
 use crate::log_throttle::LogThrottle;
 
-/// Time after the first rejection in which a heartbeat may be the last one of a dead process.
+/// Time after the first rejection in which a heartbeat proves nothing, because a process that is now dead may
+/// have sent it.
 const IN_FLIGHT_TIME: Duration = Duration::from_secs(1);
 
 /// The last rejected process of each registered broker.
 #[derive(Debug, Default)]
 pub(in crate::node) struct DuplicateNodes(BTreeMap<BrokerId, Rejected>);
 
+/// A process whose registration was rejected because its broker id is in use.
 #[derive(Debug)]
 struct Rejected {
     incarnation: Uuid,
+    /// The time of its first rejection.
     since: Monotonic,
     /// `true` if the registered process has sent a heartbeat since.
     is_duplicate: bool,
     log: LogThrottle,
-    /// Its address, until the registered process is notified.
+    /// The address of the duplicate, until a heartbeat response has passed it to the registered process.
     unreported: Option<IpAddr>,
 }
 
@@ -48,6 +51,7 @@ impl DuplicateNodes {
             unreported: None,
         };
         let rejected = self.0.entry(id).or_insert_with(first);
+
         if rejected.incarnation != incarnation {
             *rejected = first();
         } else if rejected.is_duplicate && rejected.log.allow(now).is_some() {

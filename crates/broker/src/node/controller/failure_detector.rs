@@ -26,6 +26,7 @@ pub enum ProbeResult {
     Inconclusive,
 }
 
+/// The next probe of a suspected broker. `attempt` is an index into [`PROBE_DELAYS`].
 #[derive(Clone, Copy, Debug)]
 enum Probe {
     Due { at: Monotonic, attempt: usize },
@@ -64,12 +65,13 @@ impl ReachableBrokers {
     /// Called on a heartbeat. Returns `true`, and counts the retry, if the broker is unreached and has
     /// retries left.
     pub fn should_retry(&mut self, broker: BrokerId) -> bool {
-        let known =
-            self.0.get_mut(&broker).filter(|known| known.endpoint.is_none() && known.retries < RETRIES_MAX);
-        known.is_some_and(|known| {
-            known.retries += 1;
-            true
-        })
+        let Some(known) = self.0.get_mut(&broker) else { return false };
+        if known.endpoint.is_some() || known.retries >= RETRIES_MAX {
+            return false;
+        }
+
+        known.retries += 1;
+        true
     }
 
     /// Records that a probe has reached the broker's endpoint with this index.
@@ -109,7 +111,7 @@ impl FailureDetector {
 
     /// Handles a closed connection: the broker that sent heartbeats on it becomes suspected.
     pub fn connection_closed(&mut self, connection: ConnectionId, now: Monotonic) {
-        let sender = self.connections.iter().find(|(_, through)| **through == connection);
+        let sender = self.connections.iter().find(|(_, used)| **used == connection);
         let Some(broker) = sender.map(|(broker, _)| *broker) else { return };
         self.connections.remove(&broker);
         self.suspect(broker, now);
@@ -132,11 +134,14 @@ impl FailureDetector {
 
     /// Handles a probe result. Returns `true` if the broker has crashed and its session must be ended.
     pub fn on_probe_result(&mut self, broker: BrokerId, result: ProbeResult, now: Monotonic) -> bool {
-        // A heartbeat has canceled the probe in the meantime.
+        // No probe is in flight if a heartbeat has canceled it in the meantime.
         let Some(Probe::InFlight { attempt }) = self.probes.remove(&broker) else { return false };
+
         if result == ProbeResult::Refused {
             return true;
         }
+
+        // After the last attempt, the broker is left to the silence detector and to its session.
         if let Some(wait) = PROBE_DELAYS.get(attempt + 1) {
             self.probes.insert(broker, Probe::Due { at: now + *wait, attempt: attempt + 1 });
         }

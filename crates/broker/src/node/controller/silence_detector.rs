@@ -42,14 +42,18 @@ pub enum Action {
 #[derive(Debug)]
 struct Watch {
     broker_epoch: BrokerEpoch,
-    /// `None` for the predecessor's broker, until its first heartbeat.
+    /// The time of the last heartbeat; `None` for the predecessor's broker, until its first heartbeat.
     heartbeat_at: Option<Monotonic>,
     /// The last heartbeat or response to a probe.
     silent_since: Monotonic,
+    /// The silence after which the broker may be fenced. It is at most the session timeout.
     threshold: Duration,
-    /// The end of the latest threshold of any heartbeat.
+    /// The time before which the broker must not be fenced. A threshold can shrink, so this is the latest end
+    /// that any heartbeat's threshold has had.
     promised_until: Monotonic,
+    /// `true` if the broker was probed during the current silence.
     is_probed: bool,
+    /// The recent intervals between its heartbeats, which raise the threshold.
     gaps: Gaps,
 }
 
@@ -126,6 +130,8 @@ impl SilenceDetector {
         now: Monotonic,
     ) -> Option<Duration> {
         self.advance(now);
+
+        // If the same process returns after an early fence, that fence was false, and raises its threshold.
         if let Some((epoch, fence)) = self.early_fences.get_mut(&broker.id)
             && *epoch == broker.epoch
             && fence.returned_at.is_none()
@@ -139,32 +145,45 @@ impl SilenceDetector {
                 self.early_fences.remove(&broker.id);
             }
         }
+
         if broker.fenced {
             self.watches.remove(&broker.id);
             return None;
         }
+
+        // A broker without a minimum threshold gets no lease, and can be fenced only when its session
+        // expires.
         let clock = self.clock;
         let session = self.config.session_timeout;
-        let min = self.threshold_min(broker, now).filter(|_| is_current);
+        let min = if is_current { self.threshold_min(broker, now) } else { None };
+
         let new = || Watch::new(broker, Duration::ZERO, clock);
         let watch = self.watches.entry(broker.id).or_insert_with(new);
         if watch.broker_epoch != broker.epoch {
             *watch = new();
         }
-        // Without a short lease, a broker sends its heartbeats less often.
-        if let Some(previous) = watch.heartbeat_at.filter(|_| watch.threshold < session) {
+
+        // Without a short lease, a broker sends its heartbeats less often, so such a gap says nothing about
+        // its network.
+        if let Some(previous) = watch.heartbeat_at
+            && watch.threshold < session
+        {
             watch.gaps.record(clock.since(previous), now);
         }
+
         watch.threshold = min.map_or(session, |min| watch.gaps.timeout(min, now).min(session));
         watch.promised_until = watch.promised_until.max(clock + watch.threshold);
         watch.heartbeat_at = Some(clock);
         watch.silent_since = clock;
         watch.is_probed = false;
+
         min.map(|_| lease_within(watch.threshold))
     }
 
-    /// Returns the lease of this node's own broker. A successor counts from its own election, so the lease
-    /// must end soon after `confirmed_at`, before which there was none.
+    /// Returns the lease of this node's own broker. `confirmed_at` is the last time at which a majority
+    /// confirmed this node as the leader, so no successor was elected before it. A successor counts the
+    /// broker's silence from its own election. The lease therefore counts from `confirmed_at`, and not from
+    /// `now`: if that was 300 ms ago, a lease of 900 ms has 600 ms left.
     pub fn own_lease(&self, confirmed_at: Monotonic, now: Monotonic) -> Duration {
         self.config.lease_min().saturating_sub(now.since(confirmed_at))
     }
@@ -190,13 +209,18 @@ impl SilenceDetector {
         if self.poll_deadline() > now {
             return None;
         }
+
         self.advance(now);
         self.watches.retain(|id, watch| {
             cluster.broker(*id).is_some_and(|broker| !broker.fenced && broker.epoch == watch.broker_epoch)
         });
+
         let action = self.watches.iter().find_map(|(id, watch)| {
             self.action(cluster.broker(*id).filter(|broker| broker.id != self.own)?, watch, cluster, now)
         });
+
+        // The next tick is set only when nothing is left to do, so that the caller's next call still finds it
+        // due.
         match action {
             None => self.next_tick = now + TICK,
             Some(Action::Probe(id)) => self.watches.get_mut(&id)?.is_probed = true,
@@ -218,6 +242,8 @@ impl SilenceDetector {
         fences.filter(move |fence| now.since(fence.returned_at.unwrap_or(fence.at)) < PENALTY_TIME)
     }
 
+    /// Advances the running clock by the time since the last input, but by at most [`STEP_MAX`], so that a
+    /// pause of this controller does not count as the silence of a broker.
     fn advance(&mut self, now: Monotonic) {
         self.clock = self.clock + now.since(self.observed_at).min(STEP_MAX);
         self.observed_at = now;
@@ -226,6 +252,8 @@ impl SilenceDetector {
     /// Returns the broker's threshold without regard to its gaps, or `None` if it needs its whole session.
     fn threshold_min(&self, broker: &BrokerRegistration, now: Monotonic) -> Option<Duration> {
         let configured = self.config.failure_detection?.max(broker.failure_detection()?);
+
+        // Each false fence doubles the threshold, up to 32 times the configured one.
         Some((configured * (1 << self.false_count(broker.id, now).min(5))).min(self.config.session_timeout))
     }
 
@@ -237,6 +265,8 @@ impl SilenceDetector {
         })
     }
 
+    /// Returns the action that is due for one broker: a probe after half of its threshold, and the fence
+    /// after all of it, under the conditions at the top of this file.
     fn action(
         &self,
         broker: &BrokerRegistration,
@@ -251,6 +281,7 @@ impl SilenceDetector {
         if !watch.is_probed {
             return Some(Action::Probe(broker.id));
         }
+
         if self.clock < watch.promised_until.max(watch.silent_since + watch.threshold) {
             return None;
         }
@@ -263,10 +294,14 @@ impl SilenceDetector {
             id != broker.id && !fails_together
         };
         let others = || cluster.unfenced_brokers().filter(|other| is_other(other.id, &other.rack));
+
+        // A heartbeat is recent if it arrived in the second half of the silent broker's threshold.
         let is_heard = |other: &&Arc<BrokerRegistration>| {
             self.watches.get(&other.id).is_some_and(|other| other.heartbeat_at >= Some(halfway))
         };
         let is_majority_heard = 2 * others().filter(is_heard).count() > others().count();
+
+        // Only one failure is handled at a time.
         let mut fences = self.fenced_at.iter().filter(|(id, (_, rack))| is_other(**id, rack));
         let is_only_failure = fences.all(|(_, (at, _))| now.since(*at) >= self.config.session_timeout);
         (is_majority_heard && is_only_failure).then_some(Action::Fence(broker.id))
@@ -275,6 +310,7 @@ impl SilenceDetector {
     fn record_early_fence(&mut self, broker: &BrokerRegistration, now: Monotonic) {
         let Some(watch) = self.watches.remove(&broker.id) else { return };
         assert!(self.clock >= watch.promised_until, "broker {} is fenced during its lease", broker.id);
+
         let fence = EarlyFence {
             broker: broker.id,
             at: now,
@@ -282,6 +318,7 @@ impl SilenceDetector {
             returned_at: None,
             false_count: self.false_count(broker.id, now),
         };
+
         self.early_fences.insert(broker.id, (broker.epoch, fence));
         self.early_fence_count += 1;
         self.on_fenced(broker, now);

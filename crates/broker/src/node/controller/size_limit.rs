@@ -22,12 +22,16 @@ use ottla_protocol::types::{TopicId, Uuid};
 use crate::budget::BrokerBudgets;
 use crate::log_throttle::LogThrottle;
 
-/// Estimated bytes of an item or one of its entries, without strings; of a partition; and of each replica.
+/// Estimated bytes of an item, or of one of its entries, without its strings.
 const ENTRY_SIZE: usize = 40;
+/// Estimated bytes of a partition, without its replicas.
 const PARTITION_SIZE: usize = 36;
+/// Estimated bytes of one replica of a partition.
 const REPLICA_SIZE: usize = 24;
-/// Further bytes for a replica, divided by the number of brokers. Its broker needs four times as much, so at
-/// the limit, replicas take a quarter of a broker that has as much memory as the controller.
+/// Bytes that a replica is charged in addition, for the memory that it takes on its broker. They are divided
+/// by the number of brokers, which share the replicas. A broker really needs four times as much. So when the
+/// metadata reaches its limit, replicas take a quarter of the memory of a broker that is as large as the
+/// controller.
 const HOSTED_REPLICA_SIZE: usize = 1_100;
 
 /// The estimated size of the metadata, including uncommitted records.
@@ -35,6 +39,7 @@ const HOSTED_REPLICA_SIZE: usize = 1_100;
 pub(in crate::node) struct MetadataSizeLimit {
     budget: Budget,
     bytes_max: usize,
+    /// The bytes that are charged for each item, with one reservation for each tenant that has enlarged it.
     /// `None` until a client sends a change to the active controller.
     items: Option<BTreeMap<Item, Vec<Reservation>>>,
     log: LogThrottle,
@@ -76,17 +81,20 @@ impl MetadataSizeLimit {
     ) -> bool {
         let mut additions = records.iter().filter(|record| is_addition(record, image));
         let Some(item) = additions.find_map(|record| Item::of(record, image)) else { return true };
+
+        // The first addition measures the existing metadata, whose owners are unknown.
         if self.items.is_none() {
             self.items = Some(BTreeMap::new());
             self.measure(Item::all(image).collect_set(), &Tenant::Unknown, image);
         }
+
         let is_allowed = self.budget.of(item.owner(sender)).admits(1, self.bytes_max);
         if !is_allowed && let Some(suppressed) = self.log.allow(now) {
             tracing::error!(
                 bytes = self.budget.used(),
                 limit = self.bytes_max,
                 sender = sender.to_string(),
-                largest_user = self.budget.largest().map(|it| it.tenant().to_string()),
+                largest_user = self.budget.largest().map(|budget| budget.tenant().to_string()),
                 suppressed,
                 "metadata is too large for this node's memory: additions of its largest users are rejected; \
                  delete topics, configs or ACLs, or give the controllers more memory"
@@ -101,11 +109,10 @@ impl MetadataSizeLimit {
         records: &[MetadataRecord],
         image: &MetadataImage,
     ) -> BTreeSet<Item> {
-        records
-            .iter()
-            .filter(|_| self.items.is_some())
-            .filter_map(|record| Item::of(record, image))
-            .collect_set()
+        if self.items.is_none() {
+            return BTreeSet::new();
+        }
+        records.iter().filter_map(|record| Item::of(record, image)).collect_set()
     }
 
     /// Updates the sizes of the `changed` items, and charges their growth to `sender`.
@@ -121,12 +128,18 @@ impl MetadataSizeLimit {
                 items.remove(&item);
                 continue;
             };
+
             let owner = self.budget.of(item.owner(sender));
             let shares = items.entry(item).or_insert_with(|| Vec::with_capacity(1));
             let charged: usize = shares.iter().map(Reservation::amount).sum();
+
+            // An item that shrinks relieves all its owners in proportion. Its growth is charged to the sender
+            // alone.
             if size <= charged {
                 shares.iter_mut().for_each(|share| share.resize(share.amount() * size / charged));
-            } else if let Some(share) = shares.iter_mut().find(|it| it.budget().tenant() == owner.tenant()) {
+            } else if let Some(share) =
+                shares.iter_mut().find(|share| share.budget().tenant() == owner.tenant())
+            {
                 share.resize(share.amount() + size - charged);
             } else {
                 shares.push(owner.reserve(size - charged));
@@ -141,23 +154,24 @@ impl Item {
         let topic = |id: Uuid| Some(Self::Topic(Arc::clone(&image.topics.by_id(TopicId(id))?.name)));
         let credential = |mechanism, name: &str| Self::Credential(ScramMechanism(mechanism), name.into());
         Some(match record {
-            MetadataRecord::Topic(it) => Self::Topic(it.name.as_str().into()),
-            MetadataRecord::Partition(it) => topic(it.topic_id)?,
-            MetadataRecord::RemoveTopic(it) => topic(it.topic_id)?,
-            MetadataRecord::Config(it) => {
-                let kind = ConfigResourceType::from_id(it.resource_type)?;
-                Self::of_configs(&ConfigResource { kind, name: it.resource_name.as_str().into() })
+            MetadataRecord::Topic(record) => Self::Topic(record.name.as_str().into()),
+            MetadataRecord::Partition(record) => topic(record.topic_id)?,
+            MetadataRecord::RemoveTopic(record) => topic(record.topic_id)?,
+            MetadataRecord::Config(record) => {
+                let kind = ConfigResourceType::from_id(record.resource_type)?;
+                Self::of_configs(&ConfigResource { kind, name: record.resource_name.as_str().into() })
             }
-            MetadataRecord::DelegationToken(it) => Self::Token(it.token_id.as_str().into()),
-            MetadataRecord::RemoveDelegationToken(it) => Self::Token(it.token_id.as_str().into()),
-            MetadataRecord::AccessControlEntry(it) => Self::Acl(it.id),
-            MetadataRecord::RemoveAccessControlEntry(it) => Self::Acl(it.id),
-            MetadataRecord::ClientQuota(it) => {
-                let entries = it.entity.iter().map(|it| (it.entity_type.clone(), it.entity_name.clone()));
+            MetadataRecord::DelegationToken(record) => Self::Token(record.token_id.as_str().into()),
+            MetadataRecord::RemoveDelegationToken(record) => Self::Token(record.token_id.as_str().into()),
+            MetadataRecord::AccessControlEntry(record) => Self::Acl(record.id),
+            MetadataRecord::RemoveAccessControlEntry(record) => Self::Acl(record.id),
+            MetadataRecord::ClientQuota(record) => {
+                let entries =
+                    record.entity.iter().map(|entry| (entry.entity_type.clone(), entry.entity_name.clone()));
                 Self::Quotas(ClientQuotaEntity { entries: entries.collect_map() })
             }
-            MetadataRecord::UserScramCredential(it) => credential(it.mechanism, &it.name),
-            MetadataRecord::RemoveUserScramCredential(it) => credential(it.mechanism, &it.name),
+            MetadataRecord::UserScramCredential(record) => credential(record.mechanism, &record.name),
+            MetadataRecord::RemoveUserScramCredential(record) => credential(record.mechanism, &record.name),
             _ => return None,
         })
     }
@@ -179,7 +193,8 @@ impl Item {
             .chain(credentials.map(|(mechanism, name)| Self::Credential(*mechanism, Arc::clone(name))))
     }
 
-    /// Returns the tenant that pays for a change by `sender`. The means to lock a user out are the cluster's.
+    /// Returns the tenant that pays for a change by `sender`. ACLs, quotas and credentials are charged to the
+    /// cluster, because an operator needs them to lock out a user that has filled the budget.
     fn owner<'a>(&self, sender: &'a Tenant) -> &'a Tenant {
         match self {
             Self::Topic(_) | Self::Configs(_) | Self::Token(_) => sender,
@@ -195,18 +210,25 @@ impl Item {
             };
             Some(image.configs.get(resource)?.iter().map(size).sum::<usize>())
         };
+
         let size = match self {
             Self::Topic(name) => {
                 let partitions = &image.topics.by_name(name)?.partitions;
+
+                // The first partition stands for all, so that the cost does not depend on their number.
                 let replicas = partitions.get_min().map_or(0, |(_, first)| first.replicas.len());
                 let configs = configs(&ConfigResource::topic(name)).unwrap_or(0);
                 let replica_size = REPLICA_SIZE + HOSTED_REPLICA_SIZE / image.cluster.brokers.len().max(1);
                 name.len() + partitions.len() * (PARTITION_SIZE + replicas * replica_size) + configs
             }
             Self::Configs(resource) => configs(resource)?,
-            Self::Token(id) => {
-                image.delegation_tokens.by_id.get(id)?.principals().map(|it| ENTRY_SIZE + it.len()).sum()
-            }
+            Self::Token(id) => image
+                .delegation_tokens
+                .by_id
+                .get(id)?
+                .principals()
+                .map(|principal| ENTRY_SIZE + principal.len())
+                .sum(),
             Self::Acl(id) => {
                 let acl = image.acls.by_id().get(id)?;
                 acl.resource_name.len() + acl.principal.len() + acl.host.len()
@@ -224,6 +246,7 @@ impl Item {
     }
 }
 
+/// Returns `true` if `record` can enlarge the metadata of `image`.
 fn is_addition(record: &MetadataRecord, image: &MetadataImage) -> bool {
     match record {
         // The trash has its own limit, and a deletion must be possible in any case.

@@ -12,7 +12,9 @@ use crate::node::{Node, NodeFailure};
 #[derive(Debug)]
 pub(in crate::node) struct SnapshotSchedule {
     pub(in crate::node) config: MetadataLogConfig,
+    /// Size in bytes of the records that were committed since the last snapshot.
     pub(in crate::node) bytes_since: u64,
+    /// The time from which the interval of the next snapshot counts.
     pub(in crate::node) last: Monotonic,
     /// The time at which the oldest snapshot may exceed `metadata.max.retention.ms`.
     pub(in crate::node) clean_at: Monotonic,
@@ -42,6 +44,7 @@ impl Node {
         if !is_due || self.control().in_transaction() {
             return;
         }
+
         let image = Arc::clone(&self.published);
         if image.provenance.last_contained_offset.next() > self.control().metadata_log.high_watermark() {
             // After startup the image may contain records that are not known to be committed until a leader
@@ -49,6 +52,7 @@ impl Node {
             self.snapshots.last = now.mono;
             return;
         }
+
         // Reset the counters even if no snapshot is started, because one is in progress or already covers
         // this offset.
         self.control().metadata_log.maybe_snapshot(&image, now.wall);
@@ -56,6 +60,7 @@ impl Node {
         self.snapshots.last = now.mono;
     }
 
+    /// Deletes the snapshots and segments that exceed the retention, and schedules the next check.
     pub(in crate::node) fn clean(&mut self) -> Result<(), NodeFailure> {
         let now = self.now;
         self.control().metadata_log.clean(now)?;

@@ -27,6 +27,7 @@ pub(super) struct Burst {
     sequence: u64,
     /// `true` if the current image has added a change.
     has_new_changes: bool,
+    /// The time at which the burst ends, unless another change comes first.
     quiet_at: Monotonic,
     /// The time of the oldest change.
     started_at: Option<Monotonic>,
@@ -55,6 +56,7 @@ impl Burst {
     pub fn add(&mut self, kind: Kind, change: impl FnOnce() -> Change) {
         self.sequence += 1;
         self.has_new_changes = true;
+
         let changes = self.kinds.entry(kind).or_default();
         changes.count += 1;
         changes.last_sequence = self.sequence;
@@ -79,8 +81,11 @@ impl Burst {
         if !std::mem::take(&mut self.has_new_changes) {
             return false;
         }
+
         self.started_at.get_or_insert(now);
-        std::mem::replace(&mut self.quiet_at, now + QUIET_PERIOD) <= now
+        let was_quiet = self.quiet_at <= now;
+        self.quiet_at = now + QUIET_PERIOD;
+        was_quiet
     }
 
     /// Returns the time at which the collected changes are to be logged.
@@ -91,6 +96,7 @@ impl Burst {
     /// Removes the collected changes, and returns their lines. A summary has the position of its last change.
     pub fn take_lines(&mut self) -> Vec<Line> {
         self.started_at = None;
+
         let mut lines = BTreeMap::new();
         for (kind, changes) in std::mem::take(&mut self.kinds) {
             if changes.count > NAMES_MAX {
@@ -104,15 +110,20 @@ impl Burst {
 }
 
 impl Changes {
+    /// Returns the one line for too many changes: their number, their topics, and the first few as examples.
     fn summary(&self, kind: Kind) -> Line {
         let mut topics: Vec<_> =
             self.topics.iter().map(|(name, count)| format!("{name} ({count})")).collect();
         let other_count = self.count - self.topics.iter().map(|(_, count)| count).sum::<usize>();
-        topics.extend((other_count > 0).then(|| format!("others ({other_count})")));
+        if other_count > 0 {
+            topics.push(format!("others ({other_count})"));
+        }
+
         let first = self.first.iter().map(|(_, Change { subject, from, to, .. })| match (from, to) {
             (Some(from), Some(to)) => format!("{subject} {from}->{to}"),
             _ => subject.clone(),
         });
+
         // The topics already name what has changed, so a few partitions suffice as examples.
         let first: Vec<_> = first.take(if self.topics.is_empty() { NAMES_MAX } else { 3 }).collect();
         let topics = (!self.topics.is_empty()).then(|| topics.join(", "));

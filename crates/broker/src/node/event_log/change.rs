@@ -103,6 +103,8 @@ impl Change {
     }
 
     pub fn log(&self, kind: Kind) {
+        // The field names of `tracing` are constants. So all are listed, and only the one of this kind has a
+        // value.
         let subject = |field| (kind.definition().1 == field).then_some(self.subject.as_str());
         log_as!(
             kind,

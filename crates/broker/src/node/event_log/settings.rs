@@ -11,6 +11,7 @@ use ottla_protocol::passwords::hide_passwords;
 use super::burst::Burst;
 use super::change::{Change, Kind};
 
+/// Adds the changes of configs, quotas, ACLs and credentials from `before` to `after` to the burst.
 pub(super) fn collect(
     burst: &mut Burst,
     before: &MetadataImage,
@@ -21,6 +22,7 @@ pub(super) fn collect(
         let old = before.configs.get(resource);
         let new = after.configs.get(resource);
         let topic_id = |image: &MetadataImage| image.topics.by_name(&resource.name).map(|topic| topic.id);
+
         // The creation and the deletion of a topic include its configs.
         let is_of_other_topic =
             resource.kind == ConfigResourceType::Topic && topic_id(before) != topic_id(after);
@@ -32,6 +34,7 @@ pub(super) fn collect(
             });
         }
     }
+
     for entity in &changes.client_quotas {
         let old = before.client_quotas.get(entity);
         let new = after.client_quotas.get(entity);
@@ -39,10 +42,12 @@ pub(super) fn collect(
             burst.add(Kind::QuotaChanged, || quota_change(entity, new));
         }
     }
+
     collect_security(burst, before, after);
 }
 
-/// `diff` skips the parts that two maps share, so its cost depends on the changes.
+/// Adds the changes of ACLs, SCRAM credentials and delegation tokens to the burst. They are found with
+/// `diff`, which skips the parts that two maps share, so its cost depends only on the changes.
 fn collect_security(burst: &mut Burst, before: &MetadataImage, after: &MetadataImage) {
     for difference in before.acls.by_id().diff(after.acls.by_id()) {
         match difference {
@@ -52,6 +57,7 @@ fn collect_security(burst: &mut Burst, before: &MetadataImage, after: &MetadataI
             DiffItem::Remove(_, acl) => burst.add(Kind::AclDeleted, || Change::of(acl)),
         }
     }
+
     for difference in before.scram.credentials.diff(&after.scram.credentials) {
         let (kind, (mechanism, user)) = match difference {
             DiffItem::Add(key, _) | DiffItem::Update { new: (key, _), .. } => (Kind::CredentialSet, key),
@@ -60,6 +66,7 @@ fn collect_security(burst: &mut Burst, before: &MetadataImage, after: &MetadataI
         let mechanism = if *mechanism == ScramMechanism::SHA_256 { "SCRAM-SHA-256" } else { "SCRAM-SHA-512" };
         burst.add(kind, || Change::of(user).details(mechanism));
     }
+
     for difference in before.delegation_tokens.by_id.diff(&after.delegation_tokens.by_id) {
         match difference {
             DiffItem::Add(_, token) => burst.add(Kind::TokenCreated, || Change::of(&token.owner)),
@@ -82,6 +89,7 @@ pub(super) fn config_differences(
         ConfigResourceType::ClientMetrics => client_metrics_def,
         ConfigResourceType::Broker | ConfigResourceType::BrokerLogger => broker_def,
     };
+
     let old = old.cloned().unwrap_or_default();
     let new = new.cloned().unwrap_or_default();
     let differences = old.diff(&new).map(|difference| match difference {

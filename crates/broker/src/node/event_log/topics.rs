@@ -10,6 +10,7 @@ use super::burst::Burst;
 use super::change::{Change, Kind, list};
 use super::settings::config_differences;
 
+/// Adds the changes of topics and partitions from `before` to `after` to the burst.
 pub(super) fn collect(
     burst: &mut Burst,
     before: &MetadataImage,
@@ -19,9 +20,12 @@ pub(super) fn collect(
     for topic in changes.deleted_topics.values() {
         burst.add(Kind::TopicDeleted, || Change::of(&topic.name).details(format_args!("id={}", topic.id)));
     }
+
     for (id, changed) in &changes.topics {
         let Some(topic) = after.topics.by_id(*id) else { continue };
         let count = topic.partitions.len();
+
+        // A new topic gets one line, which includes its partitions and configs.
         let Some(old) = before.topics.by_id(*id) else {
             burst.add(Kind::TopicCreated, || {
                 let factor = topic.partition(0).map_or(0, |partition| partition.replicas.len());
@@ -32,6 +36,7 @@ pub(super) fn collect(
             });
             continue;
         };
+
         if count > old.partitions.len() {
             burst.add(Kind::PartitionsAdded, || Change::of(&topic.name).from(old.partitions.len()).to(count));
         }
@@ -43,6 +48,8 @@ pub(super) fn collect(
     }
 }
 
+/// Adds the changes of one partition to the burst, in the order of cause and effect: the start of a
+/// reassignment, the leader, the ISR, and the end of a reassignment.
 fn collect_partition(
     burst: &mut Burst,
     topic: &Arc<str>,
@@ -53,44 +60,57 @@ fn collect_partition(
     let mut add = |kind, describe: &dyn Fn(Change) -> Change| {
         burst.add_to_topic(kind, topic, || describe(Change::of(format_args!("{topic}-{index}"))));
     };
+
     let reassignment = reassignment_change(old, new);
     let source = without(&old.replicas, &old.adding_replicas);
     let replicas =
-        |it: Change| it.from(list(&source)).to(list(without(&new.replicas, &new.removing_replicas)));
+        |change: Change| change.from(list(&source)).to(list(without(&new.replicas, &new.removing_replicas)));
     if reassignment == Some(Kind::ReassignmentStarted) {
         add(Kind::ReassignmentStarted, &replicas);
     }
+
     if old.leader != new.leader {
-        let leaders = |it: Change| it.from(old.leader).to(new.leader);
+        let leaders = |change: Change| change.from(old.leader).to(new.leader);
         if !new.has_leader() {
-            add(Kind::Offline, &|it| it.from(old.leader));
+            add(Kind::Offline, &|change| change.from(old.leader));
         } else if !old.has_leader() {
-            add(Kind::Online, &|it| it.to(new.leader));
+            add(Kind::Online, &|change| change.to(new.leader));
         } else {
             add(Kind::LeaderChanged, &leaders);
         }
+
+        // Only the winner of an unclean election is recovering.
         if new.has_leader() && new.leader_recovery_state == LeaderRecoveryState::Recovering {
-            add(Kind::UncleanElection, &|it| it.to(new.leader));
+            add(Kind::UncleanElection, &|change| change.to(new.leader));
         }
     }
-    let isr = |it: Change| it.from(list(&old.isr)).to(list(&new.isr));
+
+    let isr = |change: Change| change.from(list(&old.isr)).to(list(&new.isr));
     if old.isr.iter().any(|id| !new.isr.contains(id)) {
         add(Kind::IsrShrank, &isr);
     }
     if new.isr.iter().any(|id| !old.isr.contains(id)) {
         add(Kind::IsrExpanded, &isr);
     }
-    if let Some(kind) = reassignment.filter(|kind| *kind != Kind::ReassignmentStarted) {
+
+    if let Some(kind) = reassignment
+        && kind != Kind::ReassignmentStarted
+    {
         add(kind, &replicas);
     }
 }
 
+/// Returns the step of a reassignment that leads from `old` to `new`, or `None` if the replicas are
+/// unchanged.
 fn reassignment_change(old: &PartitionRegistration, new: &PartitionRegistration) -> Option<Kind> {
     if (&old.replicas, &old.adding_replicas, &old.removing_replicas)
         == (&new.replicas, &new.adding_replicas, &new.removing_replicas)
     {
         return None;
     }
+
+    // A canceled reassignment keeps the replicas that it would have removed, and drops those that it was
+    // adding.
     let is_reverted = old.is_reassigning()
         && old.removing_replicas.iter().all(|id| new.replicas.contains(id))
         && old.adding_replicas.iter().all(|id| !new.replicas.contains(id));
