@@ -21,6 +21,7 @@ use super::{Node, NodeFailure};
 
 /// Time after a failed write of the file until the next attempt.
 const STORE_BACKOFF: Duration = Duration::from_secs(5);
+/// Maximum size in bytes of the file of the suspension.
 const FILE_SIZE_MAX: u64 = 1024;
 
 /// The node's trust in its wall clock, and the state of its file.
@@ -29,9 +30,9 @@ pub(super) struct NodeClock {
     pub(super) trust: ClockTrust,
     /// The clocks of all nodes, while this one is the active controller.
     pub(super) peers: PeerClocks,
-    /// The content of the file.
+    /// The suspension in the file, or `None` if there is no file.
     stored: Option<Suspension>,
-    /// The earliest time for the next write; never while one is in flight.
+    /// The earliest time for the next write of the file; [`Monotonic::NEVER`] while a write is in flight.
     store_at: Monotonic,
     /// The cause in the last log message.
     logged: Option<Cause>,
@@ -88,7 +89,8 @@ impl Node {
         self.clock.trust.is_observation_due(now) || self.clock.is_store_due(now.mono)
     }
 
-    /// Compares the clock in an accepted heartbeat with the others, as the active controller.
+    /// Compares the clock in an accepted heartbeat with those of the other nodes, as the active controller.
+    /// Returns the result for the heartbeat's response.
     pub(super) fn compare_clock(&mut self, request: &BrokerHeartbeatRequest) -> Comparison {
         let now = self.now;
         let broker = BrokerId(request.broker_id);
@@ -101,11 +103,12 @@ impl Node {
         let wall = Some(Timestamp(request.ottla_wall_clock_ms)).filter(|wall| *wall != Timestamp::NONE);
         peers.record(broker, wall, now);
 
-        // A node that is only a controller has no heartbeats of its own.
+        // A node that is only a controller sends no heartbeats, so it compares its own clock here.
         if self.controller_channel.as_ref().is_some_and(|channel| channel.broker.is_none()) {
             trust.on_reported(now);
             trust.on_compared(peers.compare(self.identity.node_id, &registered, now.mono), now);
         }
+
         peers.compare(broker, &registered, now.mono)
     }
 
@@ -142,6 +145,8 @@ impl Node {
         &mut self,
         result: Result<Option<Suspension>, StorageError>,
     ) -> Result<(), NodeFailure> {
+        debug_assert!(self.clock.store_at == Monotonic::NEVER, "a write ended that had not begun");
+
         match result {
             Ok(stored) => {
                 self.clock.stored = stored;

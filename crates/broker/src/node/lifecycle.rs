@@ -150,6 +150,7 @@ pub struct Lifecycle {
     broker_epoch: Option<i64>,
     /// `true` if the controller has rejected `broker_epoch` in the last heartbeat.
     is_epoch_rejected: bool,
+    /// `true` once the logs are open, so that heartbeats may request unfencing.
     is_ready: bool,
     is_fenced: bool,
     /// The failed directories, each with `true` once the controller has acknowledged it.
@@ -164,6 +165,7 @@ pub struct Lifecycle {
     is_heartbeat_sent: bool,
     /// Time of the next request. If `is_urgent` is set, it follows the in-flight request immediately instead.
     next_at: Monotonic,
+    /// `true` if a request was expedited while another one was in flight.
     is_urgent: bool,
     /// Send time of the last request. The controller starts a session no earlier.
     sent_at: Monotonic,
@@ -172,9 +174,11 @@ pub struct Lifecycle {
     renewed_at: Monotonic,
     /// The epoch of the active controller.
     quorum_epoch: LeaderEpoch,
+    /// Number of consecutive failed requests, which determines the backoff.
     failures: u32,
     /// Start of the current run of unreachable attempts; `None` after a response.
     unreachable_since: Option<Monotonic>,
+    /// The error of the last failed request, which is reported if the registration times out.
     last_error: ErrorCode,
     /// Deadline of the initial registration; `NEVER` once it has succeeded.
     registration_deadline: Monotonic,
@@ -341,13 +345,20 @@ impl Lifecycle {
         self.quorum_epoch = quorum_epoch;
         self.failures = 0;
         self.unreachable_since = None;
-        // The new controller does not know which leases its predecessors have granted.
+
+        // The new controller does not know which leases its predecessors have granted, and assumes the
+        // shortest. The broker must not rely on a longer one.
         if self.session != Session::ENDLESS && !has_bug(Bug::KeepLongLease) {
             let latest = self.renewed_at + self.config.lease_min();
             self.session.lease_expires_at = self.session.lease_expires_at.min(latest);
         }
+
+        // Only one request is in flight at a time. A heartbeat to the previous controller is abandoned,
+        // because it might wait until its timeout, and delay the first one to the new controller.
         let is_abandoned = self.is_in_flight && self.is_heartbeat_sent;
-        self.is_in_flight &= !is_abandoned;
+        if is_abandoned {
+            self.is_in_flight = false;
+        }
         self.expedite(now);
         is_abandoned
     }
@@ -365,13 +376,17 @@ impl Lifecycle {
         if self.is_in_flight || self.next_at > now || self.state == LifecycleState::ShuttingDown {
             return None;
         }
+
         self.is_in_flight = true;
         self.is_heartbeat_sent = self.broker_epoch.is_some();
         self.sent_at = now;
         self.is_urgent = false;
+
         let Some(broker_epoch) = self.broker_epoch else {
             return Some(LifecycleRequest::Register(self.registration.clone()));
         };
+
+        // The response acknowledges only the failures that this heartbeat lists.
         self.reported_dirs = self.offline_dirs.keys().copied().collect_set();
         Some(LifecycleRequest::Heartbeat(BrokerHeartbeatRequest {
             broker_id: self.registration.broker_id,
@@ -425,6 +440,7 @@ impl Lifecycle {
             self.failure_deadlines.clear();
             return Some(LifecycleEvent::DirectoryFailureTimedOut);
         }
+
         if self.registration_deadline > now {
             return None;
         }
@@ -447,13 +463,17 @@ impl Lifecycle {
         self.failure_deadlines.values().copied().min().unwrap_or(Monotonic::NEVER)
     }
 
+    /// Stores the broker epoch of an accepted registration, or backs off after a rejected one.
     fn on_registration_response(
         &mut self,
         response: &BrokerRegistrationResponse,
         now: Monotonic,
     ) -> Option<LifecycleEvent> {
         let code = ErrorCode::from(response.error_code);
+
         if code != ErrorCode::NONE {
+            // Most rejections are temporary, such as the one while the previous incarnation still has a
+            // session. The broker retries until the registration deadline.
             match (self.rejection_log.allow(now), code) {
                 (None, _) => {}
                 (Some(suppressed), ErrorCode::INCONSISTENT_CLUSTER_ID) => tracing::error!(
@@ -470,6 +490,8 @@ impl Lifecycle {
             self.back_off(code, now);
             return None;
         }
+
+        // The first heartbeat follows at once.
         self.failures = 0;
         self.registration_deadline = Monotonic::NEVER;
         self.broker_epoch = Some(response.broker_epoch);
@@ -477,6 +499,7 @@ impl Lifecycle {
         Some(LifecycleEvent::Registered { broker_epoch: response.broker_epoch })
     }
 
+    /// Renews the session and the lease after an accepted heartbeat, and schedules the next one.
     fn on_heartbeat_response(
         &mut self,
         response: &BrokerHeartbeatResponse,
@@ -487,26 +510,36 @@ impl Lifecycle {
             if let Some(suppressed) = self.rejection_log.allow(now) {
                 tracing::warn!(%code, suppressed, "broker heartbeat rejected");
             }
+
             self.is_epoch_rejected =
                 matches!(code, ErrorCode::STALE_BROKER_EPOCH | ErrorCode::BROKER_ID_NOT_REGISTERED);
             self.back_off(code, now);
             return None;
         }
+
         self.is_epoch_rejected = false;
         self.failures = 0;
+
         if let Ok(address) = response.ottla_duplicate_address.parse() {
             report_duplicate(BrokerId(self.registration.broker_id), address);
         }
+
+        // The controller now knows the failed directories of this heartbeat. The broker may have stayed
+        // fenced only for that reason, so the next heartbeat follows at once.
         for directory in std::mem::take(&mut self.reported_dirs) {
             self.failure_deadlines.remove(&directory);
             let is_new = self.offline_dirs.insert(directory, true) == Some(false);
             self.is_urgent |= self.is_ready && is_new;
         }
+
+        // The session and the lease count from the sending of the heartbeat, because the controller counts
+        // from its arrival, which is no earlier. A broker that has just been fenced has neither.
         let was_fenced = std::mem::replace(&mut self.is_fenced, response.is_fenced);
         if !response.is_fenced {
             let timeout = self.config.session_timeout;
+            // A negative value means that the controller grants no lease, as with Apache Kafka's.
             let granted =
-                u64::try_from(response.ottla_lease_ms).ok().filter(|_| !has_bug(Bug::KeepLongLease));
+                if has_bug(Bug::KeepLongLease) { None } else { u64::try_from(response.ottla_lease_ms).ok() };
             let lease = granted.map_or(lease_within(timeout), Duration::from_millis).min(timeout);
             self.session =
                 Session { expires_at: self.sent_at + timeout, lease_expires_at: self.sent_at + lease };
@@ -514,6 +547,7 @@ impl Lifecycle {
         } else if !was_fenced {
             self.session = Session::until(self.sent_at);
         }
+
         let (event, wait) = self.advance(response, was_fenced);
         self.next_at = if std::mem::take(&mut self.is_urgent) { now } else { now + wait };
         event
@@ -529,13 +563,13 @@ impl Lifecycle {
         let is_lease_short = self.config.failure_detection.is_some() && response.ottla_lease_ms >= 0;
         let interval =
             self.config.heartbeat_interval.min(if is_lease_short { LEASE_INTERVAL } else { Duration::MAX });
+
+        // While the broker waits for the controller to change its state, it sends heartbeats more often.
         match self.state {
             LifecycleState::Starting if response.is_caught_up => {
                 self.state = LifecycleState::Recovering;
-                (
-                    Some(LifecycleEvent::CaughtUp),
-                    if self.is_ready { EAGER_INTERVAL.min(interval) } else { interval },
-                )
+                let wait = if self.is_ready { EAGER_INTERVAL.min(interval) } else { interval };
+                (Some(LifecycleEvent::CaughtUp), wait)
             }
             LifecycleState::Starting => (None, EAGER_INTERVAL.min(interval)),
             LifecycleState::Recovering if !response.is_fenced => {
@@ -546,7 +580,8 @@ impl Lifecycle {
             LifecycleState::Recovering if self.is_ready => (None, EAGER_INTERVAL.min(interval)),
             LifecycleState::Recovering => (None, interval),
             LifecycleState::Running if response.is_fenced => {
-                (Some(LifecycleEvent::Fenced).filter(|_| !was_fenced), EAGER_INTERVAL.min(interval))
+                let event = if was_fenced { None } else { Some(LifecycleEvent::Fenced) };
+                (event, EAGER_INTERVAL.min(interval))
             }
             LifecycleState::Running => (None, interval),
             LifecycleState::PendingControlledShutdown if response.should_shut_down => {
@@ -576,9 +611,11 @@ impl Lifecycle {
     fn back_off(&mut self, code: ErrorCode, now: Monotonic) {
         self.last_error = code;
         self.is_urgent = false;
+
         let wait_max = BACKOFF_MAX.min(self.config.session_timeout);
         let wait = ExponentialBackoff::new(BACKOFF_MIN, wait_max).delay(self.failures);
         self.failures = self.failures.saturating_add(1);
+
         // Add ±20 % jitter, so that the brokers of a cluster do not all retry at once.
         let percent = 80 + u32::try_from(self.random.below(41)).unwrap_or(0);
         self.next_at = now + wait * percent / 100;

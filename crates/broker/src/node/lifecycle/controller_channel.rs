@@ -137,9 +137,11 @@ impl RegistrationInfo {
 #[derive(Debug)]
 pub(in crate::node) struct ControllerRegistrationState {
     pub(in crate::node) registration: ControllerRegistrationRequest,
-    /// `true` if the last image with a registration of this node had that of this incarnation.
+    /// `true` if the last registration of this node that an image had was that of this incarnation. If
+    /// another one follows it, this process has been replaced.
     pub(in crate::node) was_registered: bool,
     is_in_flight: bool,
+    /// The earliest time of the next attempt.
     next_at: Monotonic,
 }
 
@@ -170,6 +172,8 @@ impl Node {
         let Some(registration_info) = self.registration_info.take() else { return };
         let mut channel =
             registration_info.into_controller_channel(None, self.now.mono, self.random.next_u64());
+
+        // A broker that already serves keeps its epoch, and from now on needs a session like any other.
         if self.phase == Phase::Running {
             channel.broker = channel.broker.map(|broker| broker.of_serving_broker(self.broker_epoch));
             self.effects.extend(channel.broker.as_ref().map(|broker| NodeEffect::Session(broker.session())));
@@ -185,17 +189,23 @@ impl Node {
         {
             return self.fail(failure);
         }
+
         self.maybe_unfence();
         self.track_active_controller();
+
         if self.suppresses_heartbeats() {
             return;
         }
+
         let Some(control) = &self.control else { return };
         let Some(channel) = &mut self.controller_channel else { return };
         let now = self.now.mono;
         let Some((_, to)) = channel.active.clone() else { return };
+
         let mut metadata_offset = self.published.provenance.last_contained_offset;
-        // Metadata of another history may reach the offset of this process's registration without having it.
+        // The controller considers the broker caught up once this offset reaches that of its registration. If
+        // the local log has another history, as after a restore, it may reach that offset without having the
+        // registration. The reported offset then stays below it.
         if let Some(broker) = &channel.broker
             && let (Some(epoch), Some(registered)) =
                 (broker.broker_epoch(), self.published.cluster.broker(self.identity.node_id))
@@ -203,9 +213,11 @@ impl Node {
         {
             metadata_offset = metadata_offset.min(Offset(epoch - 1));
         }
+
         let send = |peer_channel, id, body, timeout| {
             NodeEffect::SendToPeer(PeerRequest { to: to.clone(), channel: peer_channel, id, body, timeout })
         };
+
         if let Some(request) =
             channel.broker.as_mut().and_then(|broker| broker.poll_request(metadata_offset, now))
         {
@@ -223,6 +235,8 @@ impl Node {
                 channel.lifecycle_timeout,
             ));
         }
+
+        // The controller's registration is repeated until the published image has it.
         if channel.may_register_controller()
             && let Some(controller) = &mut channel.controller
             && !controller.is_in_flight
@@ -234,6 +248,9 @@ impl Node {
             let id = CONTROLLER_REGISTRATION_ID;
             self.effects.push_back(send(PeerChannel::Lifecycle, id, body, channel.lifecycle_timeout));
         }
+
+        // Client requests, which are in envelopes, and this node's own requests each have their own
+        // connection.
         while !control.is_active()
             && let Some(outgoing) = channel.forwarder.poll_outgoing(now)
         {
@@ -256,16 +273,26 @@ impl Node {
         if channel.active == active && (active.is_none() || channel.active_epoch == epoch) {
             return;
         }
+
         channel.active = active;
         channel.active_epoch = epoch;
         channel.active_since = self.now.mono;
         channel.forwarder.controller_changed();
-        if let Some(broker) = channel.broker.as_mut().filter(|_| channel.active.is_some()) {
+
+        if channel.active.is_some()
+            && let Some(broker) = &mut channel.broker
+        {
             let before = broker.session();
+
+            // A new id makes the result of the abandoned heartbeat recognizable. The ids run from 1 to
+            // `u32::MAX`, because 0 is that of the controller's registration.
             if broker.controller_changed(epoch, self.now.mono) {
                 channel.broker_request_id = channel.broker_request_id % u32::MAX + 1;
             }
-            self.effects.extend(Some(broker.session()).filter(|it| *it != before).map(NodeEffect::Session));
+
+            if broker.session() != before {
+                self.effects.push_back(NodeEffect::Session(broker.session()));
+            }
         }
     }
 
@@ -280,6 +307,7 @@ impl Node {
     /// Returns the next time at which a request is due or expires.
     pub(in crate::node) fn controller_channel_deadline(&self) -> Monotonic {
         let Some(channel) = &self.controller_channel else { return Monotonic::NEVER };
+
         let broker = channel.broker.as_ref().map_or(Monotonic::NEVER, Lifecycle::poll_deadline);
         let controller = channel
             .controller
@@ -288,6 +316,8 @@ impl Node {
         let controller = controller.filter(|state| !is_registered(state, &self.published));
         let controller = controller.map_or(Monotonic::NEVER, |state| state.next_at);
         let deadline = broker.min(controller).min(channel.forwarder.poll_deadline());
+
+        // A request that is due but cannot be sent would otherwise wake the node in a busy loop.
         match channel.active {
             Some(_) if !self.suppresses_heartbeats() => deadline,
             _ => deadline.max(self.now.mono + LEADERLESS_INTERVAL),
@@ -299,10 +329,12 @@ impl Node {
         let now = self.now.mono;
         let suppresses_heartbeats = self.suppresses_heartbeats();
         let Some(channel) = &mut self.controller_channel else { return Ok(()) };
-        if let Some(broker) = channel.broker.as_mut().filter(|_| suppresses_heartbeats) {
+
+        if suppresses_heartbeats && let Some(broker) = &mut channel.broker {
             broker.extend_registration_deadline(now);
         }
         let event = channel.broker.as_mut().and_then(|broker| broker.tick(now));
+
         let mut expired = Vec::new();
         while let Some(forwarded) = channel.forwarder.poll_expired(now) {
             expired.push(forwarded);
@@ -310,6 +342,7 @@ impl Node {
         for forwarded in expired {
             self.forwarded(forwarded);
         }
+
         event.map_or(Ok(()), |event| self.lifecycle_event(event))
     }
 
@@ -320,13 +353,16 @@ impl Node {
     ) -> Result<(), NodeFailure> {
         let now = self.now.mono;
         let Some(channel) = &mut self.controller_channel else { return Ok(()) };
+
         match (response.channel, response.id) {
+            // The broker's registration or heartbeat. A response that cannot be decoded counts as a failure.
             (PeerChannel::Lifecycle, id) if id == u64::from(channel.broker_request_id) => {
                 let Some(broker) = &mut channel.broker else { return Ok(()) };
                 let reply = response.result.as_ref().ok().and_then(lifecycle_response);
                 if let Some(LifecycleResponse::Heartbeat(heartbeat)) = &reply {
                     self.clock.on_response(heartbeat, self.now);
                 }
+
                 let before = broker.session();
                 let event = match reply {
                     Some(reply) => broker.on_response(&reply, now),
@@ -335,15 +371,19 @@ impl Node {
                         None
                     }
                 };
-                self.effects
-                    .extend(Some(broker.session()).filter(|it| *it != before).map(NodeEffect::Session));
+
+                // The shards enforce the session and the lease, so they must learn of every change.
+                if broker.session() != before {
+                    self.effects.push_back(NodeEffect::Session(broker.session()));
+                }
+
                 self.maybe_register_again();
                 event.map_or(Ok(()), |event| self.lifecycle_event(event))
             }
             (PeerChannel::Lifecycle, id) => {
-                // Any other id is that of an abandoned heartbeat.
-                if let Some(controller) =
-                    channel.controller.as_mut().filter(|_| id == CONTROLLER_REGISTRATION_ID)
+                // Any id but that of the controller's registration belongs to an abandoned heartbeat.
+                if id == CONTROLLER_REGISTRATION_ID
+                    && let Some(controller) = &mut channel.controller
                 {
                     // The response is ignored: the metadata log shows whether the registration succeeded.
                     controller.is_in_flight = false;
@@ -351,6 +391,8 @@ impl Node {
                 }
                 Ok(())
             }
+
+            // A forwarded request. After a failure, the forwarder retries it until its deadline.
             (_, id) => {
                 match &response.result {
                     Ok(reply) => {
@@ -368,21 +410,27 @@ impl Node {
         }
     }
 
+    /// Performs the action that a transition of the broker's [`Lifecycle`] requires.
     fn lifecycle_event(&mut self, event: LifecycleEvent) -> Result<(), NodeFailure> {
         match event {
             LifecycleEvent::Registered { broker_epoch } => {
                 tracing::debug!(broker_epoch, "registered with the controller");
                 self.broker_epoch = broker_epoch;
                 self.write_incarnation_files();
-                // The response may have been so late that a successor is registered already.
+
+                // The response may have been so late that the published image already has a successor of this
+                // process.
                 self.check_not_replaced(&Arc::clone(&self.published))
             }
             LifecycleEvent::CaughtUp => self.start_shards(),
             LifecycleEvent::Unfenced => {
                 if self.phase == Phase::Starting {
                     self.phase = Phase::Running;
-                    self.controller_channel.iter_mut().for_each(|channel| channel.is_about_to_serve = true);
+                    if let Some(channel) = &mut self.controller_channel {
+                        channel.is_about_to_serve = true;
+                    }
                     self.maybe_serve();
+
                     // A directory may have failed since the logs were opened.
                     self.report_directories();
                 }
@@ -414,6 +462,7 @@ impl Node {
         else {
             return;
         };
+
         let own = self.published.cluster.broker(self.identity.node_id);
         if self.phase == Phase::Running && own.is_some_and(|broker| !broker.fenced) {
             channel.is_about_to_serve = false;
@@ -433,6 +482,7 @@ impl Node {
             }
             return Ok(());
         };
+
         let image = Arc::clone(&self.published);
         let log_dirs = self.open_log_dirs(&config, directories, clean_shutdowns, &image).map_err(Box::new)?;
         self.phase = Phase::Starting;
@@ -445,11 +495,15 @@ impl Node {
         if self.controller_channel.is_none() {
             return;
         }
+
         // The controller must know the cordoned and failed directories before it assigns anything to this
         // broker.
         self.report_directories();
+
         let deadline = self.now.mono + VOTER_WAIT_MAX;
-        self.controller_channel.iter_mut().for_each(|channel| channel.voter_deadline = Some(deadline));
+        if let Some(channel) = &mut self.controller_channel {
+            channel.voter_deadline = Some(deadline);
+        }
         self.maybe_unfence();
     }
 
@@ -496,6 +550,7 @@ impl Node {
         let image = &self.published;
         let unknown = image.cluster.broker(own).filter(|broker| broker.log_dirs.is_empty());
         let Some(epoch) = unknown.map(|broker| broker.epoch.0) else { return };
+
         if image.features.metadata_version.is_some_and(MetadataVersion::is_directory_assignment_supported)
             && let Some(broker) = self.controller_channel.as_mut().and_then(|channel| channel.broker.as_mut())
             && broker.broker_epoch() == Some(epoch)
@@ -529,11 +584,13 @@ impl Node {
         }
     }
 
-    /// Sends an internal request to the active controller. `shard` receives the result, if there is one.
+    /// Sends an internal request to the active controller. `shard` receives the result; with `None`, the
+    /// result is dropped.
     pub(in crate::node) fn send_to_controller<R: Request>(&mut self, shard: Option<ShardId>, request: &R) {
-        // Apache Kafka 4.3 may lead the quorum.
+        // Apache Kafka 4.3 may lead the quorum, so the request uses a version that it supports.
         let api = R::API_KEY.api();
         let version = api.newest_in_4_3.unwrap_or_else(|| R::API_KEY.max_stable_version());
+
         let shard = shard.unwrap_or(OWN);
         let request = NodeRequest {
             shard,
@@ -557,6 +614,9 @@ impl Node {
     /// Handles the response to a forwarded request, or its failure.
     fn forwarded(&mut self, forwarded: Forwarded) {
         let Forwarded { request, result } = forwarded;
+
+        // No connection waits for the control plane's own requests. Only a block of producer ids has a
+        // receiver.
         if request.request.connection == ConnectionId::internal(OWN) {
             if request.context.api_key == ApiKey::AllocateProducerIds {
                 let block = result.and_then(|frame| producer_ids(&request.context, &frame));
@@ -564,6 +624,7 @@ impl Node {
             }
             return;
         }
+
         self.effects.push_back(crate::node::api::forwarded(&request, result));
     }
 
@@ -610,6 +671,7 @@ fn producer_ids(context: &RequestContext, frame: &[u8]) -> Result<ProducerIdBloc
         frame::decode_response_head(&mut reader, AllocateProducerIdsRequest::API_KEY, context.api_version)?;
         AllocateProducerIdsResponse::decode(&mut reader, context.api_version)
     };
+
     let response = decode().map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
     match ErrorCode::from(response.error_code) {
         ErrorCode::NONE => Ok(ProducerIdBlock {

@@ -25,6 +25,8 @@ const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 const ALL: &str = "*";
 
 impl Node {
+    /// Handles a failed job of the control plane on a log directory: notifies the shards, and takes the
+    /// directory offline.
     pub(in crate::node) fn directory_error(
         &mut self,
         log_dir: usize,
@@ -35,6 +37,7 @@ impl Node {
         self.log_dir_failed(log_dir)
     }
 
+    /// Takes a log directory offline. Fails if it holds the metadata log, or was the last one for replicas.
     pub(in crate::node) fn log_dir_failed(&mut self, log_dir: usize) -> Result<(), NodeFailure> {
         self.checkpoints.fail(log_dir);
         let Some(handle) =
@@ -42,16 +45,19 @@ impl Node {
         else {
             return Ok(());
         };
+
         handle.has_failed = true;
         let path = handle.path.clone();
         self.remove_incarnation_files();
+
         // Source: Kafka `LogManager.handleLogDirFailure`.
         let has_online_log_dir =
             self.log_dirs.iter().any(|handle| handle.holds_replicas && !handle.has_failed);
         if path == self.metadata_dir || !has_online_log_dir {
             return Err(NodeFailure::Directory(path));
         }
-        // An earlier failure is reported by the first heartbeat.
+
+        // A failure before the broker is running is reported together with its request to be unfenced.
         if self.phase == Phase::Running {
             self.report_directories();
         }
@@ -63,11 +69,13 @@ impl Node {
         if self.log_dirs.iter().any(|handle| handle.has_failed) {
             return self.remove_incarnation_files();
         }
+
         let incarnation = IncarnationFile {
             broker_epoch: self.broker_epoch,
             successor: None,
             may_have_lost_writes: self.log_dirs.iter().any(|handle| handle.may_have_lost_writes),
         };
+
         if let Err(error) = self
             .log_dirs
             .iter()
@@ -121,9 +129,11 @@ impl Node {
         let control = self.control.as_ref()?;
         let value = broker_def(CORDONED_LOG_DIRS).and_then(|def| control.layers(&self.published).value(def));
         let Some(ConfigValue::List(paths)) = value else { return None };
+
         let is_cordoned = |path: &str| paths.iter().any(|cordoned| cordoned == ALL || cordoned == path);
         let cordoned = self.log_dirs.iter().filter(|handle| is_cordoned(&handle.path.to_string_lossy()));
         let cordoned: Vec<_> = cordoned.map(|handle| handle.directory_id.0).collect();
+
         let latest = if control.is_active() { control.controller.image() } else { &*self.published };
         let broker = latest.cluster.broker(self.identity.node_id)?;
         let was_cordoned = broker.cordoned_log_dirs.as_ref().is_some_and(|dirs| !dirs.is_empty());
@@ -135,11 +145,13 @@ impl Node {
         if !matches!(self.phase, Phase::Starting | Phase::Running) {
             return;
         }
+
         let mut directories: BTreeMap<DirectoryId, BTreeMap<TopicId, Vec<PartitionData>>> = BTreeMap::new();
         for (PartitionId { topic_id, partition }, directory) in replicas {
             let partitions = directories.entry(*directory).or_default().entry(*topic_id).or_default();
             partitions.push(PartitionData { partition_index: *partition });
         }
+
         let topic = |(id, partitions): (TopicId, _)| TopicData { topic_id: id.0, partitions };
         let directory = |(id, topics): (DirectoryId, BTreeMap<_, _>)| DirectoryData {
             id: id.0,
@@ -150,10 +162,12 @@ impl Node {
             broker_epoch: self.broker_epoch,
             directories: directories.into_iter().map(directory).collect(),
         };
+
         if !self.control().is_active() {
             self.send_to_controller(None, &request);
             return;
         }
+
         let outcome = self.control().controller.assign_replicas_to_dirs(&request);
         if let Some((response, _)) = self.append(outcome)
             && response.error_code != 0
@@ -171,6 +185,7 @@ impl Node {
         if !matches!(self.phase, Phase::Starting | Phase::Running) {
             return;
         }
+
         let id = self.identity.node_id;
         let epoch = self.broker_epoch;
         let mut topics: BTreeMap<TopicId, Vec<AlteredPartition>> = BTreeMap::new();
@@ -178,16 +193,19 @@ impl Node {
             let entry = self.recovered(*partition);
             topics.entry(partition.topic_id).or_default().extend(entry);
         }
+
         let topic = |(id, partitions): (TopicId, _)| AlteredTopic { topic_id: id.0, partitions };
         let request = AlterPartitionRequest {
             broker_id: id.0,
             broker_epoch: epoch,
             topics: topics.into_iter().map(topic).collect(),
         };
+
         if !self.control().is_active() {
             self.send_to_controller(None, &request);
             return;
         }
+
         let now = self.now;
         let version = *AlterPartitionRequest::VERSIONS.end();
         let seed = self.random.next_u64();

@@ -29,6 +29,7 @@ pub(in crate::node) fn of_controller(
         min_supported_version: range.min,
         max_supported_version: range.max,
     };
+
     ControllerRegistrationRequest {
         controller_id: identity.node_id.0,
         incarnation_id: identity.incarnation_id,
@@ -90,7 +91,9 @@ pub fn claim(node: &JoiningNode<'_>) -> BrokerRegistrationRequest {
     }
 }
 
-/// Returns Kafka's features, and those that only registrations have.
+/// Returns Kafka's features, and two of Ottla's that are never finalized. Those only tell the controller
+/// about this node: the maximum of one is its level of Ottla's protocol, and that of the other its failure
+/// detection time in milliseconds.
 fn features(failure_detection: Option<Duration>) -> impl Iterator<Item = (&'static str, VersionRange)> {
     let up_to = |max| VersionRange { min: 0, max };
     let millis = failure_detection.map(|time| i16::try_from(time.as_millis()).unwrap_or(i16::MAX));

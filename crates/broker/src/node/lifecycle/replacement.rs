@@ -12,19 +12,22 @@ use crate::node::metadata_log::LoadedBatch;
 use crate::node::{Node, NodeFailure};
 
 impl Node {
-    /// Errors: `image` has a later registration of this node than that of this process.
+    /// Fails if `image` has a later registration of this node than that of this process.
     pub(in crate::node) fn check_not_replaced(&mut self, image: &MetadataImage) -> Result<(), NodeFailure> {
         let id = self.identity.node_id;
         if let Some(broker) = image.cluster.broker(id) {
             self.check_broker_registration(broker.incarnation_id, broker.epoch.0)?;
         }
-        // The controller accepts every registration of a controller, even that of a copy whose broker it
-        // rejects. So the broker decides for a node with both roles.
+
+        // Only a node without the broker role checks its controller's registration. The active controller
+        // accepts every such registration, even that of a second process whose broker it rejects, and that
+        // must not stop the first process.
         let channel = self.controller_channel.as_mut().filter(|channel| channel.broker.is_none());
         let own = channel.and_then(|channel| channel.controller.as_mut());
         if let (Some(own), Some(registered)) = (own, image.cluster.controllers.get(&id)) {
             let is_own = registered.incarnation_id == own.registration.incarnation_id;
-            if std::mem::replace(&mut own.was_registered, is_own) && !is_own {
+            let was_own = std::mem::replace(&mut own.was_registered, is_own);
+            if was_own && !is_own {
                 return Err(NodeFailure::Replaced(id));
             }
         }
@@ -57,6 +60,8 @@ impl Node {
         }
     }
 
+    /// Fails if a registration of this node's id has a later epoch than this process, and another
+    /// incarnation.
     fn check_broker_registration(&self, incarnation_id: Uuid, epoch: i64) -> Result<(), NodeFailure> {
         let own = self.controller_channel.as_ref().and_then(|channel| channel.broker.as_ref());
         let is_later = self.broker_epoch >= 0 && epoch > self.broker_epoch;

@@ -51,12 +51,16 @@ impl Node {
     /// progress.
     pub(in crate::node) fn maybe_close(&mut self) -> Result<(), NodeFailure> {
         let now = self.now.mono;
+
+        // One call can pass through several phases, so each step sees the result of the previous one.
         if let Phase::ControlledShutdown(until) = self.phase
             && (until <= now || self.is_leaderless_for(LEADERLESS_TIMEOUT))
         {
             tracing::warn!("controlled shutdown timed out or no controller is known; shutting down anyway");
             self.stop_shards();
         }
+
+        // The last records are appended only after the shards have stopped, and all earlier work is complete.
         if self.phase == Phase::StoppingShards
             && self.shards_stopped.len() >= self.shard_count
             && self.is_idle()
@@ -68,6 +72,8 @@ impl Node {
             // The node may have resigned; the controller must not decide anything after that.
             self.drain_quorum_events()?;
         }
+
+        // A node in cluster mode waits, until the deadline, for another node to lead the quorum.
         if let Phase::Resigning(until) = self.phase
             && (self.controller_channel.is_none()
                 || until <= now
@@ -95,9 +101,16 @@ impl Node {
         self.jobs == 0 && self.delayed.is_empty() && !self.control().metadata_log.has_unsynced()
     }
 
+    /// Closes the metadata log, and starts the last job of each log directory. The job of the metadata
+    /// directory also syncs the metadata log.
     fn close(&mut self) -> Result<(), NodeFailure> {
+        debug_assert_eq!(self.jobs, 0, "the result of a job may need the metadata log");
+        debug_assert!(self.delayed.is_empty(), "a response waits for a commit");
+
         let control = self.control.take().expect("the metadata log is open");
         let mut metadata_log = Some(control.metadata_log.close()?);
+
+        // A broker that stops before it has caught up has not opened its logs.
         if let Some(unscanned) = self
             .controller_channel
             .as_mut()
@@ -105,17 +118,22 @@ impl Node {
         {
             return self.close_unscanned(unscanned, metadata_log);
         }
-        // With unrecovered logs the replicas stay eligible leaders, as they do after a kill.
+
+        // Only a failure may have lost data. If logs were merely not recovered yet, the files stay, so that
+        // the replicas stay eligible leaders, as they do after a kill.
         if self.stop_outcome == StopOutcome::Failed {
             self.remove_incarnation_files();
         }
+
         let closing = self.checkpoints.close(self.now.mono);
         self.phase = Phase::Closing(closing.len());
         for (log_dir, dir, files) in closing {
             let is_metadata = dir.path() == self.metadata_dir;
+
             // The checkpoints of a shard that then failed to close its logs may claim more than is on disk.
-            let files = files.filter(|_| self.stop_outcome == StopOutcome::Clean);
+            let files = if self.stop_outcome == StopOutcome::Clean { files } else { None };
             let clean_shutdown = files.is_some().then_some(self.broker_epoch);
+
             let metadata_log = if is_metadata { metadata_log.take() } else { None };
             let files = files.unwrap_or_default();
             self.run(Work::Close(CloseLogDir { log_dir, dir, metadata_log, files, clean_shutdown }));
