@@ -172,10 +172,13 @@ pub(crate) struct MetadataLog {
     log: Log,
     quorum: Quorum,
     snapshots: Snapshots,
+    /// The file with the ends of the committed and of the synced records.
     committed: CommittedFile,
     history: history::HistoryCheck,
+    /// The uncommitted batches, in memory.
     tail: Tail,
     verification: verification::Schedule,
+    /// The repair that is in progress, if any.
     repair: Option<Repair>,
     /// See [`Self::repair_count`].
     repair_count: u64,
@@ -200,6 +203,7 @@ pub(crate) struct MetadataLog {
     sync_retry_at: Option<Monotonic>,
     /// `true` while a snapshot is being written, or waits for the log to be synced up to its end offset.
     is_snapshotting: bool,
+    /// The snapshot that waits for that sync.
     snapshot_due: Option<Box<SnapshotTask>>,
     /// Writes of `quorum-state`. Only one runs at a time, because two could be reordered.
     persisting: Persisting,
@@ -219,14 +223,18 @@ pub(crate) struct MetadataLog {
     request_timeout: Duration,
     /// Destinations of the requests in flight, by correlation id.
     destinations: std::collections::BTreeMap<u64, crate::peer::PeerAddress>,
+    /// The log of requests and responses that show another cluster id.
     pub(crate) mismatches: crate::cluster_id::MismatchLog,
     jobs: VecDeque<QuorumJob>,
     events: VecDeque<QuorumEvent>,
 }
 
+/// The state of the writes of `quorum-state`.
 #[derive(Debug, Default)]
 struct Persisting {
+    /// `true` while a job writes the file.
     is_busy: bool,
+    /// The latest state that is not written yet.
     next: Option<PersistTask>,
     /// Time of the next attempt after a transient error.
     retry_at: Option<Monotonic>,
@@ -245,6 +253,7 @@ impl MetadataLog {
             let flushed = ticket.run()?;
             self.log.mark_flushed(&flushed);
         }
+
         self.quorum.handle(Input::Start, now);
         self.drain_effects(now)?;
         if self.quorum.is_leader() {
@@ -259,18 +268,27 @@ impl MetadataLog {
         if !self.is_paused() {
             self.quorum.handle(Input::Tick, now);
         }
+
         if let Some(repair) = &mut self.repair {
             repair.tick(now.mono);
         }
+
         self.maybe_verify(now.mono);
         self.drain_effects(now)
     }
 
     /// Returns the latest time at which to call [`Self::tick`].
     pub(crate) fn poll_deadline(&self) -> Monotonic {
-        let next = self.deferred_effect.as_ref().map_or_else(|| self.quorum.poll_deadline(), |(_, at)| *at);
-        let retry_at = self.persisting.retry_at.filter(|_| !self.persisting.is_busy);
-        let sync_retry_at = self.sync_retry_at.filter(|_| !self.is_syncing && !self.is_paused());
+        // While an effect is deferred, the quorum gets no ticks, so only the retry counts.
+        let next = match &self.deferred_effect {
+            Some((_, retry_at)) => *retry_at,
+            None => self.quorum.poll_deadline(),
+        };
+
+        // A retry that cannot start yet has no deadline. The end of the job or of the pause starts it.
+        let retry_at = if self.persisting.is_busy { None } else { self.persisting.retry_at };
+        let sync_retry_at = if self.is_syncing || self.is_paused() { None } else { self.sync_retry_at };
+
         let repair_at = self.repair.as_ref().map(Repair::deadline);
         let others = [retry_at, sync_retry_at, repair_at, Some(self.verification_deadline())];
         others.into_iter().flatten().fold(next, Monotonic::min)
@@ -308,18 +326,22 @@ impl MetadataLog {
         now: Timestamp,
     ) -> Result<Appended, TooLarge> {
         assert!(self.quorum.is_leader(), "only the leader appends");
+
         let values = record::encode_all(records, metadata_version);
         let count = values.len();
         let size = batch::size_of(&values);
 
-        // The largest request has the maximum number of records, and its audit receipt must not make it fail.
+        // The audit receipt, which is the last record, does not count toward the maximum. Otherwise a request
+        // with exactly the maximum number of records would fail only because auditing is on.
         let receipt_count = usize::from(matches!(records.last(), Some(MetadataRecord::NoOp(_))));
         if count - receipt_count > BATCH_RECORDS_MAX || size > BATCH_SIZE_MAX {
             return Err(TooLarge { count, size });
         }
+
         let base_offset = self.next_offset;
         self.next_offset = base_offset.plus(count as i64);
         self.pending.push_back(Pending::Data { values, size, appended_at: now });
+
         let provenance = Provenance {
             last_contained_offset: self.next_offset.plus(-1),
             last_contained_epoch: self.quorum.epoch(),
@@ -350,6 +372,7 @@ impl MetadataLog {
         if self.is_syncing || self.log.recovery_point() < self.log.log_end_offset() {
             return Ok(());
         }
+
         match self.pending.front() {
             None => Ok(()),
             Some(Pending::Control(records)) => {
@@ -362,35 +385,42 @@ impl MetadataLog {
         }
     }
 
+    /// Writes the metadata records at the front of `pending` as one batch. Each append stays whole, so that
+    /// its records are committed together.
     fn write_data(&mut self, now: Now) -> Result<(), StorageError> {
-        let mut total = 0;
-        let mut count = 0;
         let mut batch = Vec::new();
+        let mut batch_size = 0;
+        let mut append_count = 0;
         let mut last_appended_at = Timestamp::NONE;
         for pending in &self.pending {
             let Pending::Data { values, size, appended_at } = pending else { break };
-            total += size;
-            if total > BATCH_SIZE_MAX {
+            batch_size += size;
+            if batch_size > BATCH_SIZE_MAX {
                 break;
             }
+
             batch.extend(values);
             last_appended_at = *appended_at;
-            count += 1;
+            append_count += 1;
         }
+        debug_assert!(append_count > 0, "`append` has accepted records that do not fit one batch");
+
         // Kafka requires one timestamp for all records of a batch. Use that of the last append, as the
         // resulting image does.
         let bytes = batch::data_batch(batch.into_iter(), last_appended_at);
         self.write_batch(&bytes, Vec::new(), now)?;
-        self.pending.drain(..count);
+        self.pending.drain(..append_count);
         Ok(())
     }
 
     /// Starts a sync of the written batches, unless one is in progress.
     pub(crate) fn maybe_sync(&mut self, now: Now) -> Result<(), StorageError> {
-        // While paused, the quorum would count the deferred records as synced too.
+        // During a pause, the quorum's view of the log has fetched records that are not written yet. It would
+        // count those as synced too.
         if self.is_syncing || self.is_paused() || self.sync_retry_at.is_some_and(|at| at > now.mono) {
             return Ok(());
         }
+
         match self.log.flush_ticket() {
             Ok(Some(ticket)) => {
                 self.is_syncing = true;
@@ -408,8 +438,11 @@ impl MetadataLog {
         if !error.is_transient() {
             return Err(error);
         }
+
         tracing::error!(%error, "failed to sync the metadata log; retrying");
         self.sync_retry_at = Some(now.mono + WRITE_RETRY_BACKOFF);
+
+        // Another voter may have a disk that works.
         if self.quorum.is_leader() && !self.is_only_voter() {
             self.quorum.handle(Input::Resign(self.quorum.epoch()), now);
         }
@@ -445,16 +478,19 @@ impl MetadataLog {
             self.persisting.is_busy = true;
             return Some(QuorumJob::Persist(task));
         }
+
         // Startup assumes that the log is synced up to the newest snapshot, so the snapshot waits for that
         // sync.
         let recovery_point = self.log.recovery_point();
         if let Some(task) = self.snapshot_due.take_if(|task| task.name().offset <= recovery_point) {
             return Some(QuorumJob::Snapshot(task));
         }
+
         self.jobs.pop_front()
     }
 
-    /// Handles the result of a job. Errors: a disk error that is fatal for the metadata log.
+    /// Handles the result of a job, and performs the effects that it has in the quorum. Errors: a disk error
+    /// that is fatal for the metadata log.
     pub(crate) fn handle(&mut self, done: QuorumJobDone, now: Now) -> Result<(), QuorumError> {
         match done {
             QuorumJobDone::Persisted(sequence) => {
@@ -465,10 +501,13 @@ impl MetadataLog {
             QuorumJobDone::NotPersisted(task, error) => {
                 tracing::error!(%error, "failed to write quorum-state; voting is suspended until the write succeeds");
                 self.persisting.is_busy = false;
+
+                // A newer state that was queued meanwhile replaces the one that has failed.
                 self.persisting.next.get_or_insert(task);
                 self.persisting.retry_at = Some(now.mono + WRITE_RETRY_BACKOFF);
             }
             QuorumJobDone::Synced(synced) => {
+                debug_assert!(self.is_syncing, "a sync ended that had not begun");
                 self.is_syncing = false;
                 match synced {
                     Ok((point, flushed)) => {
@@ -481,6 +520,8 @@ impl MetadataLog {
             }
             QuorumJobDone::Snapshot(written) => {
                 self.is_snapshotting = false;
+
+                // After a transient error nothing is lost, because the log still has the records.
                 let written = match written {
                     Ok(written) => written,
                     Err(error) if error.is_transient() => {
@@ -492,6 +533,7 @@ impl MetadataLog {
                     }
                     Err(error) => return Err(error.into()),
                 };
+
                 let name = snapshots::offset_and_epoch(written.name());
                 self.quorum.handle(Input::SnapshotTaken { name, size: written.size() }, now);
                 self.snapshots.insert(written);
@@ -502,18 +544,22 @@ impl MetadataLog {
             QuorumJobDone::Received(received) => self.snapshot_received(received?, now)?,
             QuorumJobDone::Unlinked(result) => result?,
         }
+
         self.drain_effects(now)
     }
 
     /// Performs the quorum's effects until none is left, or until one is deferred by a transient error.
     pub(crate) fn drain_effects(&mut self, now: Now) -> Result<(), QuorumError> {
         while let Some(effect) = self.next_effect(now.mono) {
+            // A follower's write cannot be skipped, because the quorum already counts it as done. So a copy
+            // of the effect is kept, to retry it after a transient error.
             let retry = match &effect {
                 Effect::AppendFetched { .. } | Effect::WriteSnapshot { .. } | Effect::Truncate(_) => {
                     Some(effect.clone())
                 }
                 _ => None,
             };
+
             match (self.perform(effect, now), retry) {
                 (Err(QuorumError::Read(MetadataReadError::Storage(error))), Some(retry))
                     if error.is_transient() =>
@@ -524,6 +570,7 @@ impl MetadataLog {
                 (performed, _) => performed?,
             }
         }
+
         self.record_committed();
         self.record_synced()?;
         Ok(self.update_former_log()?)
@@ -534,7 +581,9 @@ impl MetadataLog {
         let Some(high_watermark) = self.quorum.high_watermark() else { return };
         let offset = high_watermark.min(self.log.recovery_point());
         let recorded = self.committed.end().offset;
-        // The log had lost records, and the leader lacks them too.
+
+        // The recorded end normally only rises. It is lowered if this log has lost records, and has caught up
+        // with a leader that lacks them too.
         let is_given_up = self.quorum.is_caught_up() && self.quorum.log().end_offset() < recorded;
         if offset > recorded || is_given_up {
             self.committed.write(&*self.disk, self.end_at(offset));
@@ -551,7 +600,7 @@ impl MetadataLog {
         let end = self.end_at(self.log.recovery_point());
         self.committed.raise_synced_end(&*self.disk, end);
 
-        // Lost records may have turned out not to be committed.
+        // The end can also be too high, if records that the log had lost have turned out not to be committed.
         match self.committed.lower_synced_end(&*self.disk, end) {
             Err(error) if error.is_transient() => Ok(()),
             lowered => lowered,
@@ -566,6 +615,7 @@ impl MetadataLog {
         OffsetAndEpoch { epoch: epoch.unwrap_or(LeaderEpoch(0)), offset }
     }
 
+    /// Returns the next effect to perform. During a pause that is only the deferred one, once it is due.
     fn next_effect(&mut self, now: Monotonic) -> Option<Effect> {
         if self.is_paused() {
             return self.deferred_effect.take_if(|(_, at)| *at <= now).map(|(effect, _)| effect);
@@ -573,12 +623,14 @@ impl MetadataLog {
         self.quorum.poll_effect()
     }
 
+    /// Performs one effect of the quorum. Its results for the control plane become [`QuorumEvent`]s.
     fn perform(&mut self, effect: Effect, now: Now) -> Result<(), QuorumError> {
         match effect {
             Effect::Persist { state, sequence } => self.persist(&state, sequence),
             Effect::Send { to, correlation_id, request } => self.send(to, correlation_id, request),
             Effect::Respond { id, response, attachment } => self.respond(id, response, attachment)?,
             Effect::AppendControl { epoch, records } => {
+                // The quorum may have lost the leadership since it emitted this effect.
                 if self.quorum.is_leader() && self.quorum.epoch() == epoch {
                     self.next_offset = self.next_offset.plus(records.len() as i64);
                     self.pending.push_back(Pending::Control(records));
@@ -596,6 +648,8 @@ impl MetadataLog {
             Effect::StartLogAt(name) => self.start_log_at(name, now)?,
             Effect::ChangeRole { epoch, role } => {
                 tracing::debug!(%epoch, ?role, "quorum role changed");
+
+                // Pending records belong to the previous role, and must not be written in another epoch.
                 self.forget_pending();
                 self.events.push_back(QuorumEvent::RoleChanged { epoch, role, end: self.next_offset });
             }
@@ -700,13 +754,16 @@ impl MetadataLog {
         self.write_batch(&bytes, records, now)
     }
 
-    /// Writes a batch, to which the log assigns offsets and epoch, and notifies the quorum.
+    /// Writes a batch, to which the log assigns offsets and epoch, and notifies the quorum. `control` has the
+    /// batch's records if it is a control batch.
     fn write_batch(
         &mut self,
         bytes: &[u8],
         control: Vec<ControlRecord>,
         now: Now,
     ) -> Result<(), StorageError> {
+        debug_assert!(!self.is_syncing, "a second batch would be unsynced");
+
         let batch = LeaderBatch::new(bytes).expect("the batch was just built");
         let epoch = self.quorum.epoch();
         let context = AppendContext {
@@ -715,12 +772,18 @@ impl MetadataLog {
             transaction_version: 0,
             now,
         };
+
         let base_offset = self.log.log_end_offset();
         let mut batches = [batch];
         self.log.append_as_leader(&mut batches, &context)?;
         let [batch] = batches;
+
         match batch.into_outcome() {
             Ok(_) => {
+                debug_assert!(self.log.log_end_offset() <= self.next_offset, "the batch was not pending");
+
+                // The tail needs the batch as it is on the disk, with the base offset and the epoch that the
+                // log has assigned. The checksum covers neither.
                 let mut written = bytes.to_vec();
                 written[..LENGTH_OFFSET].copy_from_slice(&base_offset.0.to_be_bytes());
                 written[LEADER_EPOCH_OFFSET..MAGIC_OFFSET].copy_from_slice(&epoch.0.to_be_bytes());

@@ -91,6 +91,7 @@ pub(crate) fn chunks(values: &[Bytes], size_max: usize) -> impl Iterator<Item = 
             size <= size_max
         };
         let count = rest.iter().take(BATCH_RECORDS_MAX).take_while(fits).count().max(1).min(rest.len());
+
         let (chunk, after) = rest.split_at(count);
         rest = after;
         (!chunk.is_empty()).then_some(chunk)
@@ -111,10 +112,14 @@ pub(crate) fn content(batch: &BatchView<'_>, path: &Path) -> Result<BatchContent
     let base_offset = header.base_offset;
     let corrupt =
         |reason: String| MetadataReadError::Corrupt { path: path.into(), offset: base_offset, reason };
+
     batch.verify_crc().map_err(|error| {
         corrupt(format!("crc {:#010x} does not match computed {:#010x}", error.stored, error.computed))
     })?;
+
     let bytes = batch.uncompressed_records(2 * BATCH_SIZE_MAX).map_err(|error| corrupt(error.to_string()))?;
+
+    // The checksum is valid, so a metadata record that cannot be decoded is from a newer version.
     let is_control = header.attributes.is_control();
     let mut control = Vec::new();
     let mut data = Vec::new();
@@ -131,6 +136,7 @@ pub(crate) fn content(batch: &BatchView<'_>, path: &Path) -> Result<BatchContent
             data.push((offset, MetadataRecord::decode(value).map_err(newer)?.0));
         }
     }
+
     Ok(if is_control { BatchContent::Control(control) } else { BatchContent::Data(data) })
 }
 

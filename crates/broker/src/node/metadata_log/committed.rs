@@ -23,8 +23,10 @@ use ottla_storage::io::{Disk, DiskFile, OpenMode, read_file};
 use ottla_storage::layout::{COMMITTED_METADATA, META_PROPERTIES};
 use ottla_storage::log_dir::MetaProperties;
 
+/// Maximum size of the file in bytes.
 const FILE_SIZE_MAX: u64 = 4096;
 
+/// The file `.ottla_committed_metadata`, and its content.
 #[derive(Debug)]
 pub(super) struct CommittedFile {
     path: PathBuf,
@@ -32,7 +34,9 @@ pub(super) struct CommittedFile {
     directory_id: DirectoryId,
     /// `None` until the first write.
     file: Option<Arc<dyn DiskFile>>,
+    /// The end of the records that are committed and synced.
     end: OffsetAndEpoch,
+    /// The end of the records that are synced.
     synced_end: OffsetAndEpoch,
 }
 
@@ -48,6 +52,7 @@ impl CommittedFile {
             Err(error) if error.is_corruption() => None,
             bytes => bytes?,
         };
+
         let text = String::from_utf8_lossy(bytes.as_deref().unwrap_or_default());
         let mut ends = text.split_inclusive('\n').map(|text| parse_line(directory_id, text));
         let end = ends.next().flatten().unwrap_or(OffsetAndEpoch::ZERO);
@@ -100,7 +105,10 @@ impl CommittedFile {
     /// Writes both lines, and returns the file.
     fn store(&mut self, disk: &dyn Disk, synced_end: OffsetAndEpoch) -> Result<&dyn DiskFile, StorageError> {
         let content = [self.end, synced_end].map(|end| line(self.directory_id, end)).concat();
-        let file = self.file.take().map_or_else(|| disk.open(&self.path, OpenMode::Create), Ok)?;
+        let file = match self.file.take() {
+            Some(file) => file,
+            None => disk.open(&self.path, OpenMode::Create)?,
+        };
         let file = self.file.insert(file);
         file.write_at(&[IoSlice::new(content.as_bytes())], 0)?;
         Ok(&**file)
@@ -114,6 +122,7 @@ pub(super) fn read_end(disk: &dyn Disk, log_dir: &Path) -> Result<OffsetAndEpoch
     Ok(CommittedFile::read(disk, log_dir, directory_id.unwrap_or_default())?.end)
 }
 
+/// Parses a line of the file. Formatting the result again checks both the directory id and the checksum.
 fn parse_line(directory_id: DirectoryId, text: &str) -> Option<OffsetAndEpoch> {
     let mut words = text.split(' ').skip(1);
     let offset = Offset(words.next()?.parse().ok()?);

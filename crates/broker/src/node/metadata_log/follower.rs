@@ -44,6 +44,7 @@ pub(crate) struct ReceivedTask {
     name: SnapshotName,
     part: PathBuf,
     file: Arc<dyn DiskFile>,
+    /// The registrations of the local log, which [`MetadataLog::prepare_job`] sets.
     known: Registrations,
 }
 
@@ -61,8 +62,10 @@ impl ReceivedTask {
     /// Syncs the file, decodes it and renames it. Blocks on disk I/O.
     pub(crate) fn run(self) -> Result<Received, StorageError> {
         let Self { disk, dir, name, part, file, known } = self;
+
         file.sync_data()?;
         drop(file);
+
         let bytes = read_file(&*disk, &part, SNAPSHOT_SIZE_MAX)?.unwrap_or_default();
         let snapshot = match snapshot::decode(&bytes) {
             Ok(snapshot) => snapshot,
@@ -72,12 +75,16 @@ impl ReceivedTask {
                 return Ok(Received { name, content: None, conflict: None });
             }
         };
+
+        // The check precedes the rename, after which a restart would use the snapshot.
         if let Some(offset) = known.conflict(&snapshot.records, name.offset) {
             disk.remove_file(&part)?;
             return Ok(Received { name, content: None, conflict: Some(offset) });
         }
+
         disk.rename(&part, &dir.join(name.to_string()))?;
         disk.sync_dir(&dir)?;
+
         let written = SnapshotWritten::new(name, bytes.len() as u64, snapshot.last_contained_log_timestamp);
         Ok(Received { name, content: Some((written, Box::new(snapshot))), conflict: None })
     }
@@ -103,13 +110,14 @@ pub(super) fn membership_of(snapshot: &Snapshot) -> Vec<ControlRecord> {
 }
 
 impl MetadataLog {
+    /// Appends fetched batches to the log, and reports each as [`QuorumEvent::Fetched`].
     pub(super) fn append_fetched(
         &mut self,
         base_offset: Offset,
         bytes: &Bytes,
         now: Now,
     ) -> Result<(), QuorumError> {
-        // After a transient error, the first batches may already be in the log.
+        // This may be a retry after a transient error, and the first batches may already be in the log.
         let end = self.log.log_end_offset();
         assert!(base_offset <= end, "fetched records at {base_offset} follow the log, which ends at {end}");
         let is_appended = |batch: &BatchView<'_>| batch.header().base_offset < end;
@@ -117,6 +125,8 @@ impl MetadataLog {
         let rest = bytes.slice(known.map(|batch| batch.bytes().len()).sum::<usize>()..);
         self.write_fetched(&rest, now)?;
         self.next_offset = self.log.log_end_offset();
+
+        // The failed attempt has reported nothing, so these steps take all batches.
         self.tail.append(bytes);
         for batch in batches(bytes).map_while(Result::ok) {
             let batch = self.read_batch(&batch, &self.dir, |_, _| {})?;
@@ -137,16 +147,19 @@ impl MetadataLog {
         Ok(())
     }
 
+    /// Truncates the log to `offset`, where it diverges from the leader's. Fails if that would remove
+    /// committed records.
     pub(super) fn truncate(&mut self, offset: Offset, now: Now) -> Result<(), QuorumError> {
         tracing::info!(%offset, "truncating the metadata log to match the leader");
         let divergence = Divergence::uncommitted(offset, self.high_watermark())
             .ok_or_else(|| self.lacks_committed(offset))?;
         self.repair.iter_mut().for_each(Repair::on_truncated);
 
-        // After a crash, the truncation must not look like a loss.
+        // The synced end is lowered first. Otherwise, after a crash, the truncated records would look lost.
         self.committed.lower_synced_end(&*self.disk, self.end_at(offset))?;
 
-        // A corrupt header makes the log fail to find the batch, or find another one.
+        // If the tail has a batch at `offset`, the log must have one too. A corrupt header on the disk can
+        // make the log fail to find it, or truncate elsewhere. The log is then rebuilt from the tail.
         let starts_batch = self.tail.index_of(offset).is_some();
         match self.log.truncate(divergence, now.wall) {
             Ok(unlink) => self.unlink(unlink),
@@ -185,6 +198,8 @@ impl MetadataLog {
         }
     }
 
+    /// Writes one chunk of a snapshot that is being fetched to its temporary file. After the last chunk, a
+    /// job completes the snapshot.
     pub(super) fn write_snapshot(
         &mut self,
         name: OffsetAndEpoch,
@@ -193,6 +208,8 @@ impl MetadataLog {
         is_last: bool,
     ) -> Result<(), QuorumError> {
         let name = file_name(name);
+
+        // A first chunk begins a new file, and abandons any earlier fetch.
         if position == 0 {
             self.snapshot_fetches_started += 1;
             let part = self.dir.join(part_name(name, self.snapshot_fetches_started));
@@ -201,9 +218,11 @@ impl MetadataLog {
                 self.disk.remove_file(&abandoned.part)?;
             }
         }
+
         let receiving = self.receiving.as_ref().filter(|receiving| receiving.name == name);
         let file = &receiving.expect("a snapshot begins with its first chunk").file;
         file.write_at(&[IoSlice::new(bytes)], position)?;
+
         if is_last && let Some(Receiving { name, part, file }) = self.receiving.take() {
             let disk = Arc::clone(&self.disk);
             let dir = self.dir.clone();
@@ -233,11 +252,13 @@ impl MetadataLog {
         if let Some(offset) = conflict {
             return Err(self.lacks_committed(offset).into());
         }
+
         let control = content.as_ref().map(|(_, snapshot)| membership_of(snapshot));
         if let Some((written, snapshot)) = content {
             self.snapshots.insert(written);
             self.received = Some((name, snapshot));
         }
+
         let name = super::snapshots::offset_and_epoch(name);
         self.quorum.handle(Input::SnapshotFetched { name, control }, now);
         Ok(())
@@ -248,12 +269,15 @@ impl MetadataLog {
         let name = file_name(name);
         let (_, snapshot) =
             self.received.take_if(|(of, _)| *of == name).expect("the log starts at the fetched snapshot");
+
         let unlink = self.log.restart(&Superseded::by_snapshot(name), now.wall)?;
         self.unlink(unlink);
         self.next_offset = self.log.log_end_offset();
+
         self.tail = Tail::default();
         self.repair.iter_mut().for_each(Repair::on_truncated);
         self.snapshots.drop_before(name.offset)?;
+
         let image = snapshot_image(&snapshot, name, &self.snapshots.path(name))?;
         self.events.push_back(QuorumEvent::Reloaded(Box::new(image)));
         Ok(())

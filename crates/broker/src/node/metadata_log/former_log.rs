@@ -24,7 +24,8 @@ pub(super) const SALVAGED_SIZE_MAX: u64 = 64 << 20;
 /// A corrupt file is copied only if the disk has this many times its size free.
 const FREE_SPACE_FACTOR: u64 = 4;
 
-/// Returns the former end of the log in `dir` and the salvaged batches, if the log was shortened.
+/// Returns the former end of the log in `dir` and the salvaged batches, if the log was shortened. Salvaged
+/// batches are intact ones that followed the corruption.
 ///
 /// If the file is itself corrupt, the log may have had any record up to `quorum_epoch`.
 pub(super) fn read_end(
@@ -35,12 +36,14 @@ pub(super) fn read_end(
     let Some(bytes) = read_file(disk, &dir.join(FORMER_METADATA_LOG), 2 * SALVAGED_SIZE_MAX)? else {
         return Ok(None);
     };
+
     let parsed = decode(bytes).and_then(|(offset, mut rest)| {
         let epoch = LeaderEpoch(rest.try_get_i32().ok()?);
         Some((OffsetAndEpoch { epoch, offset }, rest))
     });
+
     let highest = OffsetAndEpoch { epoch: quorum_epoch, offset: Offset(i64::MAX) };
-    Ok(parsed.or(Some((highest, Bytes::new()))))
+    Ok(Some(parsed.unwrap_or((highest, Bytes::new()))))
 }
 
 /// Durably records the `end` of a log that is about to be shortened.
@@ -98,6 +101,7 @@ pub(super) fn aside_path(dir: &Path, path: &Path) -> PathBuf {
 }
 
 fn try_keep_copies(disk: &dyn Disk, dir: &Path, paths: &[PathBuf]) -> Result<(), StorageError> {
+    // The file of the former end exists while a repair is unfinished. Its copies are then kept.
     let aside = dir.join(CORRUPT_METADATA_DIR);
     if !disk.exists(&dir.join(FORMER_METADATA_LOG))? {
         disk.remove_dir_all(&aside)?;

@@ -41,6 +41,7 @@ pub(super) struct Inspection {
     corrupt_snapshots: Vec<SnapshotName>,
     runs: Vec<Run>,
     expected: Expected,
+    /// The end of the records that were synced and committed, according to the file of that end.
     committed: OffsetAndEpoch,
     /// The former end and the salvaged batches of an earlier start.
     recorded: Option<(OffsetAndEpoch, Bytes)>,
@@ -58,6 +59,7 @@ impl Inspection {
         committed: OffsetAndEpoch,
         quorum_epoch: LeaderEpoch,
     ) -> Result<Self, MetadataReadError> {
+        // Find the newest snapshot that is intact.
         let mut snapshots = Snapshots::open(Arc::clone(disk), dir)?;
         let mut corrupt_snapshots = Vec::new();
         let snapshot = loop {
@@ -71,6 +73,7 @@ impl Inspection {
             }
         };
 
+        // The checkpoint only helps to judge the epochs of batches, so a corrupt one counts as empty.
         let epochs = match read_epochs(&**disk, &dir.join(LEADER_EPOCH_CHECKPOINT)) {
             Err(CheckpointError::Storage(error)) if !error.is_corruption() => return Err(error.into()),
             read => read.ok().flatten().unwrap_or_default(),
@@ -81,6 +84,7 @@ impl Inspection {
             committed: committed.offset,
             snapshot_end: snapshots.newest().map_or(Offset::ZERO, |name| name.offset),
         };
+
         Ok(Self {
             runs: find_runs(&**disk, dir, &expected)?,
             recorded: former_log::read_end(&**disk, dir, quorum_epoch)?,
@@ -122,7 +126,9 @@ impl Inspection {
         self.kept_run().and_then(of_run).unwrap_or(OffsetAndEpoch::ZERO).max(self.snapshot_end())
     }
 
-    /// Returns the end of the records that the log is known to have had, if that is beyond the kept end.
+    /// Returns the end of the records that the log is known to have had, if that is beyond the kept end. The
+    /// evidence is a former end from an earlier start, a corrupt snapshot, intact batches after the
+    /// corruption, and the committed end.
     pub(super) fn lost_end(&self) -> Option<OffsetAndEpoch> {
         let kept_end = self.kept_end();
         let ends = [
@@ -130,6 +136,7 @@ impl Inspection {
             self.corrupt_snapshots.first().copied().map(offset_and_epoch),
             self.later_run().map(|run| self.end_in(run, run.offsets.end)),
         ];
+
         let committed = Some(self.committed).filter(|end| end.offset > kept_end.offset);
         ends.into_iter().flatten().filter(|end| *end > kept_end).max().max(committed)
     }
@@ -165,11 +172,13 @@ impl Inspection {
         &self,
         synced: OffsetAndEpoch,
     ) -> Result<Option<FormerLog>, StorageError> {
-        // A fetched snapshot may have replaced uncommitted records of a higher epoch.
+        // A synced end at or below the snapshot shows no loss, even if its epoch is higher: a fetched
+        // snapshot may have replaced uncommitted records of that epoch.
         let is_lost = synced > self.kept_end() && synced.offset > self.expected.snapshot_end;
         let end = self.lost_end().max(self.end_of_corrupt_tail()).max(is_lost.then_some(synced));
         let Some(end) = end else { return Ok(None) };
 
+        // An earlier start has already removed the batches that it salvaged from the segments.
         let salvaged = match &self.recorded {
             Some((recorded, salvaged)) if *recorded == end => salvaged.clone(),
             _ => self.salvage()?,
@@ -193,6 +202,7 @@ impl Inspection {
             return Ok(());
         }
 
+        // Remove everything after the kept run.
         self.remove_files(is_derived)?;
         let parts = self.kept_parts();
         if let Some(last) = parts.last() {
@@ -215,7 +225,9 @@ impl Inspection {
         for name in &self.corrupt_snapshots {
             self.discard(&self.snapshots.path(*name))?;
         }
-        // This file is evidence against a corrupt epoch, so it is the last to go. The log rebuilds it.
+
+        // The epoch checkpoint is evidence against a corrupt epoch, which a start after a crash would need
+        // again. So it is removed last. The log rebuilds it.
         self.disk.remove_file(&self.dir.join(LEADER_EPOCH_CHECKPOINT))?;
         self.disk.sync_dir(&self.dir)
     }
@@ -229,6 +241,7 @@ impl Inspection {
         self.snapshots.newest().map_or(OffsetAndEpoch::ZERO, offset_and_epoch)
     }
 
+    /// Returns the run that continues the snapshot, and so can be replayed.
     fn kept_run(&self) -> Option<&Run> {
         self.runs.iter().rfind(|run| run.reaches(self.expected.snapshot_end))
     }
@@ -243,6 +256,8 @@ impl Inspection {
         &run.parts[covered..]
     }
 
+    /// Returns `true` if invalid bytes follow `run` that no crash explains. A torn write below the committed
+    /// end is corruption too, because those records were synced.
     fn ends_in_corruption(&self, run: &Run) -> bool {
         match run.broken_by {
             Some(Break::Corruption) => true,
@@ -290,10 +305,13 @@ impl Inspection {
 
     /// Returns the batches of the last run, if they are not kept.
     fn salvage(&self) -> Result<Bytes, StorageError> {
-        // A batch that a client has forged inside a record is followed by invalid bytes.
+        // A client can put bytes that look like a batch inside a record, and the scan may find those after a
+        // corrupt header. Invalid bytes follow such a forged batch, so only a run that ends cleanly is
+        // salvaged.
         let Some(run) = self.later_run().filter(|run| run.broken_by.is_none()) else {
             return Ok(Bytes::new());
         };
+
         let size: u64 = run.parts.iter().map(|part| part.positions.end - part.positions.start).sum();
         if size > SALVAGED_SIZE_MAX {
             return Ok(Bytes::new());
@@ -301,6 +319,7 @@ impl Inspection {
         self.read(&run.parts).map(Bytes::from)
     }
 
+    /// Returns the bytes of `parts`, concatenated.
     fn read(&self, parts: &[Part]) -> Result<Vec<u8>, StorageError> {
         let mut bytes = Vec::new();
         for Part { segment, positions, .. } in parts.iter().filter(|part| !part.positions.is_empty()) {

@@ -57,11 +57,19 @@ impl MetadataLog {
         let context = &request.context;
         let mut reader = Reader::shared(&request.body);
         let message = Request::decode(context.api_key, &mut reader, context.api_version).ok().flatten();
-        let Some(message) = message.filter(|_| !self.is_paused()) else {
+
+        // During a pause the replica takes no part in the quorum. Like a malformed request, any request then
+        // closes its connection.
+        let message = if self.is_paused() { None } else { message };
+        let Some(message) = message else {
             self.events.push_back(QuorumEvent::Respond(envelope::respond(&request, None)));
             return Ok(());
         };
+
         self.mismatches.check_request(context, message.cluster_id(), now.mono);
+
+        // The audit event is built now, because only the request names the voter. It is emitted with the
+        // response.
         let listener = context.listener.to_string();
         let is_leader = self.quorum.is_leader();
         let event = if is_leader { voter_event(&request, &message, now) } else { None };
@@ -77,9 +85,12 @@ impl MetadataLog {
     pub(crate) fn on_peer_response(&mut self, response: &PeerResponse, now: Now) -> Result<(), QuorumError> {
         let destination = self.destinations.remove(&response.id);
         let checked = self.history.in_flight.remove(&response.id);
+
         if self.is_paused() {
             return Ok(());
         }
+
+        // A response that cannot be decoded counts as a lost connection.
         let mut result = match &response.result {
             Ok(body) => {
                 let mut reader = Reader::shared(&body.body).trusted();
@@ -89,28 +100,41 @@ impl MetadataLog {
             Err(PeerError::UnsupportedVersion) => Err(RequestFailure::UnsupportedVersion),
             Err(_) => Err(RequestFailure::Disconnected),
         };
+
         if let (Ok(message), Some(destination)) = (&result, destination)
             && message.error_code() == ErrorCode::INCONSISTENT_CLUSTER_ID
         {
             self.mismatches.rejected_by(&destination, now.mono);
         }
+
+        // After a lost connection, the peer may be another process with another history, so the history check
+        // is repeated.
         match &mut result {
             Ok(Response::Fetch(fetched)) => self.on_fetch_response(checked, fetched, now.mono)?,
             Ok(_) => {}
             Err(_) => self.history.is_done = false,
         }
+
         self.quorum.handle(Input::Response { correlation_id: CorrelationId(response.id), result }, now);
         self.drain_effects(now)
     }
 
+    /// Sends a request of the quorum to another replica. A fetch may first be turned into the history check.
     pub(super) fn send(&mut self, to: Destination, correlation_id: CorrelationId, mut request: Request) {
         if let Request::Fetch(fetch) = &mut request {
             self.maybe_check_history(correlation_id.0, fetch);
         }
-        let is_pre_vote = matches!(&request, Request::Vote(vote) if vote.topics.iter().flat_map(|topic| &topic.partitions)
-                .any(|partition| partition.pre_vote));
+
+        // An older version of Vote has no flag for a pre-vote, so the receiver would take it for a real vote.
+        let is_pre_vote = match &request {
+            Request::Vote(vote) => {
+                vote.topics.iter().flat_map(|topic| &topic.partitions).any(|partition| partition.pre_vote)
+            }
+            _ => false,
+        };
         let api = request.api_key();
         let min = if is_pre_vote { PRE_VOTE_VERSION } else { api.min_version() };
+
         let to = PeerAddress { host: to.host.into(), port: to.port, listener: Arc::clone(&self.listener) };
         self.destinations.insert(correlation_id.0, to.clone());
         self.events.push_back(QuorumEvent::Send(PeerRequest {
@@ -122,6 +146,8 @@ impl MetadataLog {
         }));
     }
 
+    /// Sends the quorum's response to an inbound request, with the records or the snapshot chunk that
+    /// `attachment` names.
     pub(super) fn respond(
         &mut self,
         id: RequestId,
@@ -137,6 +163,7 @@ impl MetadataLog {
                 None => set_unreadable(&mut response),
             }
         }
+
         let context = &request.context;
         let mut writer = Writer::new();
         let start =
@@ -157,7 +184,8 @@ impl MetadataLog {
         let from = from.max(start_offset);
         let mut batches = Vec::new();
         if from < end_offset {
-            // A disk that has failed also fails the next append, which stops the node.
+            // An error can be ignored here, because a disk that has failed also fails the next append, which
+            // stops the node.
             batches = self.read_records(from, end_offset, COMMITTED_READ_SIZE).ok().flatten()?;
         }
         Some(CommittedMetadata { start_offset, end_offset, last_epoch, batches })
@@ -186,9 +214,11 @@ impl MetadataLog {
             Attachment::Records { from, up_to, max_bytes } => {
                 self.read_records(from, up_to, limit(max_bytes))
             }
-            // The response may have waited for a write of `quorum-state`.
+            // The snapshot may have been deleted while the response waited for a write of `quorum-state`.
             Attachment::Snapshot { name, .. } if self.quorum.log().snapshot_size(name).is_none() => Ok(None),
             Attachment::Snapshot { name, position, max_bytes } => {
+                // A chunk cannot be verified by itself, so the start of a fetch requests a verification of
+                // the file.
                 self.verification.is_requested |= position == 0;
                 let name = SnapshotName { offset: name.offset, epoch: name.epoch.0 };
                 match self.read_chunk(name, position, limit(max_bytes)) {
@@ -199,6 +229,8 @@ impl MetadataLog {
         }
     }
 
+    /// Returns the batches from `from` on, or `None` if they are deleted or corrupt. Uncommitted batches come
+    /// from memory. Corruption starts a repair.
     fn read_records(
         &mut self,
         from: Offset,

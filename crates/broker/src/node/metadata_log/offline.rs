@@ -47,15 +47,18 @@ pub fn read_stored(
     dir: &Path,
     now: Now,
 ) -> Result<StoredMetadata, OpenMetadataLogError> {
-    // The log can be read without `quorum-state`.
+    // The log can be read without `quorum-state`, so an error in that file is ignored.
     let election = read_quorum_state(&**disk, dir).ok().and_then(|(election, _)| election);
     let quorum_epoch = election.map_or(LeaderEpoch(0), |election| election.epoch);
     let committed = committed::read_end(&**disk, dir.parent().unwrap_or(dir))?;
+
+    // As at a start, the files are first reduced to the part that can be replayed.
     let inspection = Inspection::run(disk, dir, committed, quorum_epoch)?;
     let corruption = inspection.corruption();
     let has_lost_records = inspection.lost_end().is_some();
     inspection.reduce()?;
 
+    // Begin with the state of the newest snapshot.
     let Inspection { snapshots, snapshot, .. } = inspection;
     let newest = snapshots.newest();
     let (image, mut voters) = match newest.zip(snapshot) {
@@ -64,6 +67,7 @@ pub fn read_stored(
     };
     let mut epoch = LeaderEpoch(newest.map_or(0, |name| name.epoch));
     let covered = newest.map_or(Offset::ZERO, |name| name.offset);
+
     let context = OpenContext {
         topic_id: Some(TopicId::METADATA),
         recovery_point: covered,
@@ -79,6 +83,9 @@ pub fn read_stored(
         seed: 0,
     };
     let (mut log, report) = Log::open(Arc::clone(disk), dir, Arc::new(LogConfig::default()), &context)?;
+
+    // Replay the batches after the snapshot. A partial batch at the end of one read is read again by the
+    // next.
     let mut delta = MetadataDelta::new(&image);
     let mut offset = covered.max(log.log_start_offset());
     let end = log.log_end_offset();
@@ -86,6 +93,7 @@ pub fn read_stored(
         let before = offset;
         let corrupt =
             |reason: String| MetadataReadError::Corrupt { path: dir.to_path_buf(), offset: before, reason };
+
         let request = ReadRequest { offset, upper_bound: end, max_bytes: READ_SIZE, min_one_batch: true };
         let region = match log.read(&request) {
             Ok(Some(region)) => region,
@@ -95,6 +103,7 @@ pub fn read_stored(
         };
         let mut bytes = vec![0; region.size as usize];
         read_exact_at(&*region.file, &mut bytes, region.position)?;
+
         for batch in batches(&bytes).map_while(Result::ok) {
             let header = *batch.header();
             let records = match content(&batch, region.file.path())? {
@@ -108,6 +117,7 @@ pub fn read_stored(
                     Vec::new()
                 }
             };
+
             for (at, record) in &records {
                 let provenance = Provenance {
                     last_contained_offset: *at,
@@ -116,13 +126,16 @@ pub fn read_stored(
                 };
                 delta.replay(provenance, record).map_err(|error| corrupt(error.to_string()))?;
             }
+
             offset = header.next_offset();
             epoch = header.leader_epoch;
         }
+
         if offset == before {
             return Err(corrupt("incomplete batch".into()).into());
         }
     }
+
     let voters = voters.as_ref().map(VoterSet::from_record);
     Ok(StoredMetadata {
         image: delta.apply(),

@@ -147,31 +147,42 @@ impl MetadataLog {
             disk.create_dir_all(&dir)?;
             disk.sync_dir(&options.log_dir)?;
         }
-        // Both hold SCRAM keys.
+
+        // Both hold SCRAM keys, so only their owner may read them.
         disk.make_private(&dir);
         disk.make_private(&options.log_dir.join(BOOTSTRAP_CHECKPOINT));
+
         let directory_id = options.quorum.local.key.directory_id.unwrap_or_default();
         let committed = CommittedFile::read(&*disk, &options.log_dir, directory_id)?;
         let (durable, current_voters) = read_quorum_state(&*disk, &dir)?;
         let static_voters = static_voters(&options, &current_voters);
 
+        // Corrupt files are dealt with before the log is opened, which would reject them.
         let quorum_epoch = durable.as_ref().map_or(LeaderEpoch(0), |state| state.epoch);
         let inspection = Inspection::run(&disk, &dir, committed.end(), quorum_epoch)?;
         let former_log =
             reduce_to_intact(&inspection, committed.synced_end(), &dir, &options.quorum, &static_voters)?;
         let is_shortened = former_log.is_some() || inspection.has_recorded_end();
-        let shortened_by =
-            inspection.corruption().or_else(|| is_shortened.then(|| "records were missing".into()));
+        let mut shortened_by = inspection.corruption();
+        if shortened_by.is_none() && is_shortened {
+            shortened_by = Some("records were missing".into());
+        }
 
         let Inspection { mut snapshots, mut snapshot, recorded_voters, .. } = inspection;
         let newest = snapshots.newest();
-        let bootstrap = snapshot.as_mut().filter(|_| newest == Some(BOOTSTRAP_SNAPSHOT));
-        // These records are not committed, so they must stay out of the image.
-        let bootstrap_records = bootstrap.map(|it| std::mem::take(&mut it.records)).unwrap_or_default();
+
+        // The records of the bootstrap snapshot are not committed, so they must stay out of the image.
+        let bootstrap_records = match &mut snapshot {
+            Some(snapshot) if newest == Some(BOOTSTRAP_SNAPSHOT) => std::mem::take(&mut snapshot.records),
+            _ => Vec::new(),
+        };
+
         let (mut log, report) = open_log(&disk, &dir, &options, newest, now)?;
         if let Some(torn) = &report.torn_tail {
             tracing::warn!(size = torn.size, reason = %torn.reason, "truncated a torn batch from the metadata log");
         }
+
+        // The snapshot and the log must fit together without a gap.
         start_at_snapshot(&mut log, newest, now)?;
         if log.log_start_offset() > newest.map_or(Offset::ZERO, |name| name.offset) {
             return Err(OpenMetadataLogError::NoSnapshot { dir, log_start_offset: log.log_start_offset() });
@@ -182,11 +193,13 @@ impl MetadataLog {
             (Some(snapshot), Some(name)) => snapshot_image(snapshot, name, &snapshots.path(name))?,
             _ => MetadataImage::default(),
         };
+
         let state = log_state(&log, &snapshots);
         let next_offset = state.end_offset();
         let listener = options.quorum.listener.as_str().into();
         let mismatches = crate::cluster_id::MismatchLog::new(options.quorum.cluster_id.clone());
         let request_timeout = options.quorum.limits.request_timeout;
+
         let mut quorum = Quorum::new(options.quorum, static_voters, durable, state, options.seed);
         quorum.load_committed(committed.end());
         if let Some(former_log) = former_log {
@@ -195,6 +208,7 @@ impl MetadataLog {
         if let (Some(snapshot), Some(name)) = (&snapshot, newest) {
             load_snapshot_membership(&mut quorum, snapshot, name);
         }
+
         let metadata_log = Self {
             disk,
             dir,
@@ -243,7 +257,9 @@ impl MetadataLog {
         let previous: BTreeSet<_> = self.previous_voters.iter().map(|id| id.0).collect();
         let was_voter = previous.contains(&self.quorum.local().key.id.0) && self.next_offset > Offset::ZERO;
         let is_static = membership.kraft_version() == KRaftVersion::Static && !configured.is_empty();
-        // The last voter that remains would commit alone, whatever the others do.
+
+        // A change to a single voter is never allowed, because that voter would commit alone, whatever the
+        // others do.
         let changes_max = usize::from(configured.len() > 1);
         if was_voter && is_static && configured.symmetric_difference(&previous).count() > changes_max {
             let previous = previous.into_iter().collect();
@@ -271,10 +287,12 @@ impl MetadataLog {
             let mut control = Vec::new();
             let loaded =
                 metadata_log.read_batch(batch, path, |offset, record| control.push((offset, record)))?;
+
             metadata_log.tail.append(&Bytes::copy_from_slice(batch.bytes()));
             for (offset, record) in &control {
                 metadata_log.quorum.load_control(*offset, record);
             }
+
             let next = loaded.provenance.last_contained_offset.next();
             replay(loaded).map(|()| next)
         })
@@ -303,9 +321,11 @@ impl MetadataLog {
         let mut offset = offset;
         let end = self.log.log_end_offset();
         let mut bytes = Vec::new();
+
         while offset < end {
             let request = ReadRequest { offset, upper_bound: end, max_bytes: READ_SIZE, min_one_batch: true };
             let path = self.read_into(&request, &mut bytes)?;
+
             let before = offset;
             // A partial batch at the end of the chunk is read again with the next chunk.
             for batch in batches(&bytes).map_while(Result::ok) {
@@ -333,6 +353,7 @@ impl MetadataLog {
             Err(ReadError::Storage(error)) => return Err(error.into()),
             Err(error @ ReadError::OffsetOutOfRange { .. }) => return Err(corrupt(error.to_string())),
         };
+
         bytes.resize(region.size as usize, 0);
         read_exact_at(&*region.file, bytes, region.position)?;
         Ok(region.file.path().to_path_buf())
@@ -355,6 +376,7 @@ impl MetadataLog {
                 Vec::new()
             }
         };
+
         let provenance = Provenance {
             last_contained_offset: header.base_offset.plus(i64::from(header.last_offset_delta)),
             last_contained_epoch: header.leader_epoch,
@@ -364,8 +386,8 @@ impl MetadataLog {
     }
 }
 
-/// Reduces the log in `dir` to the part that can be replayed. Returns its remains, if it must fetch records
-/// again.
+/// Reduces the log in `dir` to the part that can be replayed. If it has lost records and must fetch them
+/// again, returns its former end, its voters and the salvaged batches.
 ///
 /// Errors: records are lost, and no other voter can have them. Nothing is changed then, so that an operator
 /// can put files back.
@@ -376,9 +398,11 @@ fn reduce_to_intact(
     config: &QuorumReplicaConfig,
     static_voters: &VoterSet,
 ) -> Result<Option<FormerLog>, OpenMetadataLogError> {
+    // Lost records can be fetched again only if there is another controller to fetch them from.
     let voters = inspection.voters().map_or_else(|| static_voters.clone(), |(_, voters)| voters);
     let knows_controllers = voters.count() > 0 || !config.bootstrap_servers.is_empty();
     let has_source = knows_controllers && !voters.is_only_voter(config.local.key);
+
     let end = inspection.kept_end().offset;
     let lost_end = inspection.lost_end();
     if !has_source && (lost_end.is_some() || inspection.has_lost_bootstrap()) {
@@ -389,8 +413,9 @@ fn reduce_to_intact(
         });
     }
 
-    // The only voter records a commit before it responds. So an invalid last batch above that offset counts
-    // as a torn write there, while another voter may have acknowledged it to its leader.
+    // An invalid last batch above the committed end may have been acknowledged to a leader, so a replica with
+    // other voters records it as lost. For the only voter it is a torn write, because that voter records each
+    // commit before it responds.
     inspection.keep_copies();
     let former_log = if has_source { inspection.record_former_log(synced)? } else { None };
     inspection.reduce()?;
@@ -406,6 +431,8 @@ fn reduce_to_intact(
     Ok(former_log)
 }
 
+/// Opens and recovers the segments of the log. The log's own retention is off, because only a snapshot may
+/// replace records.
 fn open_log(
     disk: &Arc<dyn Disk>,
     dir: &Path,
@@ -421,6 +448,7 @@ fn open_log(
         cleanup_policy: CleanupPolicy { delete: true, compact: false },
         ..LogConfig::default()
     };
+
     let context = OpenContext {
         topic_id: Some(TopicId::METADATA),
         // A snapshot covers only synced records, and the log after it is read in full anyway.

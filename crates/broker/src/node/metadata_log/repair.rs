@@ -24,6 +24,7 @@ use crate::log_event::{FailedRead, LogEvent};
 /// A repair in progress.
 #[derive(Debug)]
 pub(super) struct Repair {
+    /// The error that has revealed the corruption, for the log message at the end.
     cause: String,
     step: Step,
     /// The base offset of the new segment. `None` until it is started, and after a truncation.
@@ -34,7 +35,8 @@ pub(super) struct Repair {
 enum Step {
     /// A job copies the corrupt file aside.
     Copying,
-    /// The next snapshot is due once it would end above this offset.
+    /// The next snapshot is due once the committed records end above this offset, which is the end of the
+    /// previous one.
     Waiting(Offset),
     /// A job writes the snapshot.
     Writing,
@@ -94,8 +96,9 @@ impl MetadataLog {
         let Some(repair) = &mut self.repair else { return Ok(()) };
         let Step::Waiting(covered) = repair.step else { return Ok(()) };
 
-        // The image of a leader does not count its own control records, and that of the only voter starts
-        // with records that are not committed yet.
+        // The snapshot must end at a committed offset. The image's own offset does not always fit: that of a
+        // leader does not count the leader's control records, and that of the only voter begins with records
+        // that are not committed yet. So the last committed batch of the tail takes precedence.
         let provenance = self.tail.last_committed.unwrap_or(image.provenance);
         let end = provenance.last_contained_offset.next();
         let is_committed = image.provenance.last_contained_offset < end
@@ -104,6 +107,7 @@ impl MetadataLog {
             return Ok(());
         }
 
+        // Start a new segment, once. When a snapshot reaches it, all earlier segments can be deleted.
         if repair.end.is_none() {
             // The next sync opens the segment that the roll closes, and its file may have been removed.
             let active = segment_path(&self.dir, self.log.active_segment_base_offset());
@@ -129,6 +133,8 @@ impl MetadataLog {
         let Some(repair) = self.repair.take_if(|repair| repair.step == Step::Writing) else { return Ok(()) };
         self.delete_before(name, now)?;
 
+        // The repair is finished if the snapshot reaches the new segment. Otherwise it waits for more
+        // commits, or starts another segment if a truncation has removed that one.
         let covered = name.offset;
         match repair.end {
             Some(end) if end <= covered => self.report_repair(&repair.cause),
@@ -138,8 +144,9 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// Reads at least one batch, and verifies every field. The log itself trusts the batches that it has
-    /// written or verified before, and a follower halts if the leader has another committed batch.
+    /// Reads at least one batch, and verifies its offsets, its epoch and its checksum. The log itself does
+    /// not check batches again that it has written or verified before. Sending a corrupt one would be
+    /// harmful, because a follower halts if the leader's committed batch differs from its own.
     pub(super) fn read_verified(&mut self, request: &ReadRequest) -> Result<Vec<u8>, MetadataReadError> {
         let mut bytes = Vec::new();
         let path = self.read_into(request, &mut bytes)?;
@@ -153,6 +160,7 @@ impl MetadataLog {
                 0 => (header.base_offset..header.next_offset()).contains(&offset),
                 _ => header.base_offset == offset,
             };
+
             let has_epoch = self.log.epoch_at(offset).is_none_or(|epoch| epoch == header.leader_epoch);
             if !has_offset || !has_epoch || batch.verify_crc().is_err() {
                 return Err(MetadataReadError::Corrupt { path, offset, reason: "invalid batch".into() });
@@ -185,7 +193,7 @@ impl MetadataLog {
 
     /// Updates the files of [`former_log`], unless the log still lacks records.
     pub(super) fn update_former_log(&mut self) -> Result<(), StorageError> {
-        // While paused, the quorum counts records that are not in the log.
+        // During a pause, the quorum's view of the log has fetched records that are not written yet.
         if self.quorum.has_lost_records() || self.is_paused() {
             return Ok(());
         }
@@ -202,6 +210,7 @@ impl MetadataLog {
             }
         }
 
+        // The former end may be forgotten only when the records that replace the lost ones are synced.
         if self.log.recovery_point() >= self.log.log_end_offset()
             && self.repair.is_none()
             && let Some(cause) = self.shortened_by.take()

@@ -24,7 +24,8 @@ impl MetadataLog {
             return false;
         }
 
-        // A snapshot only lacks a deleted topic, which is no evidence for deleting its remote segments.
+        // Remote segments are deleted only on evidence that their topic was deleted. A snapshot merely lacks
+        // the topic, so it must not replace the records of a deletion until that is recorded.
         self.record_deleted_topics(image, &[]);
         if !self.unrecorded_deletions.is_empty() {
             return false;
@@ -37,19 +38,24 @@ impl MetadataLog {
 
     /// Starts writing a snapshot of a committed image. It replaces a file with the same name.
     pub(super) fn begin_snapshot(&mut self, image: MetadataImage, now: Timestamp) {
+        debug_assert!(!self.is_snapshotting, "only one snapshot is written at a time");
+
         let provenance = image.provenance;
         let name = SnapshotName {
             offset: provenance.last_contained_offset.next(),
             epoch: provenance.last_contained_epoch.0,
         };
+
+        // Only a dynamic quorum stores its version and its voters in snapshots.
         let (kraft_version, voters) = self.quorum.membership().at(provenance.last_contained_offset);
         let is_dynamic = kraft_version >= KRaftVersion::Reconfigurable;
         let head = Snapshot {
             last_contained_log_timestamp: provenance.last_contained_log_timestamp,
-            kraft_version: is_dynamic.then(|| kraft_version.level()),
-            voters: voters.filter(|_| is_dynamic).map(VoterSet::to_record),
+            kraft_version: if is_dynamic { Some(kraft_version.level()) } else { None },
+            voters: if is_dynamic { voters.map(VoterSet::to_record) } else { None },
             records: Vec::new(),
         };
+
         self.is_snapshotting = true;
         let task = self.snapshots.task(name, head, image, now);
         self.snapshot_due = Some(Box::new(task));
@@ -68,6 +74,7 @@ impl MetadataLog {
     /// Deletes the segments and snapshots before the snapshot `kept`.
     pub(super) fn delete_before(&mut self, kept: SnapshotName, now: Now) -> Result<(), StorageError> {
         let keep_from = kept.offset;
+
         // The log may already start there, if a newer snapshot from the leader arrived while a local one
         // was being written.
         self.log.delete_prefix_lazily(DeletedPrefix::by_snapshot(kept));
@@ -77,6 +84,7 @@ impl MetadataLog {
             let disk = Arc::clone(&self.disk);
             self.jobs.push_back(QuorumJob::Unlink { disk, unlink: retained.unlink });
         }
+
         self.snapshots.drop_before(keep_from)?;
         self.quorum.handle(Input::LogStartAdvanced(keep_from), now);
         Ok(())

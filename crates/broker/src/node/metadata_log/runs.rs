@@ -55,10 +55,11 @@ pub(super) struct Run {
     pub(super) offsets: Range<Offset>,
     /// The epoch of the last batch.
     pub(super) epoch: Option<LeaderEpoch>,
-    /// Never empty.
+    /// The ranges of bytes that hold the batches, in order. Never empty.
     pub(super) parts: Vec<Part>,
     /// The last voters in these batches, with the offset of their batch.
     pub(super) voters: Option<(Offset, VoterSet)>,
+    /// `None` if the run reaches the end of the files so far.
     pub(super) broken_by: Option<Break>,
 }
 
@@ -76,6 +77,8 @@ impl Run {
         (self.offsets.start..=self.offsets.end).contains(&offset)
     }
 
+    /// Returns `true` if `span` can be the run's next batches: it has the next offset, and its epoch is
+    /// higher if it begins with a LeaderChange record, and otherwise the same.
     fn is_continued_by(&self, span: &Span) -> bool {
         let may_follow = |epoch| if span.starts_epoch { span.epoch > epoch } else { span.epoch == epoch };
         self.broken_by.is_none()
@@ -100,6 +103,7 @@ pub(super) fn list_segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<Offset>, 
 pub(super) fn find_runs(disk: &dyn Disk, dir: &Path, expected: &Expected) -> Result<Vec<Run>, StorageError> {
     let mut runs: Vec<Run> = Vec::new();
     for segment in list_segments(disk, dir)? {
+        // A segment continues the last run only if its base offset is that run's end.
         if let Some(run) = runs.last_mut().filter(|run| run.offsets.end != segment) {
             run.broken_by.get_or_insert(Break::Gap);
         }
@@ -112,12 +116,14 @@ pub(super) fn find_runs(disk: &dyn Disk, dir: &Path, expected: &Expected) -> Res
             let next = pieces.get(index + 1).and_then(span_of);
             let intact = span_of(piece).filter(|span| is_intact(span, run, next, expected));
 
+            // The first piece that does not continue the run breaks it.
             if run.broken_by.is_none() && !intact.is_some_and(|span| run.is_continued_by(span)) {
                 let is_torn = matches!(piece.content, Content::Incomplete)
                     || reader.has_unwritten_sector(&piece.positions, run.offsets.end)?;
                 run.broken_by = Some(if is_torn { Break::TornWrite } else { Break::Corruption });
             }
 
+            // Intact batches extend the run, or begin a new one after a break.
             if let Some(span) = intact {
                 let part =
                     Part { segment, positions: piece.positions.clone(), offsets: span.offsets.clone() };
@@ -151,15 +157,18 @@ fn span_of(piece: &Piece) -> Option<&Span> {
 /// Returns `true` if `span`, which lies between `run` and `next`, has the offsets and the epoch with which it
 /// was written.
 fn is_intact(span: &Span, run: &Run, next: Option<&Span>, expected: &Expected) -> bool {
-    // Two batches that agree confirm each other.
+    // Two consecutive batches with the same epoch confirm each other's offset and epoch.
     let next = next.filter(|next| span.is_continued_by(next));
     if span.batch_count > 1 || next.is_some_and(|next| next.epoch == span.epoch) {
         return true;
     }
 
+    // The span is a single batch. After a break it has no neighbor to compare with, so it must at least lie
+    // beyond the break, and agree with the epoch checkpoint.
     if run.broken_by.is_some() {
         return span.offsets.start > run.offsets.end && has_recorded_epoch(span, expected);
     }
+
     if !run.is_continued_by(span) {
         return false;
     }
@@ -167,13 +176,15 @@ fn is_intact(span: &Span, run: &Run, next: Option<&Span>, expected: &Expected) -
         return true;
     }
 
-    // The batch is the first of its epoch or of the log, so only later batches can contradict its epoch.
+    // The batch is the first of its epoch or of the log, so the run cannot confirm its epoch. If `next` is
+    // still set, it should have the same epoch and does not. It wins if it has several batches.
     next.is_none_or(|next| next.batch_count == 1) && has_recorded_epoch(span, expected)
 }
 
 /// Returns `false` if the leader epoch checkpoint contradicts the epoch of `span`.
 fn has_recorded_epoch(span: &Span, expected: &Expected) -> bool {
-    // A crash can follow a truncation and an append before the sync that updates the checkpoint.
+    // The checkpoint may be outdated for uncommitted records of the current epoch. A follower may have
+    // truncated its log, appended these, and crashed before the sync that updates the checkpoint.
     let start = span.offsets.start;
     if start >= expected.committed && span.epoch == expected.quorum_epoch {
         return true;

@@ -82,6 +82,7 @@ impl SegmentReader {
             };
             position = piece.positions.end;
 
+            // A batch that continues the previous span is merged into it.
             if let Some(Piece { positions, content: Content::Batches(span) }) = pieces.last_mut()
                 && let Content::Batches(next) = &mut piece.content
                 && span.is_continued_by(next)
@@ -111,7 +112,8 @@ impl SegmentReader {
             let size = SECTOR_SIZE - position % SECTOR_SIZE;
             let bytes = self.read(position, size as usize)?;
 
-            // A batch that starts just before the end of a sector has only the zeros of its offset there.
+            // Zeros can be correct at the very start. For example, a batch that starts 3 bytes before the end
+            // of a sector has only the leading zeros of its base offset there.
             let is_as_written = position == positions.start && expected.0.to_be_bytes().starts_with(bytes);
             if !is_as_written && bytes.iter().all(|byte| *byte == 0) {
                 return Ok(true);
@@ -137,6 +139,8 @@ impl SegmentReader {
             batch_count: 1,
             voters: None,
         };
+
+        // Control records show where an epoch begins, and who the voters are.
         if header.attributes.is_control() {
             match batch::content(&view, file.path()) {
                 Ok(BatchContent::Control(records)) => {
@@ -151,6 +155,7 @@ impl SegmentReader {
                 _ => return Err(StorageError::invalid_data(file.path(), "unknown control record")),
             }
         }
+
         let positions = position..position + header.size_bytes as u64;
         Ok(Some(Piece { positions, content: Content::Batches(span) }))
     }
@@ -169,17 +174,22 @@ impl SegmentReader {
         })
     }
 
+    /// Returns the position at which the invalid batch at `position` ends, or `None` if it extends to the end
+    /// of the file.
     fn end_of_invalid_batch(&mut self, position: u64) -> Result<Option<u64>, StorageError> {
         if let Some(size) = self.size_by_checksum(position)? {
             return Ok(Some(position + size as u64));
         }
 
-        // A record can hold bytes that look like a batch. So the length counts, if there is one.
+        // A record can hold bytes that look like a batch. So a plausible length in the header is preferred to
+        // a search.
         if let Some(header) = self.header(position)? {
             let end = position + header.size_bytes as u64;
             return Ok((end <= self.size).then_some(end));
         }
 
+        // Search for the next valid batch. Metadata batches have no producer id, which rules out most
+        // positions before a checksum is computed.
         for candidate in position + 1..self.size {
             let may_be_batch = self.header(candidate)?.is_some_and(|header| header.producer_id.0 == -1);
             if may_be_batch && self.valid_batch(candidate)?.is_some() {
@@ -190,7 +200,8 @@ impl SegmentReader {
     }
 
     /// Returns the size of the batch at `position`, if only its magic or one bit of its length is wrong. The
-    /// checksum covers neither, and a raised length would pass for a torn write.
+    /// checksum covers neither field, so it matches once the right length is tried. Without this, a length
+    /// that has grown beyond the end of the file would look like a torn write.
     fn size_by_checksum(&mut self, position: u64) -> Result<Option<usize>, StorageError> {
         let bytes = self.read(position, RECORD_BATCH_OVERHEAD)?;
         let field = |at: usize| Some(u32::from_be_bytes(*bytes.get(at..)?.first_chunk()?));
@@ -218,6 +229,8 @@ impl SegmentReader {
             let read = self.file.read_at(&mut self.buffer, position)?;
             self.buffer.truncate(read);
             self.buffer_position = position;
+
+            // The file has shrunk since it was opened.
             if read < wanted {
                 self.size = position + read as u64;
             }

@@ -54,7 +54,9 @@ impl Snapshots {
         let mut files = BTreeMap::new();
         for entry in disk.list(dir)? {
             let path = dir.join(&entry.name);
-            if let Some(name) = SnapshotName::parse(&entry.name).filter(|_| entry.kind == EntryKind::File) {
+            if entry.kind == EntryKind::File
+                && let Some(name) = SnapshotName::parse(&entry.name)
+            {
                 let size = disk.stat(&path)?.map_or(0, |stat| stat.size);
                 files.insert(name, SnapshotFile { size, last_contained_log_timestamp: None });
             } else if is_leftover(&entry.name) {
@@ -111,10 +113,12 @@ impl Snapshots {
         if let Some(timestamp) = self.files.get(&name).and_then(|file| file.last_contained_log_timestamp) {
             return timestamp;
         }
+
         let timestamp = self.read_timestamp(name).unwrap_or_else(|error| {
             tracing::warn!(%error, snapshot = %name, "failed to read an old snapshot; treating it as expired");
             Timestamp(0)
         });
+
         if let Some(file) = self.files.get_mut(&name) {
             file.last_contained_log_timestamp = Some(timestamp);
         }
@@ -169,6 +173,7 @@ impl Snapshots {
                 Err(error) if error.is_not_found() => {}
                 Err(error) => return Err(error),
             }
+
             self.files.pop_first();
         }
         Ok(())
@@ -183,7 +188,8 @@ pub(super) fn read_snapshot(disk: &dyn Disk, path: &Path) -> Result<(Snapshot, u
     let bytes = bytes.ok_or_else(|| corrupt("the file is missing".into()))?;
     match snapshot::decode(&bytes) {
         Ok(snapshot) => Ok((snapshot, bytes.len() as u64)),
-        // The checksum of the record's batch is valid.
+        // The checksum of the record's batch is valid, so the record is from a newer version, and not
+        // corrupt.
         Err(SnapshotError::Record(reason)) => {
             Err(MetadataReadError::Newer { path: path.into(), offset, reason })
         }
@@ -191,6 +197,7 @@ pub(super) fn read_snapshot(disk: &dyn Disk, path: &Path) -> Result<(Snapshot, u
     }
 }
 
+/// Returns `true` for the name of a snapshot whose writing or deletion was interrupted.
 fn is_leftover(name: &str) -> bool {
     [PART_SUFFIX, DELETED_SUFFIX]
         .iter()
@@ -257,12 +264,15 @@ impl SnapshotTask {
     fn write(self, part: &Path) -> Result<SnapshotWritten, StorageError> {
         let content = Snapshot { records: snapshot::snapshot_records(&self.image), ..self.head };
         let bytes = snapshot::encode(&content, LeaderEpoch(self.name.epoch), self.now);
+
         let file = self.disk.open(part, OpenMode::Truncate)?;
         file.write_at(&[IoSlice::new(&bytes)], 0)?;
         file.sync_data()?;
         drop(file);
+
         self.disk.rename(part, &self.dir.join(self.name.to_string()))?;
         self.disk.sync_dir(&self.dir)?;
+
         let last_contained_log_timestamp = content.last_contained_log_timestamp;
         Ok(SnapshotWritten { name: self.name, size: bytes.len() as u64, last_contained_log_timestamp })
     }

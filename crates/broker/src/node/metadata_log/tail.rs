@@ -1,7 +1,8 @@
 //! The uncommitted batches of the metadata log, in memory.
 //!
-//! A snapshot can replace only committed records. If a later batch is corrupt on the leader's disk, it can be
-//! committed only because the followers get this copy.
+//! A repair replaces corrupt batches with a snapshot, which can hold only committed records. So an
+//! uncommitted batch that is corrupt on the leader's disk must be committed first. The leader sends this copy
+//! to its followers for that.
 
 use std::collections::VecDeque;
 

@@ -21,7 +21,7 @@ use super::{MetadataLog, QuorumJob};
 /// Maximum time between two passes of the scrubber. The log is small, and the only voter can repair it only
 /// while it runs.
 const SCRUB_INTERVAL_MAX: Duration = Duration::from_secs(3600);
-/// Ratio of the scrubber's rate to the average rate at which the metadata log is read.
+/// The verification reads at an average of the scrubber's rate divided by this number.
 const RATE_DIVISOR: u64 = 10;
 /// Minimum time between two verifications that fetches of a snapshot cause.
 const REQUEST_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -32,7 +32,8 @@ pub(super) struct Schedule {
     scrubber: ScrubberConfig,
     /// The end of the last verification, or the start of the node. `None` while one is in progress.
     idle_since: Option<Monotonic>,
-    /// `true` if another node has begun to fetch a snapshot since then. The chunks cannot be verified singly.
+    /// `true` if a verification is needed soon, typically because another node has begun to fetch a snapshot.
+    /// Its chunks cannot be verified one by one.
     pub(super) is_requested: bool,
 }
 
@@ -92,6 +93,7 @@ impl VerifyTask {
             runs => runs?,
         };
 
+        // The log is intact if one run reaches from its start to the committed end.
         let start = self.files.log_start_offset;
         let (path, offset) = match runs.iter().rfind(|run| run.reaches(start)) {
             Some(run) if run.offsets.end >= self.expected.committed => return Ok(()),
@@ -125,6 +127,7 @@ impl MetadataLog {
             return Monotonic::NEVER;
         }
 
+        // The pause is long enough to keep the average rate of reading below its share of the scrubber's.
         let snapshot_size =
             self.quorum.log().latest_snapshot().and_then(|name| self.quorum.log().snapshot_size(name));
         let size = self.log.size() + snapshot_size.unwrap_or(0);
@@ -141,7 +144,7 @@ impl MetadataLog {
         self.verification.idle_since = None;
         self.verification.is_requested = false;
 
-        // No truncation changes the committed records while the job reads them.
+        // Only committed records are verified, because no truncation changes those while the job reads them.
         let files = self.files();
         let expected = Expected {
             epochs: LeaderEpochs::new(self.log.leader_epochs().to_vec()),
@@ -155,11 +158,12 @@ impl MetadataLog {
 
     /// Handles the result of a verification.
     pub(super) fn on_verified(&mut self, verified: Verified, now: Monotonic) {
+        debug_assert!(self.verification.idle_since.is_none(), "a verification ended that had not begun");
         self.verification.idle_since = Some(now);
         let Err(error) = verified.result else { return };
 
         if verified.files != self.files() {
-            // The job may have missed a file that was deleted on purpose.
+            // The job may have missed a file that was deleted on purpose while it ran, so it is repeated.
             self.verification.is_requested = true;
         } else if let Err(error) = self.begin_repair(error) {
             tracing::warn!(%error, "failed to verify the metadata log");
