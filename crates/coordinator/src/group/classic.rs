@@ -238,10 +238,13 @@ impl ClassicGroup {
     /// the current state.
     pub(super) fn expiry_clock(&self) -> Option<ExpiryClock> {
         match self.state {
+            // A simple group has no members, so only its commits show that it is in use.
             _ if self.protocol_type.is_none() => Some(ExpiryClock::Commit),
             ClassicState::Empty => {
                 Some(self.state_timestamp.map_or(ExpiryClock::Commit, ExpiryClock::EmptySince))
             }
+
+            // The caller can tell which topics the members still consume, and keeps the offsets of those.
             ClassicState::Stable if self.is_consumer() && self.subscribed_topics.is_some() => {
                 Some(ExpiryClock::Commit)
             }
@@ -259,6 +262,7 @@ impl ClassicGroup {
                 Some(_) => {}
             }
         }
+
         if self.members.contains_key(member_id) { Ok(()) } else { Err(ErrorCode::UNKNOWN_MEMBER_ID) }
     }
 
@@ -271,9 +275,16 @@ impl ClassicGroup {
         committer: &Committer<'_>,
     ) -> Result<(), ErrorCode> {
         let Committer { member_id, group_instance_id, generation, is_transactional } = *committer;
+
+        // A client that does not use group management, such as an admin tool, sends no generation. It may
+        // commit while the group has no members.
         if generation < 0 && self.state == ClassicState::Empty {
             return Ok(());
         }
+
+        // A committer that names a member must be that member, in the current generation. In a group with
+        // members, only a transactional commit may be anonymous, because TxnOffsetCommit has no member id
+        // before version 3.
         if generation >= 0 || !member_id.is_empty() || group_instance_id.is_some() {
             if has_bug(Bug::AcceptStaleCommits) {
                 return Ok(());
@@ -285,12 +296,16 @@ impl ClassicGroup {
         } else if !is_transactional {
             return Err(ErrorCode::UNKNOWN_MEMBER_ID);
         }
+
         if is_transactional {
             return Ok(());
         }
+
+        // The member has the new generation, but not yet the assignment that goes with it.
         if self.state == ClassicState::CompletingRebalance {
             return Err(ErrorCode::REBALANCE_IN_PROGRESS);
         }
+
         self.renew_session(shared, member_id);
         Ok(())
     }
@@ -307,6 +322,7 @@ impl ClassicGroup {
             Stable => self.state == CompletingRebalance,
         };
         assert!(is_allowed, "invalid group state transition from {} to {}", self.state.name(), state.name());
+
         self.previous_state = Some(self.state);
         self.state = state;
         self.state_timestamp = Some(now);

@@ -83,10 +83,12 @@ impl ClassicGroup {
         for converted in members {
             group.add_converted(converted, budget);
         }
+
         if !group.members.is_empty() {
             group.state = ClassicState::Stable;
             group.protocol_name = Some(group.select_protocol());
         }
+
         group.update_subscribed_topics();
         group
     }
@@ -97,6 +99,7 @@ impl ClassicGroup {
             self.static_members.insert(instance_id.clone(), Arc::clone(&id));
         }
         self.leader.get_or_insert_with(|| Arc::clone(&id));
+
         let protocols = converted.protocols.into_iter();
         let mut member = Member {
             group_instance_id,
@@ -115,6 +118,7 @@ impl ClassicGroup {
             memory: budget.charge(0),
         };
         member.update_memory();
+
         for name in member.protocol_names() {
             *self.protocol_counts.entry(name.to_owned()).or_default() += 1;
         }

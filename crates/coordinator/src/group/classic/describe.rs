@@ -21,16 +21,19 @@ const TYPES: [&str; 4] = [GROUP_TYPE, CONSUMER_GROUP_TYPE, STREAMS_GROUP_TYPE, S
 /// Estimated bytes of a listed group without its id and protocol type.
 const LISTED_SIZE: usize = 160;
 
-/// Returns a request that selects the same groups with a few short filters, to be copied for each coordinator
-/// and compared with each group.
+/// Returns a request that selects the same groups, but whose filters have at most one entry for each known
+/// state or type. The filters are copied for each coordinator and compared with each group, so their size
+/// must not be up to the client.
 #[must_use]
 pub fn reduce_list_filters(request: &ListGroupsRequest) -> ListGroupsRequest {
     let reduce = |filter: &[String], known: &[&str], trim: fn(&str) -> &str| -> Vec<String> {
         let is_named = |name: &&&str| filter.iter().any(|wanted| trim(wanted).eq_ignore_ascii_case(name));
+
         // The empty name matches nothing, and keeps a filter of unknown names from becoming no filter.
         let nothing = (!filter.is_empty()).then(String::new);
         known.iter().filter(is_named).map(|name| (*name).to_owned()).chain(nothing).collect()
     };
+
     ListGroupsRequest {
         states_filter: reduce(&request.states_filter, &STATES, str::trim),
         types_filter: reduce(&request.types_filter, &TYPES, |name| name),
@@ -54,12 +57,14 @@ impl GroupCoordinator {
         if let Some(group) = self.groups.get::<ClassicGroup>(group_id) {
             return group.describe();
         }
+
         let message = self.groups.not_found(group_id, GROUP_TYPE).text().to_owned();
         let dead = DescribedGroup {
             group_id: group_id.to_owned(),
             group_state: "Dead".to_owned(),
             ..DescribedGroup::default()
         };
+
         if api_version < GROUP_ID_NOT_FOUND_FROM {
             return dead;
         }
@@ -74,22 +79,26 @@ impl GroupCoordinator {
     /// `GroupMetadataManager.listGroups`.
     pub(in super::super) fn list_groups(&self, request: &ListGroupsRequest) -> Vec<ListedGroup> {
         let states: Vec<_> = request.states_filter.iter().map(|state| state.to_lowercase()).collect();
-        let is_wanted = |state: &str| {
+        let is_wanted_state = |state: &str| {
             let state = state.to_lowercase();
             states.is_empty() || states.iter().any(|wanted| wanted.trim() == state)
         };
+
         let types = &request.types_filter;
-        let lists =
+        let is_wanted_type =
             |kind: &str| types.is_empty() || types.iter().any(|wanted| wanted.eq_ignore_ascii_case(kind));
+
         let listed = self.groups.iter().filter(|group| group.is_listed()).map(Group::list);
-        listed.filter(|group| lists(&group.group_type) && is_wanted(&group.group_state)).collect()
+        listed
+            .filter(|group| is_wanted_type(&group.group_type) && is_wanted_state(&group.group_state))
+            .collect()
     }
 }
 
 impl ClassicGroup {
     /// Describes the group. The protocol and the members' metadata are included only if the group is stable.
     fn describe(&self) -> DescribedGroup {
-        let protocol = self.protocol_name.as_deref().filter(|_| self.state == ClassicState::Stable);
+        let protocol = if self.state == ClassicState::Stable { self.protocol_name.as_deref() } else { None };
         let members = self.members.iter().map(|(id, member)| DescribedGroupMember {
             member_id: id.to_string(),
             group_instance_id: member.group_instance_id.clone(),
@@ -98,6 +107,7 @@ impl ClassicGroup {
             member_metadata: protocol.map(|name| member.metadata(name)).unwrap_or_default(),
             member_assignment: member.assignment.clone(),
         });
+
         DescribedGroup {
             group_id: self.id.to_string(),
             group_state: self.state.name().to_owned(),

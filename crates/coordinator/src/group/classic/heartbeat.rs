@@ -44,6 +44,7 @@ impl ClassicGroup {
         if request.generation_id != self.generation {
             return ErrorCode::ILLEGAL_GENERATION;
         }
+
         self.renew_session(shared, member_id);
         match self.state {
             ClassicState::PreparingRebalance => ErrorCode::REBALANCE_IN_PROGRESS,
@@ -52,6 +53,7 @@ impl ClassicGroup {
         }
     }
 
+    /// Handles a popped timer entry. It has no effect if its timer has since been canceled or renewed.
     fn timer(&mut self, shared: &mut Shared, entry: &Entry, key: TimerKey) -> EmptyGroupRecord {
         let now = shared.now.mono;
         match key {
@@ -65,10 +67,13 @@ impl ClassicGroup {
             }
             TimerKey::Session(_, ref member_id) => {
                 let member_id = member_id.clone();
+
+                // Pending member ids and members use the same kind of key.
                 if let Some(timer) = self.pending_joins.get_mut(&member_id) {
                     let is_due = shared.timers.is_due(timer, entry, key, now);
                     return if is_due { self.expire_pending(shared, &member_id) } else { None };
                 }
+
                 let member = self.members.get_mut(&member_id)?;
                 let is_due = shared.timers.is_due(&mut member.session, entry, key, now);
                 // A member that waits for a response gets a new session with that response.
@@ -86,15 +91,19 @@ impl ClassicGroup {
         }
     }
 
-    /// Removes the pending member ids and the disconnected members. Returns the records to write.
+    /// Removes the pending member ids, and the members that have sent no request for [`SILENCE_MS`]. Returns
+    /// the records to write.
     pub(in super::super) fn evict_silent_members(&mut self, shared: &mut Shared) -> Vec<Record> {
         let now = shared.now.mono;
         let silent = self.members.iter().filter(|(_, member)| {
+            // A session expires `session_timeout_ms` after the last request. So with a timeout of 45 seconds,
+            // a member whose session expires within 35 seconds has been silent for 10.
             let rest_ms = u64::try_from(member.session_timeout_ms.saturating_sub(SILENCE_MS)).unwrap_or(0);
             let is_waiting = member.waiting_join.is_some() || member.waiting_sync.is_some();
             !is_waiting && member.session.expires_before(now + Duration::from_millis(rest_ms))
         });
         let pending: Vec<_> = self.pending_joins.keys().cloned().collect();
+
         let mut records = Vec::new();
         for id in silent.map(|(id, _)| Arc::clone(id)).collect::<Vec<_>>() {
             // The removal of one member may complete a rebalance, which removes others.
@@ -102,6 +111,7 @@ impl ClassicGroup {
                 records.extend(self.expire_member(shared, &id));
             }
         }
+
         records.extend(pending.iter().filter_map(|id| self.expire_pending(shared, id)));
         records
     }
@@ -138,6 +148,7 @@ impl ClassicGroup {
     ) -> EmptyGroupRecord {
         self.record_rebalance(shared, cause, Some(member_id), None);
         self.remove_member(shared, member_id, ErrorCode::UNKNOWN_MEMBER_ID);
+
         match self.state {
             ClassicState::Stable | ClassicState::CompletingRebalance => self.prepare_rebalance(shared),
             ClassicState::PreparingRebalance => self.maybe_complete_join_after_expiry(shared),

@@ -65,6 +65,9 @@ impl GroupCoordinator {
         request: JoinGroupRequest,
     ) {
         let is_new_member = request.member_id.is_empty();
+
+        // The group id may belong to another kind of group. A share group is never replaced, and a consumer
+        // group with members serves classic members itself.
         if self.groups.contains::<ShareGroup>(&request.group_id) {
             let response = join_error("", ErrorCode::INCONSISTENT_GROUP_PROTOCOL, context.api_version);
             return self.shared.respond(token, GroupResponse::JoinGroup(response));
@@ -74,16 +77,20 @@ impl GroupCoordinator {
         if is_empty_consumer == Some(false) {
             return self.join_consumer_group(token, context, &request);
         }
+
         let group = self.groups.get::<ClassicGroup>(&request.group_id);
         if let Err(error) = admit_join(group, context, &request, &self.shared.memory) {
             return self
                 .shared
                 .respond_join(token, join_error(&request.member_id, error, context.api_version));
         }
+
         // A new member replaces an empty consumer group with a classic group.
         if is_empty_consumer == Some(true) && is_new_member {
             self.delete_empty_consumer_group(&request.group_id);
         }
+
+        // The same holds for an empty streams group. One with members cannot serve classic members.
         match self.groups.get::<StreamsGroup>(&request.group_id).map(StreamsGroup::is_empty) {
             Some(false) => {
                 let join = Join { token, context, request };
@@ -92,6 +99,7 @@ impl GroupCoordinator {
             Some(true) if is_new_member => self.delete_group(&request.group_id),
             Some(true) | None => {}
         }
+
         let Self { groups, shared, .. } = self;
         let join = Join { token, context, request };
         let is_new_group = !groups.contains::<ClassicGroup>(&join.request.group_id);
@@ -102,6 +110,7 @@ impl GroupCoordinator {
             let id = join.request.group_id.as_str().into();
             groups.insert(ClassicGroup::new(id, shared.now.wall, &shared.memory));
         }
+
         let group = groups
             .get_mut::<ClassicGroup>(&join.request.group_id)
             .expect("the group exists or was just created");
@@ -114,6 +123,7 @@ impl GroupCoordinator {
         } else {
             group.join_existing(shared, join)
         };
+
         if let Some(record) = record {
             self.write_group(record, Done::Nothing);
         } else if is_new_group {
@@ -154,18 +164,24 @@ impl ClassicGroup {
             join.reject(shared, "", ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
             return None;
         }
+
         let prefix = join.request.group_instance_id.as_deref().unwrap_or(&join.context.client_id);
         if prefix.len() > PREFIX_SIZE_MAX {
             join.reject(shared, "", ErrorCode::INVALID_REQUEST);
             return None;
         }
         let member_id = self.unused_member_id(shared, prefix);
+
         if let Some(instance_id) = &join.request.group_instance_id {
             return match self.static_members.get(instance_id).cloned() {
                 Some(old_member_id) => self.replace_static_member(shared, join, &old_member_id, &member_id),
                 None => self.join_as(shared, join, &member_id),
             };
         }
+
+        // Without a round trip, each retry of a JoinGroup that timed out would add another member. So a
+        // client that supports it first gets an id, and joins with that id. A static member has its instance
+        // id for this purpose.
         if join.context.api_version < KNOWN_MEMBER_ID_FROM {
             return self.join_as(shared, join, &member_id);
         }
@@ -192,6 +208,7 @@ impl ClassicGroup {
             join.reject(shared, &member_id, ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
             return None;
         }
+
         if self.pending_joins.contains_key(&member_id) {
             if request.group_instance_id.is_some() {
                 // Only dynamic members get pending member ids.
@@ -200,10 +217,12 @@ impl ClassicGroup {
             }
             return self.join_as(shared, join, &member_id);
         }
+
         if let Err(error) = self.validate_member(&member_id, request.group_instance_id.as_deref()) {
             join.reject(shared, &member_id, error);
             return None;
         }
+
         let is_unchanged = self.members[&member_id].protocols == request.protocols;
         match self.state {
             ClassicState::PreparingRebalance => self.rejoin(shared, join, &member_id),
@@ -241,12 +260,15 @@ impl ClassicGroup {
             session: Timer::default(),
             memory: shared.memory.charge(0),
         };
-        // Only matters during the initial delay; the first member does not extend it.
+        // This flag extends the initial delay, and has no other use. The first member, which finds the group
+        // empty, does not set it.
         self.is_new_member_added = self.state == ClassicState::PreparingRebalance;
         self.add_member(shared, member_id, member, &join.request.protocol_type);
+
         if let Some(member) = self.members.get_mut(member_id) {
             Self::arm_session(&self.id, shared, member_id, member, NEW_MEMBER_JOIN_TIMEOUT_MS);
         }
+
         let reason = join.request.reason.as_deref();
         self.record_rebalance(shared, RebalanceCause::MemberJoined, Some(member_id), reason);
         self.rebalance(shared)
@@ -258,10 +280,12 @@ impl ClassicGroup {
         let waiting = join.waiting();
         let rebalance_timeout_ms = join.rebalance_timeout_ms();
         let JoinGroupRequest { protocols, session_timeout_ms, reason, .. } = join.request;
+
         if self.state != ClassicState::PreparingRebalance {
             let cause = self.rejoin_cause(member_id, &protocols);
             self.record_rebalance(shared, cause, Some(member_id), reason.as_deref());
         }
+
         self.update_member(member_id, protocols, rebalance_timeout_ms, session_timeout_ms);
         self.wait_in_join(shared, member_id, waiting);
         self.rebalance(shared)
@@ -271,11 +295,15 @@ impl ClassicGroup {
     /// metadata also changes with the partitions that it owns, so only the topics are compared.
     fn rejoin_cause(&self, member_id: &str, protocols: &[JoinGroupRequestProtocol]) -> RebalanceCause {
         let topics = |protocols: &[JoinGroupRequestProtocol]| {
-            let selected = protocols.iter().find(|it| Some(&it.name) == self.protocol_name.as_ref())?;
+            let selected =
+                protocols.iter().find(|protocol| Some(&protocol.name) == self.protocol_name.as_ref())?;
             super::record::subscribed_topics(&selected.metadata).map(BTreeSet::from_iter)
         };
-        let before = self.members.get(member_id).filter(|_| self.is_consumer());
-        if before.is_some_and(|member| topics(&member.protocols) != topics(protocols)) {
+
+        if self.is_consumer()
+            && let Some(member) = self.members.get(member_id)
+            && topics(&member.protocols) != topics(protocols)
+        {
             RebalanceCause::SubscriptionChanged
         } else {
             RebalanceCause::MemberRejoined

@@ -26,27 +26,32 @@ impl GroupCoordinator {
         if self.groups.contains::<ConsumerGroup>(&request.group_id) {
             return self.leave_consumer_group_classic(token, api_version, request);
         }
+
         let Self { groups, shared, .. } = self;
         let identities = if api_version >= MANY_MEMBERS_FROM {
             request.members
         } else {
             vec![MemberIdentity { member_id: request.member_id, ..MemberIdentity::default() }]
         };
+
         let mut group = groups.get_mut::<ClassicGroup>(&request.group_id);
         let mut has_any_left = false;
-        let members = identities.into_iter().map(|identity| {
-            let left = group
-                .as_mut()
-                .map_or(Err(ErrorCode::UNKNOWN_MEMBER_ID), |group| group.leave(shared, &identity));
+        let mut members = Vec::with_capacity(identities.len());
+        for identity in identities {
+            let left = match group.as_mut() {
+                Some(group) => group.leave(shared, &identity),
+                None => Err(ErrorCode::UNKNOWN_MEMBER_ID),
+            };
             has_any_left |= left.is_ok();
-            MemberResponse {
+            members.push(MemberResponse {
                 member_id: identity.member_id,
                 group_instance_id: identity.group_instance_id,
                 error_code: left.err().unwrap_or(ErrorCode::NONE).into(),
-            }
-        });
-        let members: Vec<_> = members.collect();
+            });
+        }
         let response = GroupResponse::LeaveGroup(response(members, api_version));
+
+        // One rebalance covers all members that have left.
         let record = match group {
             Some(group) if has_any_left => match group.state {
                 ClassicState::Stable | ClassicState::CompletingRebalance => group.prepare_rebalance(shared),
@@ -55,6 +60,7 @@ impl GroupCoordinator {
             },
             _ => None,
         };
+
         match record {
             None => self.shared.respond(token, response),
             Some(record) => self.write_group(record, Done::respond(token, api_version, response)),
@@ -78,9 +84,11 @@ impl ClassicGroup {
         let group_instance_id = identity.group_instance_id.as_deref();
         let reason = identity.reason.as_deref();
         let by_instance = || group_instance_id.and_then(|id| self.static_members.get(id));
+
         let member_id: Arc<str> = if member_id.is_empty() {
             by_instance().cloned().ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?
         } else if self.remove_pending(shared, member_id) {
+            // A pending member id is not a member, but the caller starts a rebalance for it too.
             if matches!(self.state, ClassicState::Stable | ClassicState::CompletingRebalance) {
                 self.record_rebalance(shared, RebalanceCause::MemberLeft, None, reason);
             }
@@ -89,6 +97,7 @@ impl ClassicGroup {
             self.validate_member(member_id, group_instance_id)?;
             member_id.into()
         };
+
         self.record_rebalance(shared, RebalanceCause::MemberLeft, Some(&member_id), reason);
         self.remove_member(shared, &member_id, ErrorCode::UNKNOWN_MEMBER_ID);
         Ok(())

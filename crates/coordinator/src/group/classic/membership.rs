@@ -25,6 +25,7 @@ impl ClassicGroup {
             self.protocol_type = Some(protocol_type.to_owned());
             self.update_memory();
         }
+
         member.update_memory();
         if let Some(instance_id) = &member.group_instance_id {
             self.static_members.insert(instance_id.clone(), Arc::clone(member_id));
@@ -32,6 +33,7 @@ impl ClassicGroup {
         self.leader.get_or_insert_with(|| Arc::clone(member_id));
         count_protocols(&mut self.protocol_counts, &member);
         self.waiting_joins += usize::from(member.waiting_join.is_some());
+
         self.remove_pending(shared, member_id);
         let replaced = self.members.insert(Arc::clone(member_id), member);
         assert!(replaced.is_none(), "a member is added once");
@@ -42,6 +44,7 @@ impl ClassicGroup {
     pub(super) fn remove_member(&mut self, shared: &mut Shared, member_id: &str, error: ErrorCode) {
         self.fail_pending_join(shared, member_id, "", error);
         self.fail_pending_sync(shared, member_id, error);
+
         let Some(mut member) = self.members.remove(member_id) else { return };
         shared.timers.cancel(&mut member.session);
         uncount_protocols(&mut self.protocol_counts, &member);
@@ -124,6 +127,7 @@ impl ClassicGroup {
         }
     }
 
+    /// Makes the session of `member` expire `timeout_ms` from now.
     pub(super) fn arm_session(
         group_id: &Arc<str>,
         shared: &mut Shared,
@@ -142,10 +146,12 @@ impl ClassicGroup {
             adjust(&mut self.pending_memory, 0, pending_size(&oldest));
             self.remove_pending(shared, &oldest);
         }
+
         let mut timer = super::Timer::default();
         let key = || TimerKey::Session(Arc::clone(&self.id), Arc::clone(member_id));
         shared.timers.arm(&mut timer, shared.now.mono, session_timeout_ms.into(), key);
         self.pending_joins.insert(Arc::clone(member_id), timer);
+
         self.pending_order.push_back(Arc::clone(member_id));
         adjust(&mut self.pending_memory, pending_size(member_id), 0);
     }
@@ -154,6 +160,9 @@ impl ClassicGroup {
     pub(super) fn remove_pending(&mut self, shared: &mut Shared, member_id: &str) -> bool {
         let Some(mut timer) = self.pending_joins.remove(member_id) else { return false };
         shared.timers.cancel(&mut timer);
+
+        // `pending_order` keeps the ids that were removed. Dropping them only when they are the majority
+        // makes a removal O(1) on average.
         if self.pending_order.len() > 2 * self.pending_joins.len() {
             self.pending_order.retain(|id| self.pending_joins.contains_key(id));
             self.pending_memory.resize(self.pending_order.iter().map(|id| pending_size(id)).sum());

@@ -62,14 +62,18 @@ pub(super) fn admit_join(
         let by_instance = || group.members.get(group.static_members.get(instance_id?)?);
         group.members.get(request.member_id.as_str()).or_else(by_instance)
     });
+
+    // A known member, or the one that a static member replaces, needs only the growth of its protocols.
     let protocols = protocols_size(&request.protocols);
     let (size, growth) = match member {
         Some(member) => (protocols.saturating_sub(protocols_size(&member.protocols)), Growth::Existing),
         None => (protocols + identity_size(&context.client_id, instance_id), Growth::New),
     };
+
     if size > UNCHECKED_GROWTH && size + group.map_or(0, ClassicGroup::memory_size) > GROUP_SIZE_MAX {
         return Err(ErrorCode::GROUP_MAX_SIZE_REACHED);
     }
+
     if budget.admits(size, growth) { Ok(()) } else { Err(EXHAUSTED) }
 }
 
@@ -78,7 +82,9 @@ pub(super) fn pending_size(member_id: &str) -> usize {
     PENDING_SIZE + member_id.len()
 }
 
-/// The member id begins with the client id or instance id, and the session timer has a copy of it.
+/// Returns the estimated bytes of a member without its protocols and assignment. The ids count several times:
+/// the member id begins with the client id or the instance id, and the session timer has a copy of the member
+/// id.
 fn identity_size(client_id: &str, instance_id: Option<&str>) -> usize {
     MEMBER_SIZE + 3 * client_id.len() + 4 * instance_id.map_or(0, str::len)
 }

@@ -36,6 +36,7 @@ impl ClassicGroup {
     /// members.
     /// Source: Kafka `GroupMetadataManager.prepareRebalance`.
     pub(super) fn prepare_rebalance(&mut self, shared: &mut Shared) -> EmptyGroupRecord {
+        // An assignment for the generation that is now ending must not reach any member.
         if self.state == ClassicState::CompletingRebalance {
             self.reset_assignment(shared, ErrorCode::REBALANCE_IN_PROGRESS);
         }
@@ -46,11 +47,15 @@ impl ClassicGroup {
         self.transition_to(ClassicState::PreparingRebalance, shared.now.wall);
         if is_initial {
             self.is_new_member_added = false;
+
+            // More members are likely to start at about the same time. Waiting for them saves a rebalance for
+            // each. The total wait is bounded by the rebalance timeout.
             let delay_ms = shared.config.groups.initial_rebalance_delay_ms;
             let remaining_ms = self.rebalance_timeout_ms().saturating_sub(delay_ms).max(0);
             self.start_join_timer(shared, JoinPhase::Initial { delay_ms, remaining_ms });
             return None;
         }
+
         if self.have_all_members_joined() {
             return self.complete_join(shared);
         }
@@ -99,6 +104,8 @@ impl ClassicGroup {
         if self.state != ClassicState::PreparingRebalance {
             return None;
         }
+
+        // Extend the initial delay as long as members keep arriving.
         match self.join_phase {
             JoinPhase::Initial { delay_ms, remaining_ms } if self.is_new_member_added && remaining_ms > 0 => {
                 self.is_new_member_added = false;
@@ -117,6 +124,8 @@ impl ClassicGroup {
     /// generation. Source: Kafka `completeClassicGroupJoin`.
     fn complete_join(&mut self, shared: &mut Shared) -> EmptyGroupRecord {
         shared.timers.cancel(&mut self.join_timer);
+
+        // A static member keeps its place until its session expires, even if it has not rejoined.
         let is_absent =
             |member: &super::Member| member.waiting_join.is_none() && member.group_instance_id.is_none();
         let absent = self.members.iter().filter(|(_, member)| is_absent(member));
@@ -124,6 +133,7 @@ impl ClassicGroup {
             self.record_rebalance(shared, RebalanceCause::RebalanceTimeout, Some(&member_id), None);
             self.remove_member(shared, &member_id, ErrorCode::UNKNOWN_MEMBER_ID);
         }
+
         if !self.elect_joined_leader() && !self.members.is_empty() {
             // Only static members remain, and none has rejoined. Wait until one does or their sessions
             // expire.
@@ -133,14 +143,18 @@ impl ClassicGroup {
             shared.timers.arm(&mut self.join_timer, shared.now.mono, timeout_ms.into(), key);
             return None;
         }
+
         self.generation = self.generation.wrapping_add(1);
         self.pending_syncs.clear();
+
+        // An empty generation has no SyncGroup, so it is logged here.
         if self.members.is_empty() {
             self.protocol_name = None;
             self.update_subscribed_topics();
             self.transition_to(ClassicState::Empty, shared.now.wall);
             return Some(self.to_record(&BTreeMap::new()));
         }
+
         self.protocol_name = Some(self.select_protocol());
         self.update_subscribed_topics();
         self.transition_to(ClassicState::CompletingRebalance, shared.now.wall);
@@ -155,6 +169,7 @@ impl ClassicGroup {
         if self.leader.as_ref().is_some_and(waits) {
             return true;
         }
+
         let joined = self.members.iter().find(|(_, member)| member.waiting_join.is_some());
         if let Some(id) = joined.map(|(id, _)| Arc::clone(id)) {
             self.leader = Some(id);
@@ -163,6 +178,8 @@ impl ClassicGroup {
         false
     }
 
+    /// Responds to the pending JoinGroup requests with the new generation, and starts the timer within which
+    /// every member must send SyncGroup.
     fn complete_pending_joins(&mut self, shared: &mut Shared) {
         for member_id in self.members.keys().cloned().collect::<Vec<_>>() {
             if let Some(join) = self.take_join(&member_id) {
@@ -175,6 +192,9 @@ impl ClassicGroup {
             }
             self.pending_syncs.insert(member_id);
         }
+
+        debug_assert_eq!(self.waiting_joins, 0, "a JoinGroup is pending after the join phase");
+
         self.sync_generation = self.generation;
         let timeout_ms = self.rebalance_timeout_ms();
         let key = || TimerKey::Sync(Arc::clone(&self.id));
@@ -214,6 +234,7 @@ impl ClassicGroup {
         if self.state == ClassicState::Empty {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
+
         self.protocol_type.as_deref() == Some(protocol_type)
             && protocols.iter().any(|protocol| self.is_offered_by_all(&protocol.name))
     }
@@ -233,6 +254,8 @@ impl ClassicGroup {
                 *votes.entry(&protocol.name).or_default() += 1;
             }
         }
+
+        // A protocol with a vote is supported by all members, so the leader's list contains it.
         let most = votes.values().max().copied().unwrap_or(0);
         let leader = self.leader.as_ref().and_then(|id| self.members.get(id));
         let preferred = leader.into_iter().flat_map(|member| &member.protocols);
@@ -253,11 +276,15 @@ impl ClassicGroup {
         if !self.is_consumer() {
             return None;
         }
+
         if self.members.is_empty() {
             return Some(BTreeSet::new());
         }
+
+        // Members often have identical metadata, which is decoded only once.
         let protocol_name = self.protocol_name.as_deref()?;
-        let subscriptions = self.members.values().map(|it| it.metadata(protocol_name)).collect_set();
+        let subscriptions = self.members.values().map(|member| member.metadata(protocol_name)).collect_set();
+
         let mut topics = BTreeSet::new();
         let mut count = 0;
         for subscription in subscriptions {

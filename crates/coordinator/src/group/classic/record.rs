@@ -34,6 +34,7 @@ impl ClassicGroup {
             subscription: member.metadata(protocol_name),
             assignment: assignments.get(id).cloned().unwrap_or_default(),
         });
+
         let value = GroupMetadataValue {
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
             generation: self.generation,
@@ -70,14 +71,19 @@ impl ClassicGroup {
         group.state_timestamp = (timestamp != Timestamp::NONE).then_some(timestamp);
         group.generation = value.generation;
         group.protocol_type = Some(value.protocol_type).filter(|protocol_type| !protocol_type.is_empty());
+
         let protocol_name = value.protocol;
         for metadata in value.members {
             group.load_member(metadata, protocol_name.clone().unwrap_or_default(), budget);
         }
         group.protocol_name = protocol_name;
+
+        // A group with members must have one of them as its leader, even if the record names none.
         let is_member = |leader: &String| group.members.contains_key(leader.as_str());
         let leader = value.leader.filter(is_member).map(|leader| leader.into());
         group.leader = leader.or_else(|| group.members.keys().next().cloned());
+
+        // Members are logged only together with their assignments.
         if !group.members.is_empty() {
             group.state = ClassicState::Stable;
         }
@@ -87,17 +93,21 @@ impl ClassicGroup {
 
     fn load_member(&mut self, metadata: MemberMetadata, protocol_name: String, budget: &MemoryBudget) {
         let id: Arc<str> = metadata.member_id.into();
-        // A coordinator that cut long ids may have written one twice. The second member joins again.
+        // A record may have the same id twice, if its writer truncated long ids. The second member is
+        // dropped, and joins again.
         let instance_id = metadata.group_instance_id.as_ref();
         if self.members.contains_key(&id)
-            || instance_id.is_some_and(|it| self.static_members.contains_key(it))
+            || instance_id.is_some_and(|instance_id| self.static_members.contains_key(instance_id))
         {
             return;
         }
+
+        // Version 0 of the record has no rebalance timeout.
         let rebalance_timeout_ms = match metadata.rebalance_timeout {
             -1 => metadata.session_timeout,
             timeout_ms => timeout_ms,
         };
+
         if let Some(instance_id) = &metadata.group_instance_id {
             self.static_members.insert(instance_id.clone(), Arc::clone(&id));
         }
@@ -119,6 +129,7 @@ impl ClassicGroup {
             session: Timer::default(),
             memory: budget.charge(0),
         };
+
         member.update_memory();
         self.members.insert(id, member);
     }
@@ -130,6 +141,7 @@ impl ClassicGroup {
         for member_id in self.members.keys().cloned().collect::<Vec<_>>() {
             self.renew_session(shared, &member_id);
         }
+
         if self.members.len() <= shared.config.groups.size_max {
             return None;
         }

@@ -18,7 +18,9 @@ struct EncodedAssignment(Bytes);
 
 impl PartitionSet for EncodedAssignment {
     fn for_each(&self, image: &MetadataImage, visit: &mut dyn FnMut(&Arc<TopicImage>, i32)) {
-        for assigned in read_assignment(&self.0).into_iter().flat_map(|it| it.assigned_partitions) {
+        for assigned in
+            read_assignment(&self.0).into_iter().flat_map(|assignment| assignment.assigned_partitions)
+        {
             if let Some(topic) = image.topics.by_name(&assigned.topic) {
                 assigned.partitions.into_iter().for_each(|index| visit(topic, index));
             }
@@ -50,7 +52,11 @@ impl Observable for ClassicGroup {
     }
 
     fn assignment(&self, member_id: &str) -> Option<Arc<dyn PartitionSet>> {
-        let member = self.members.get(member_id).filter(|_| self.is_consumer())?;
+        if !self.is_consumer() {
+            return None;
+        }
+
+        let member = self.members.get(member_id)?;
         Some(Arc::new(EncodedAssignment(member.assignment.clone())))
     }
 }

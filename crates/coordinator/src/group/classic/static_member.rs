@@ -49,6 +49,7 @@ impl ClassicGroup {
         self.swap_static_member(shared, old_member_id, new_member_id);
         self.renew_session(shared, new_member_id);
 
+        // Keep the previous values, so that the replacement can be rolled back if its record is rejected.
         let member = &self.members[new_member_id];
         let replacement = StaticReplacement {
             group: Arc::clone(&self.id),
@@ -60,11 +61,13 @@ impl ClassicGroup {
             rebalance_timeout_ms_before: member.rebalance_timeout_ms,
             session_timeout_ms_before: member.session_timeout_ms,
         };
+
         let rebalance_timeout_ms = join.rebalance_timeout_ms();
         let session_timeout_ms = join.request.session_timeout_ms;
         self.update_member(new_member_id, join.request.protocols, rebalance_timeout_ms, session_timeout_ms);
         self.wait_in_join(shared, new_member_id, replacement.join);
 
+        // A restart of a static member needs no rebalance, unless its protocols change the group's choice.
         let keeps_generation = self.state == ClassicState::Stable
             && self.protocol_name.as_deref() == Some(&*self.select_protocol());
         let mut event = if keeps_generation {
@@ -72,14 +75,17 @@ impl ClassicGroup {
         } else {
             RebalanceEvent::new(self, RebalanceCause::StaticMemberReplaced, Some(new_member_id))
         };
-        // The member keeps the client id and the host of its first process.
+        // The member keeps the client id and the host of its first process, but the event must name the new
+        // one.
         let instance_id = join.request.group_instance_id.as_deref();
         let context = join.context;
         event.member =
             Some(MemberLabel::new(new_member_id, instance_id, &context.client_id, &context.client_host));
         shared.rebalances.record(&self.id, event, shared.now.wall);
+
         match self.state {
             ClassicState::Stable if keeps_generation => {
+                // The response waits until the new member id is committed.
                 let record = self.to_record(&self.assignments());
                 shared.write_group(record, Done::StaticReplaced(Some(Box::new(replacement))));
                 None
@@ -96,8 +102,10 @@ impl ClassicGroup {
     fn swap_static_member(&mut self, shared: &mut Shared, old_id: &Arc<str>, new_id: &Arc<str>) {
         self.fail_pending_join(shared, old_id, old_id, ErrorCode::FENCED_INSTANCE_ID);
         self.fail_pending_sync(shared, old_id, ErrorCode::FENCED_INSTANCE_ID);
+
         let Some(mut member) = self.members.remove(old_id) else { return };
         shared.timers.cancel(&mut member.session);
+
         if let Some(instance_id) = &member.group_instance_id {
             self.static_members.insert(instance_id.clone(), Arc::clone(new_id));
         }
@@ -107,6 +115,7 @@ impl ClassicGroup {
         if self.pending_syncs.remove(old_id) {
             self.pending_syncs.insert(Arc::clone(new_id));
         }
+
         let member = Member { is_new: false, session: Timer::default(), ..member };
         self.members.insert(Arc::clone(new_id), member);
     }
@@ -116,13 +125,17 @@ impl ClassicGroup {
         self.members.iter().map(|(id, member)| (Arc::clone(id), member.assignment.clone())).collect_map()
     }
 
+    /// Responds to the JoinGroup of a replacement whose record is committed.
     fn static_replaced(&mut self, shared: &mut Shared, replacement: &StaticReplacement) {
         let StaticReplacement { new_member_id, join, leader_before, .. } = replacement;
         if self.members.get(new_member_id).and_then(|member| member.waiting_join) != Some(*join) {
             // A rebalance has responded to the request in the meantime.
             return;
         }
+
         self.take_join(new_member_id);
+
+        // The assignment of this generation exists, so a returning leader must not compute another.
         let response = if join.api_version >= SKIP_ASSIGNMENT_FROM {
             JoinGroupResponse {
                 skip_assignment: self.is_leader(new_member_id),
@@ -136,10 +149,12 @@ impl ClassicGroup {
                 ..self.join_response(new_member_id, join.api_version)
             }
         };
+
         shared.respond_join(join.token, response);
         self.renew_session(shared, new_member_id);
     }
 
+    /// Fails the JoinGroup of a replacement with `error`, and gives the member its old id and settings back.
     fn undo_static_replacement(
         &mut self,
         shared: &mut Shared,
@@ -158,9 +173,12 @@ impl ClassicGroup {
             };
             shared.respond_join(join.token, response);
         }
+
+        // The member may have been removed or replaced again while the record was in flight.
         if !self.members.contains_key(new_member_id) || self.members.contains_key(old_member_id) {
             return;
         }
+
         let old_member_id = Arc::clone(old_member_id);
         let new_member_id = Arc::clone(new_member_id);
         self.update_member(

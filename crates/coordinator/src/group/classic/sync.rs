@@ -36,16 +36,18 @@ impl GroupCoordinator {
         context: &RequestContext,
         request: &SyncGroupRequest,
     ) {
-        let is_consumer = self.groups.get::<ConsumerGroup>(&request.group_id);
-        if is_consumer.is_some_and(|group| !group.is_empty()) {
+        let consumer_group = self.groups.get::<ConsumerGroup>(&request.group_id);
+        if consumer_group.is_some_and(|group| !group.is_empty()) {
             return self.sync_consumer_group(token, context.api_version, request);
         }
+
         let Self { groups, shared, .. } = self;
         let group = groups.get_mut::<ClassicGroup>(&request.group_id);
         let Some(group) = group.filter(|group| group.state != ClassicState::Empty) else {
             return shared.respond_sync(token, sync_error(ErrorCode::UNKNOWN_MEMBER_ID));
         };
-        let size = request.assignments.iter().map(|it| it.assignment.len()).sum();
+
+        let size = request.assignments.iter().map(|member| member.assignment.len()).sum();
         match group.validate_sync(request) {
             Err(error) => shared.respond_sync(token, sync_error(error)),
             Ok(()) if !shared.memory.admits(size, Growth::Existing) => {
@@ -63,6 +65,7 @@ impl GroupCoordinator {
         if group.state != ClassicState::CompletingRebalance || group.generation != assignments.generation {
             return;
         }
+
         let record = match result.error() {
             None => {
                 group.assign(shared, &assignments.by_member);
@@ -74,6 +77,7 @@ impl GroupCoordinator {
                 group.rebalance(shared)
             }
         };
+
         if let Some(record) = record {
             self.write_group(record, Done::Nothing);
         }
@@ -86,6 +90,7 @@ impl ClassicGroup {
         if request.generation_id != self.generation {
             return Err(ErrorCode::ILLEGAL_GENERATION);
         }
+
         let differs =
             |requested: &Option<String>, ours: &Option<String>| requested.is_some() && requested != ours;
         if differs(&request.protocol_type, &self.protocol_type)
@@ -96,6 +101,7 @@ impl ClassicGroup {
         Ok(())
     }
 
+    /// Handles a valid SyncGroup. Only the leader's contains assignments.
     fn sync(&mut self, shared: &mut Shared, token: RequestToken, request: &SyncGroupRequest) {
         let member_id = request.member_id.as_str();
         match self.state {
@@ -114,6 +120,8 @@ impl ClassicGroup {
                     member.waiting_sync = Some(token);
                 }
                 self.has_synced(shared, member_id);
+
+                // All members, including the leader, get their responses when this record is committed.
                 if self.is_leader(member_id) {
                     let by_member = self.assignments_from(request);
                     let record = self.to_record(&by_member);
@@ -126,6 +134,7 @@ impl ClassicGroup {
         }
     }
 
+    /// Notes that the member has sent SyncGroup, and stops the sync timer if it was the last.
     fn has_synced(&mut self, shared: &mut Shared, member_id: &str) {
         self.pending_syncs.remove(member_id);
         if self.pending_syncs.is_empty() {
@@ -152,10 +161,12 @@ impl ClassicGroup {
             member.assignment = by_member.get(member_id).cloned().unwrap_or_default();
             member.update_memory();
         }
+
         for member_id in self.members.keys().cloned().collect::<Vec<_>>() {
             let response = self.sync_response(&member_id);
             self.complete_sync(shared, &member_id, response);
         }
+
         self.transition_to(ClassicState::Stable, shared.now.wall);
     }
 
@@ -204,6 +215,7 @@ impl ClassicGroup {
         if !is_waiting || self.sync_generation != self.generation || self.pending_syncs.is_empty() {
             return None;
         }
+
         for member_id in std::mem::take(&mut self.pending_syncs) {
             self.record_rebalance(shared, RebalanceCause::SyncTimeout, Some(&member_id), None);
             self.remove_member(shared, &member_id, ErrorCode::UNKNOWN_MEMBER_ID);
