@@ -63,12 +63,14 @@ impl GroupChange for Change {
             Self::Member(id, Some(metadata)) => {
                 let texts = [&metadata.instance_id, &metadata.rack_id, &metadata.subscribed_topic_regex];
                 let protocols =
-                    metadata.classic_member_metadata.iter().flat_map(|it| &it.supported_protocols);
+                    metadata.classic_member_metadata.iter().flat_map(|classic| &classic.supported_protocols);
                 800 + 2 * id.len()
                     + metadata.client_id.len()
                     + 2 * strings_size(texts.into_iter().flatten())
                     + strings_size(&metadata.subscribed_topic_names)
-                    + protocols.map(|it| 160 + 2 * it.name.len() + it.metadata.len()).sum::<usize>()
+                    + protocols
+                        .map(|protocol| 160 + 2 * protocol.name.len() + protocol.metadata.len())
+                        .sum::<usize>()
             }
             Self::Target(id, Some(target)) => {
                 500 + id.len() + target.values().map(|partitions| 300 + 100 * partitions.len()).sum::<usize>()

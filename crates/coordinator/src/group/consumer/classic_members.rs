@@ -50,36 +50,48 @@ impl GroupCoordinator {
         context: &RequestContext,
         request: &JoinGroupRequest,
     ) {
-        if let Err((member_id, error)) = self.join_classic_member(token, context, request) {
-            self.shared.respond_join(token, join_error(&member_id, error.code, context.api_version));
+        if let Err(RejectedJoin { member_id, code }) = self.join_classic_member(token, context, request) {
+            self.shared.respond_join(token, join_error(&member_id, code, context.api_version));
         }
     }
 
+    /// Adds or updates a classic member. On success, the response is sent when the records are committed.
     fn join_classic_member(
         &mut self,
         token: RequestToken,
         context: &RequestContext,
         request: &JoinGroupRequest,
-    ) -> Result<(), (String, ApiError)> {
+    ) -> Result<(), RejectedJoin> {
         let api_version = context.api_version;
         let Self { groups, shared, topics, .. } = self;
         let Some(group) = groups.get_mut::<ConsumerGroup>(&request.group_id) else { return Ok(()) };
-        let reject = |error: ApiError| (request.member_id.clone(), error);
+
+        let reject =
+            |error: ApiError| RejectedJoin { member_id: request.member_id.clone(), code: error.code };
         let is_new = request.member_id.is_empty();
         let subscription = check_join(group, shared, request).map_err(reject)?;
+
+        // As in a classic group, a new dynamic member first gets an id, and then joins with it (KIP-394).
         let member_id: Arc<str> =
             if is_new { shared.member_ids.next_uuid().into() } else { request.member_id.as_str().into() };
         if is_new && request.group_instance_id.is_none() && api_version >= KNOWN_MEMBER_ID_FROM {
-            return Err((member_id.to_string(), ErrorCode::MEMBER_ID_REQUIRED.into()));
+            return Err(RejectedJoin {
+                member_id: member_id.to_string(),
+                code: ErrorCode::MEMBER_ID_REQUIRED,
+            });
         }
+
+        // If this member replaces the last one that uses the consumer protocol, the group is downgraded.
         let replaces_last = request
             .group_instance_id
             .as_deref()
             .is_some_and(|instance_id| group.may_downgrade_replacing(instance_id, &shared.config));
+
         let mut decision = Decision::new(group);
         let join = Join { context, request, subscription: &subscription };
         let result = join.decide(&mut decision, shared, topics, member_id, replaces_last);
         let mut update = decision.into_update(None);
+
         match result {
             Err(error) => {
                 self.roll_back(update, error.code);
@@ -92,6 +104,7 @@ impl GroupCoordinator {
                     self.downgrade_replacing(update);
                     return Ok(());
                 }
+
                 update.follow_up = Some(ClassicJoin {
                     member_id,
                     session_timeout_ms: request.session_timeout_ms,
@@ -112,8 +125,11 @@ impl GroupCoordinator {
     ) {
         let Self { groups, shared, topics, .. } = self;
         let Some(group) = groups.get_mut::<ConsumerGroup>(&request.group_id) else { return };
+
         match group.sync(shared, topics, request) {
             Ok(response) => {
+                // This update has no records. It delays the response until the state that it reflects is
+                // committed.
                 let response = GroupResponse::SyncGroup(response);
                 let reply = Some(Reply { token, api_version, response });
                 let update = GroupUpdate::<ConsumerGroup>::new(&group.id, reply);
@@ -132,12 +148,15 @@ impl GroupCoordinator {
     ) {
         let Self { groups, shared, .. } = self;
         let Some(group) = groups.get_mut::<ConsumerGroup>(&request.group_id) else { return };
+
         let response_with = |error: ErrorCode| {
             let error_code = error.into();
             GroupResponse::Heartbeat(HeartbeatResponse { error_code, ..HeartbeatResponse::default() })
         };
         match group.classic_heartbeat(shared, request) {
             Ok(error) => {
+                // This update has no records. It delays the response until the state that it reflects is
+                // committed.
                 let reply = Some(Reply { token, api_version, response: response_with(error) });
                 let update = GroupUpdate::<ConsumerGroup>::new(&group.id, reply);
                 self.write_update(update);
@@ -161,24 +180,31 @@ impl GroupCoordinator {
         } else {
             vec![MemberIdentity { member_id: request.member_id, ..MemberIdentity::default() }]
         };
+
         let mut leaving = Vec::new();
         let mut rebalances = Vec::new();
         let mut seen = BTreeSet::new();
-        let members = identities.into_iter().map(|identity| {
-            let left = group.find_leaving(&identity);
-            let error = left.as_ref().err().map_or(ErrorCode::NONE, |error| error.code);
-            if let Some(id) = left.ok().filter(|id| seen.insert(Arc::clone(id))) {
+        let mut members = Vec::with_capacity(identities.len());
+        for identity in identities {
+            let found = group.find_leaving(&identity);
+            let error = found.as_ref().err().map_or(ErrorCode::NONE, |error| error.code);
+
+            // A request may name a member twice. Both entries succeed, but it is removed once.
+            if let Ok(id) = found
+                && seen.insert(Arc::clone(&id))
+            {
                 let event = RebalanceEvent::new(group, RebalanceCause::MemberLeft, Some(&id));
                 rebalances.push(event.with_reason(identity.reason.as_deref()));
                 leaving.push(id);
             }
-            MemberResponse {
+
+            members.push(MemberResponse {
                 member_id: identity.member_id,
                 group_instance_id: identity.group_instance_id,
                 error_code: error.into(),
-            }
-        });
-        let members: Vec<_> = members.collect();
+            });
+        }
+
         let response = super::super::classic::leave_response(members, api_version);
         let reply = Some(Reply { token, api_version, response: GroupResponse::LeaveGroup(response) });
         self.fence_members(&group_id, &leaving, rebalances, reply);
@@ -210,6 +236,13 @@ pub(in super::super) struct ClassicJoin {
     pub(super) rebalance_timeout_ms: i32,
 }
 
+/// The contents of the response to a JoinGroup that fails.
+struct RejectedJoin {
+    /// The member id of the request, or a new one for MEMBER_ID_REQUIRED.
+    member_id: String,
+    code: ErrorCode,
+}
+
 /// Validates a JoinGroup against the group, and returns its decoded subscription.
 fn check_join(
     group: &ConsumerGroup,
@@ -221,12 +254,19 @@ fn check_join(
     if config.migration_policy == MigrationPolicy::Disabled {
         return Err(inconsistent);
     }
+
     group.check_size(&request.member_id, request.group_instance_id.as_deref(), config.size_max)?;
+
+    // The classic members must keep a protocol in common, because a downgrade selects one for all of them.
     let is_offered_by_all =
         |name: &str| group.classic_protocols.get(name).copied().unwrap_or(0) == group.classic_count;
     let is_supported = request.protocol_type == CONSUMER_PROTOCOL_TYPE
         && request.protocols.iter().any(|protocol| is_offered_by_all(&protocol.name));
-    let Some(first) = request.protocols.first().filter(|_| is_supported) else { return Err(inconsistent) };
+    if !is_supported {
+        return Err(inconsistent);
+    }
+
+    let Some(first) = request.protocols.first() else { return Err(inconsistent) };
     // Kafka also returns UNKNOWN_SERVER_ERROR for metadata that it cannot decode.
     read_subscription(&first.metadata).ok_or_else(|| ErrorCode::UNKNOWN_SERVER_ERROR.into())
 }
@@ -240,6 +280,7 @@ pub(super) fn read_subscription(metadata: &[u8]) -> Option<ConsumerProtocolSubsc
     ConsumerProtocolSubscription::decode(&mut reader, version).ok()
 }
 
+/// The handler of one JoinGroup for a consumer group.
 struct Join<'a> {
     context: &'a RequestContext,
     request: &'a JoinGroupRequest,
@@ -247,6 +288,8 @@ struct Join<'a> {
 }
 
 impl Join<'_> {
+    /// Applies the JoinGroup as a heartbeat, and returns the member's id and the response. `replaces_last` is
+    /// set if the group is about to be downgraded, and so needs no new target assignment.
     fn decide(
         &self,
         decision: &mut Decision<'_>,
@@ -256,12 +299,14 @@ impl Join<'_> {
         replaces_last: bool,
     ) -> Result<(Arc<str>, JoinGroupResponse), ApiError> {
         let (member_id, before) = self.find_member(decision, member_id)?;
+
         let change = |metadata: &MemberMetadata| {
             let next = self.metadata(metadata);
             (next != *metadata).then_some(next)
         };
         let subscription =
             decision.update_member(shared, topics, self.context, &member_id, &before, change)?;
+
         let owned = self.owned(topics);
         let has_changed = subscription.has_changed;
         if !replaces_last {
@@ -271,6 +316,7 @@ impl Join<'_> {
             // If the target is stale, the downgraded classic group rebalances anyway.
             decision.reconcile(shared, topics, &member_id, has_changed, Some(&owned))?;
         }
+
         let response = JoinGroupResponse {
             member_id: member_id.to_string(),
             generation_id: decision.group.members.get(&member_id).map_or(0, Member::epoch),
@@ -281,6 +327,8 @@ impl Join<'_> {
         Ok((member_id, response))
     }
 
+    /// Returns the id of the request's member, and the member as it was before the request. A static member
+    /// without a member id replaces the owner of its instance id.
     fn find_member(
         &self,
         decision: &mut Decision<'_>,
@@ -301,6 +349,7 @@ impl Join<'_> {
         }
     }
 
+    /// Returns the member's metadata after the request. Fields that the request lacks keep their values.
     fn metadata(&self, before: &MemberMetadata) -> MemberMetadata {
         let request = self.request;
         let rack = self.subscription.rack_id.clone().filter(|rack| !rack.is_empty());
@@ -308,6 +357,7 @@ impl Join<'_> {
             name: protocol.name.clone(),
             metadata: protocol.metadata.clone(),
         });
+
         MemberMetadata {
             instance_id: request.group_instance_id.clone().or_else(|| before.instance_id.clone()),
             rack_id: rack.or_else(|| before.rack_id.clone()),
@@ -352,6 +402,7 @@ impl ConsumerGroup {
             None => self.member(member_id)?,
             Some(instance_id) => self.known_static_member(member_id, instance_id)?,
         };
+
         if member.classic().is_none() {
             let message = format!("Member {id} does not use the classic protocol.");
             return Err(ApiError::new(ErrorCode::UNKNOWN_MEMBER_ID, message));
@@ -362,6 +413,7 @@ impl ConsumerGroup {
         Ok((Arc::clone(id), member.clone()))
     }
 
+    /// Handles a SyncGroup: returns the member's current assignment, or makes it rejoin for a newer target.
     fn sync(
         &mut self,
         shared: &mut Shared,
@@ -370,6 +422,7 @@ impl ConsumerGroup {
     ) -> Result<SyncGroupResponse, ApiError> {
         let instance_id = request.group_instance_id.as_deref();
         let (id, member) = self.classic_member(&request.member_id, instance_id, request.generation_id)?;
+
         let classic = member.classic();
         let first = classic.and_then(|classic| classic.supported_protocols.first());
         let differs = |requested: &Option<String>, ours: &str| {
@@ -380,12 +433,14 @@ impl ConsumerGroup {
         {
             return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL.into());
         }
+
         // A member that is revoking partitions has already rejoined, and rejoins once more when it is done.
         let current = member.current();
         if self.target.epoch > current.member_epoch && current.state != MemberState::UnrevokedPartitions {
             self.arm_join_timer(shared, &id, member.metadata().rebalance_timeout_ms);
             return Err(ErrorCode::REBALANCE_IN_PROGRESS.into());
         }
+
         self.timers.cancel(shared, MemberTimer::Sync, &id);
         self.arm_session_timer(shared, &id, classic.map_or(0, |classic| classic.session_timeout_ms));
         let metadata = first.map_or_else(Bytes::new, |protocol| protocol.metadata.clone());
@@ -397,6 +452,8 @@ impl ConsumerGroup {
         })
     }
 
+    /// Renews the member's session. Returns REBALANCE_IN_PROGRESS if the member must rejoin, and NONE
+    /// otherwise. Errors: the member is unknown, is not classic, or has another generation.
     fn classic_heartbeat(
         &mut self,
         shared: &mut Shared,
@@ -405,6 +462,9 @@ impl ConsumerGroup {
         let instance_id = request.group_instance_id.as_deref();
         let (id, member) = self.classic_member(&request.member_id, instance_id, request.generation_id)?;
         self.arm_session_timer(shared, &id, member.classic().map_or(0, |classic| classic.session_timeout_ms));
+
+        // A classic member advances towards its target only in a JoinGroup. So it must rejoin whenever it can
+        // advance: to a newer target, by revoking partitions, or by taking some that others have released.
         let must_join = member.epoch() < self.target.epoch
             // If all members are classic, only a JoinGroup computes the target that is due.
             || self.is_target_due(shared.now.wall)
@@ -413,9 +473,11 @@ impl ConsumerGroup {
                 MemberState::UnreleasedPartitions => !self.waits_for_others(&id, &member),
                 MemberState::Stable | MemberState::Unknown => false,
             };
+
         if !must_join {
             return Ok(ErrorCode::NONE);
         }
+
         self.arm_join_timer(shared, &id, member.metadata().rebalance_timeout_ms);
         Ok(ErrorCode::REBALANCE_IN_PROGRESS)
     }
@@ -457,14 +519,17 @@ pub(super) fn encode_assignment(
     metadata: &[u8],
     topics: &TopicsView,
 ) -> Bytes {
+    // The metadata begins with its version.
     let newest = *ConsumerProtocolAssignment::VERSIONS.end();
     let version = Reader::new(metadata).i16().unwrap_or(0).clamp(0, newest);
+
     let assigned = partitions.iter().filter_map(|(id, partitions)| {
         let topic = topics.image().topics.by_id(*id)?.name.to_string();
         Some(AssignedTopicPartition { topic, partitions: partitions.iter().copied().collect() })
     });
     let assignment =
         ConsumerProtocolAssignment { assigned_partitions: assigned.collect(), ..Default::default() };
+
     let mut writer = Writer::new();
     writer.i16(version);
     assignment.encode(&mut writer, version);

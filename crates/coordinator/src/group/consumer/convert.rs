@@ -41,25 +41,32 @@ impl GroupCoordinator {
         let Some(classic) = groups.get_mut::<ClassicGroup>(group_id) else {
             return Err(not_found(String::new()));
         };
+
         let group = Arc::clone(&classic.id);
         let mut members = Vec::new();
         let generation = classic.generation();
         if !classic.is_empty() {
             classic.check_upgrade(&shared.config)?;
+
+            // The records of an upgrade are atomic, so they must fit one batch. Every check comes before the
+            // first change, so that a group that cannot be upgraded goes on as it is.
             let metadata_size: usize =
-                classic.views().map(|it| it.metadata.len() + it.assignment.len()).sum();
+                classic.views().map(|member| member.metadata.len() + member.assignment.len()).sum();
             if metadata_size > shared.journal.decision_size_max() {
                 return Err(not_found(format!(
                     "Cannot upgrade classic group {group} to consumer group because its records do not fit one batch."
                 )));
             }
+
             members = upgraded_members(classic, topics)?;
             classic.fail_pending_requests(shared, ErrorCode::REBALANCE_IN_PROGRESS);
         }
+
         let mut update = self.replace_classic_group(&group);
         if members.is_empty() {
             return Ok(update);
         }
+
         let Self { groups, shared, topics, .. } = self;
         let Some(consumer) = groups.get_mut::<ConsumerGroup>(&group) else {
             return Err(not_found(String::new()));
@@ -67,6 +74,8 @@ impl GroupCoordinator {
         let mut decision = Decision::new(consumer);
         decision.write_upgraded(&members, generation, topics);
         update.append(decision);
+
+        // The members now have the sessions of a consumer group, with the timeouts that they had before.
         for member in &members {
             let timeout_ms = member.metadata.classic_member_metadata.as_ref();
             let timeout_ms = timeout_ms.map_or(0, |classic| classic.session_timeout_ms);
@@ -94,6 +103,8 @@ impl GroupCoordinator {
         self.downgrade(update, &[], is_stale);
     }
 
+    /// Replaces the consumer group with a classic group of the members that are not `leaving`. The tombstones
+    /// of the one and the record of the other are added to `update`, so that they are atomic.
     fn downgrade(
         &mut self,
         mut update: GroupUpdate<ConsumerGroup>,
@@ -103,6 +114,7 @@ impl GroupCoordinator {
         let Some(mut consumer) = self.groups.remove::<ConsumerGroup>(&update.group) else { return };
         update.records.append(&mut consumer.tombstones());
         consumer.cancel_timers(&mut self.shared);
+
         let members = consumer.downgraded_members(leaving, &self.topics);
         let now = self.shared.now.wall;
         let mut classic = ClassicGroup::from_consumer_group(
@@ -112,11 +124,14 @@ impl GroupCoordinator {
             now,
             &self.shared.memory,
         );
+
         update.records.push(classic.to_stored_record());
         update.removed = Some(Box::new(consumer));
         update.is_classic_created = true;
+
         let record = classic.begin_after_downgrade(&mut self.shared, has_to_rebalance);
         debug_assert!(record.is_none(), "a group with members that have yet to rejoin does not become empty");
+
         // The group must be in the map first: an oversized decision is rolled back at once.
         self.groups.insert(classic);
         self.write_update(update);
@@ -124,6 +139,8 @@ impl GroupCoordinator {
 }
 
 impl Decision<'_> {
+    /// Writes the records of an upgraded group. The generation becomes the group epoch, the assignment epoch
+    /// and every member's epoch, so the group is stable and no partition moves.
     fn write_upgraded(&mut self, members: &[UpgradedMember], generation: i32, topics: &mut TopicsView) {
         for member in members {
             self.apply(Change::Member(Arc::clone(&member.id), Some(Arc::clone(&member.metadata))));
@@ -166,6 +183,7 @@ fn upgraded_members(group: &ClassicGroup, topics: &TopicsView) -> Result<Vec<Upg
     group.views().map(|member| upgraded_member(group, &member, topics)).collect()
 }
 
+/// Converts one member. Its last assignment becomes both its target and its current assignment.
 fn upgraded_member(
     group: &ClassicGroup,
     member: &ClassicMemberView<'_>,
@@ -176,27 +194,31 @@ fn upgraded_member(
         not_found(format!("Cannot upgrade classic group {id} to consumer group because {why}."))
     };
     const MALFORMED: &str = "the embedded consumer protocol is malformed";
+
     let generation = group.generation();
     let subscription = read_subscription(&member.metadata).ok_or_else(|| reject(MALFORMED))?;
-    let target = match member.assignment.is_empty() {
-        // The member has never received an assignment.
-        true => Partitions::new(),
-        false => {
-            let assignment = read_assignment(member.assignment).ok_or_else(|| reject(MALFORMED))?;
-            if assignment.user_data.is_some_and(|data| !data.is_empty()) {
-                return Err(reject(
-                    "an unsupported custom assignor is in use. Please refer to the documentation or switch to a \
-                     default assignor before re-attempting the upgrade",
-                ));
-            }
-            let assigned =
-                assignment.assigned_partitions.into_iter().filter(|topic| !topic.partitions.is_empty());
-            let assigned = assigned.filter_map(|assigned| {
-                Some((topics.topic(&assigned.topic)?.id, assigned.partitions.into_iter().collect()))
-            });
-            assigned.collect_map()
+
+    // A member that has never received an assignment has empty bytes.
+    let target = if member.assignment.is_empty() {
+        Partitions::new()
+    } else {
+        let assignment = read_assignment(member.assignment).ok_or_else(|| reject(MALFORMED))?;
+        if assignment.user_data.is_some_and(|data| !data.is_empty()) {
+            return Err(reject(
+                "an unsupported custom assignor is in use. Please refer to the documentation or switch to a \
+                 default assignor before re-attempting the upgrade",
+            ));
         }
+
+        // A consumer group identifies topics by id, so those that no longer exist are dropped.
+        let assigned =
+            assignment.assigned_partitions.into_iter().filter(|topic| !topic.partitions.is_empty());
+        let assigned = assigned.filter_map(|assigned| {
+            Some((topics.topic(&assigned.topic)?.id, assigned.partitions.into_iter().collect()))
+        });
+        assigned.collect_map()
     };
+
     let with_epoch = |partitions: &BTreeSet<i32>| -> BTreeMap<i32, i32> {
         partitions.iter().map(|partition| (*partition, generation)).collect()
     };
@@ -207,6 +229,7 @@ fn upgraded_member(
         assigned: target.iter().map(|(topic, partitions)| (*topic, with_epoch(partitions))).collect_map(),
         pending_revocation: BTreeMap::new(),
     };
+
     let protocols = member
         .protocols
         .iter()
@@ -225,6 +248,7 @@ fn upgraded_member(
             supported_protocols: protocols.collect(),
         }),
     };
+
     Ok(UpgradedMember {
         id: Arc::clone(member.id),
         metadata: Arc::new(metadata),
@@ -247,11 +271,11 @@ impl ConsumerGroup {
         let is_classic =
             |id: &Arc<str>| self.members.get(id).is_some_and(|member| member.classic().is_some());
         let leaving_classic = leaving.iter().filter(|id| is_classic(id)).count();
-        let left = self.members.len().saturating_sub(leaving.len());
-        left > 0
-            && self.classic_count - leaving_classic == left
+        let remaining = self.members.len().saturating_sub(leaving.len());
+        remaining > 0
+            && self.classic_count - leaving_classic == remaining
             && config.consumer_groups.migration_policy.is_downgrade_enabled()
-            && left <= config.groups.size_max
+            && remaining <= config.groups.size_max
             && self.downgrade_fits_batch(config)
     }
 
@@ -262,11 +286,15 @@ impl ConsumerGroup {
         // Lengths, versions and numbers of a record or of a member's entry take less than this many bytes.
         const FIELDS_SIZE: usize = 24;
         let tombstone_size = |name: &str| RECORD_OVERHEAD + FIELDS_SIZE + self.id.len() + name.len();
+
+        // Each member has three tombstones (metadata, target and current assignment), and an entry in the
+        // record of the classic group.
         let members = self.members.iter().map(|(id, member)| {
             let metadata = member.metadata();
             let texts = [&metadata.client_id, &metadata.client_host].into_iter().chain(&metadata.instance_id);
             let protocols = member.classic().into_iter().flat_map(|classic| &classic.supported_protocols);
-            let subscription = protocols.map(|it| it.name.len() + it.metadata.len()).max().unwrap_or(0);
+            let subscription =
+                protocols.map(|protocol| protocol.name.len() + protocol.metadata.len()).max().unwrap_or(0);
             let target = self.target.members.get(id).into_iter().flat_map(|target| target.values());
             // The names of the assigned topics also occur in the subscription.
             let assignment = subscription + target.map(|partitions| 4 + 4 * partitions.len()).sum::<usize>();
@@ -274,6 +302,7 @@ impl ConsumerGroup {
                 FIELDS_SIZE + id.len() + texts.map(String::len).sum::<usize>() + subscription + assignment;
             3 * tombstone_size(id) + entry
         });
+
         let regexes = self.regexes.keys().map(|regex| tombstone_size(regex));
         let size = 5 * tombstone_size("") + members.chain(regexes).sum::<usize>();
         size <= config.batch_size_max.min(DECISION_SIZE_MAX / 2)
@@ -298,7 +327,9 @@ impl ConsumerGroup {
             let metadata = member.metadata();
             let classic = member.classic()?;
             let first = classic.supported_protocols.first();
-            let version = first.map(|protocol| protocol.metadata.clone()).unwrap_or_default();
+
+            // The assignment is encoded in the version of the member's subscription.
+            let subscription = first.map(|protocol| protocol.metadata.clone()).unwrap_or_default();
             let protocols = classic.supported_protocols.iter();
             Some(ConvertedMember {
                 id: Arc::clone(id),
@@ -310,7 +341,7 @@ impl ConsumerGroup {
                 protocols: protocols
                     .map(|protocol| (protocol.name.clone(), protocol.metadata.clone()))
                     .collect(),
-                assignment: encode_assignment(&self.target.get(id), &version, topics),
+                assignment: encode_assignment(&self.target.get(id), &subscription, topics),
             })
         });
         members.collect()

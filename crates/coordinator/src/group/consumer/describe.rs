@@ -30,6 +30,7 @@ impl GroupCoordinator {
         if let Some(group) = self.groups.get::<ConsumerGroup>(group_id) {
             return group.describe(&self.shared.config.consumer_groups, &self.topics);
         }
+
         let message = self.groups.not_found(group_id, GROUP_TYPE).text().to_owned();
         ConsumerDescribedGroup {
             group_id: group_id.to_owned(),
@@ -62,11 +63,13 @@ impl ConsumerGroup {
     ) -> ConsumerDescribedMember {
         let metadata = member.metadata();
         let current = member.current();
+
         // A member owns partitions until their revocation completes.
         let mut held = member::without_epochs(&current.assigned);
         for (topic, partitions) in member::without_epochs(&current.pending_revocation) {
             held.entry(topic).or_default().extend(partitions);
         }
+
         ConsumerDescribedMember {
             member_id: id.to_string(),
             instance_id: metadata.instance_id.clone(),

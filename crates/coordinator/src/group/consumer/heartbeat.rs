@@ -48,6 +48,8 @@ impl GroupCoordinator {
         }
     }
 
+    /// Handles a heartbeat that joins or stays in the group. If it fails, its changes are rolled back,
+    /// including the creation or the upgrade of the group.
     fn heartbeat_of_member(
         &mut self,
         token: RequestToken,
@@ -56,12 +58,14 @@ impl GroupCoordinator {
     ) -> Result<(), ApiError> {
         let is_joining = request.member_epoch == JOIN_EPOCH;
         let mut update = self.open_consumer_group(&request.group_id, is_joining)?;
+
         let Self { groups, shared, topics, .. } = self;
         let group =
             groups.get_mut::<ConsumerGroup>(&update.group).expect("the group exists or was just created");
         let mut decision = Decision::new(group);
         let result = Heartbeat { shared, topics, context, request }.decide(&mut decision);
         update.append(decision);
+
         match result {
             Ok(response) => {
                 let response = GroupResponse::ConsumerGroupHeartbeat(response);
@@ -120,7 +124,10 @@ fn check(
 ) -> Result<(), ApiError> {
     let invalid = |message: &str| Err(ApiError::invalid_request(message));
     let is_blank = |text: Option<&str>| text.is_some_and(|text| text.trim().is_empty());
+
     let epoch = request.member_epoch;
+
+    // In version 0 the coordinator generates the id, so a joining member has none.
     let needs_id = api_version >= MEMBER_ID_REQUIRED_FROM || epoch > JOIN_EPOCH || epoch == LEAVE_EPOCH;
     if needs_id && is_blank(Some(&request.member_id)) {
         return invalid("MemberId can't be empty.");
@@ -134,6 +141,7 @@ fn check(
     if is_blank(request.rack_id.as_deref()) {
         return invalid("RackId can't be empty.");
     }
+
     match epoch {
         JOIN_EPOCH if request.rebalance_timeout_ms == -1 => {
             return invalid("RebalanceTimeoutMs must be provided in first request.");
@@ -152,6 +160,7 @@ fn check(
         epoch if epoch < LEAVE_STATIC_EPOCH => return invalid("MemberEpoch is invalid."),
         _ => {}
     }
+
     if let Some(assignor) = &request.server_assignor
         && !assignors.contains(assignor)
     {
@@ -173,15 +182,19 @@ struct Heartbeat<'a> {
 }
 
 impl Heartbeat<'_> {
+    /// Updates the member, the target assignment and the member's current assignment, in this order, and
+    /// returns the response.
     fn decide(&mut self, decision: &mut Decision<'_>) -> Result<ConsumerGroupHeartbeatResponse, ApiError> {
         let request = self.request;
         let size_max = self.shared.config.consumer_groups.size_max;
         decision.group.check_size(&request.member_id, request.instance_id.as_deref(), size_max)?;
+
         let member_id = match request.member_id.as_str() {
             "" => self.shared.member_ids.next_uuid().into(),
             member_id => member_id.into(),
         };
         let (member_id, before) = self.find_member(decision, member_id)?;
+
         let subscription = decision.update_member(
             self.shared,
             self.topics,
@@ -198,17 +211,22 @@ impl Heartbeat<'_> {
             subscription.has_changed,
             request.topic_partitions.as_deref(),
         )?;
+
         let group = &mut *decision.group;
         group.arm_session_timer(self.shared, &member_id, group.times.session_timeout_ms);
         let current = group.members.get(&member_id).map(Member::current);
         let Some(CurrentAssignment { member_epoch, assigned, .. }) = current else {
             unreachable!("the member was just written")
         };
+
+        // The assignment is sent only if it has changed or the member may lack it. After a lost response, a
+        // client sends a full heartbeat, which has all optional fields.
         let is_full = request.rebalance_timeout_ms != -1
             && (request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some())
             && request.topic_partitions.is_some();
         let sends_assignment =
             request.member_epoch == JOIN_EPOCH || is_full || *assigned != before.current().assigned;
+
         Ok(ConsumerGroupHeartbeatResponse {
             member_id: Some(member_id.to_string()),
             member_epoch: *member_epoch,
@@ -238,6 +256,7 @@ impl Heartbeat<'_> {
                 }
             };
         }
+
         match decision.group.member(&member_id) {
             Ok((id, member)) => {
                 check_epoch(member.current(), epoch, owned)?;
@@ -256,6 +275,7 @@ impl RequestContext {
         request: &ConsumerGroupHeartbeatRequest,
         metadata: &MemberMetadata,
     ) -> Option<MemberMetadata> {
+        // A heartbeat omits the fields that have not changed: they are null, or -1 for the timeout.
         let differs = |new: &Option<String>, old: &Option<String>| new.is_some() && new != old;
         let names = request.subscribed_topic_names.as_deref().map(sorted);
         let is_same = metadata.client_id == self.client_id
@@ -270,6 +290,7 @@ impl RequestContext {
         if is_same {
             return None;
         }
+
         let or = |new: &Option<String>, old: &Option<String>| new.clone().or_else(|| old.clone());
         Some(MemberMetadata {
             instance_id: or(&request.instance_id, &metadata.instance_id),
@@ -301,11 +322,13 @@ pub(super) fn sorted(names: &[String]) -> Vec<&str> {
 
 /// The effect of a heartbeat on the member's subscription.
 pub(super) struct SubscriptionChange {
+    /// The member's topic names or regular expression have changed.
     pub(super) has_changed: bool,
 }
 
 impl Decision<'_> {
-    /// Writes the member's metadata if it has changed, and bumps the group epoch if needed.
+    /// Writes the member's metadata if it has changed, and bumps the group epoch if needed. `change` returns
+    /// the new metadata, or `None` if it is unchanged.
     pub(super) fn update_member(
         &mut self,
         shared: &mut Shared,
@@ -315,7 +338,9 @@ impl Decision<'_> {
         before: &Member,
         change: impl FnOnce(&MemberMetadata) -> Option<MemberMetadata>,
     ) -> Result<SubscriptionChange, ApiError> {
+        // Read this first, because the change may delete the resolution that it comes from.
         let refreshed = self.group.last_refresh();
+
         let mut have_names_changed = false;
         if let Some(metadata) = change(before.metadata()) {
             have_names_changed = metadata.subscribed_topic_names != before.metadata().subscribed_topic_names;
@@ -324,14 +349,17 @@ impl Decision<'_> {
                     format!("A member can subscribe to at most {SUBSCRIBED_TOPICS_MAX} topics by name.");
                 return Err(ApiError::invalid_request(message));
             }
+
             let change = Change::Member(Arc::clone(member_id), Some(Arc::new(metadata)));
             self.try_apply([change], &shared.memory, Growth::New)?;
             // The event of a static member's replacement must name the new process.
             self.rebalances.iter_mut().for_each(|event| event.member = self.group.label(member_id));
         }
+
         let after = self.group.members.get(member_id).and_then(Member::regex).map(str::to_owned);
         let regex =
             self.update_regex(shared, topics, context, refreshed, before.regex(), after.as_deref())?;
+
         // An unresolved expression does not bump the epoch yet: its resolution will.
         let is_changed = have_names_changed || regex == RegexUpdate::Resolved;
         if before.metadata.is_none() && (is_changed || regex == RegexUpdate::Updated) {
@@ -339,6 +367,7 @@ impl Decision<'_> {
         } else if is_changed || regex == RegexUpdate::Updated {
             self.add_cause(RebalanceCause::SubscriptionChanged, Some(member_id));
         }
+
         if is_changed || self.group.may_topics_have_changed(topics) {
             self.update_group_epoch(is_changed, topics);
         }
@@ -379,6 +408,7 @@ fn check_epoch(
     if epoch == JOIN_EPOCH || epoch == known || (epoch < known && is_previous) {
         return Ok(());
     }
+
     let which = if epoch > known { "greater" } else { "smaller" };
     Err(ApiError::new(
         ErrorCode::FENCED_MEMBER_EPOCH,

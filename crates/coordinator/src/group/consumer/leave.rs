@@ -1,6 +1,6 @@
 //! Removal of members from a consumer group, because they leave or time out.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
@@ -33,6 +33,7 @@ impl GroupCoordinator {
             Some(instance_id) => group.known_static_member(&request.member_id, instance_id)?,
         };
         let member_id = Arc::clone(member_id);
+
         let response = ConsumerGroupHeartbeatResponse {
             member_id: Some(member_id.to_string()),
             member_epoch: request.member_epoch,
@@ -40,12 +41,15 @@ impl GroupCoordinator {
         };
         let response = GroupResponse::ConsumerGroupHeartbeat(response);
         let reply = Some(Reply { token, api_version: context.api_version, response });
+
         if request.member_epoch != LEAVE_STATIC_EPOCH || request.instance_id.is_none() {
             let event = RebalanceEvent::new(group, RebalanceCause::MemberLeft, Some(&member_id));
             let group = Arc::clone(&group.id);
             self.fence_members(&group, &[member_id], vec![event], reply);
             return Ok(());
         }
+
+        // A static member that leaves temporarily stays in the group, so that its restart moves no partition.
         let current = static_leave_assignment(member);
         let mut decision = Decision::new(group);
         decision.apply(Change::Current(member_id, Some(Arc::new(current))));
@@ -68,27 +72,33 @@ impl GroupCoordinator {
         if !members.is_empty() && group.may_downgrade_without(members, &shared.config) {
             return self.downgrade_without(group_id, members, rebalances, reply);
         }
+
         let mut decision = Decision::new(group);
         decision.rebalances = rebalances;
         if !members.is_empty() {
-            let mut regexes = BTreeMap::<String, usize>::new();
+            let mut regexes = BTreeSet::new();
             for member_id in members {
                 let regex = decision.group.members.get(member_id).and_then(Member::regex);
                 if let Some(regex) = regex {
-                    *regexes.entry(regex.to_owned()).or_default() += 1;
+                    regexes.insert(regex.to_owned());
                 }
                 decision.remove_member(member_id);
                 decision.group.timers.cancel_member(shared, member_id);
             }
-            for regex in regexes.into_keys() {
+
+            // Delete the resolution of each expression that has lost its last subscriber.
+            for regex in regexes {
                 if !decision.group.subscribed_regexes.contains_key(&regex) {
                     decision.apply(Change::Regex(regex.into(), None));
                 }
             }
+
+            // The new epoch makes a later heartbeat compute a target assignment without these members.
             let hash = decision.group.topics_hash(topics);
             let epoch = decision.group.group_epoch.saturating_add(1);
             decision.apply(Change::Group(Some((epoch, hash))));
         }
+
         let update = decision.into_update(reply);
         self.write_update(update);
     }

@@ -34,6 +34,7 @@ impl Decision<'_> {
         if !has_subscription_changed && member.is_reconciled_to(self.group.target.epoch) {
             return Ok(());
         }
+
         let reconciliation = Reconciliation {
             group: self.group,
             member,
@@ -46,8 +47,10 @@ impl Decision<'_> {
         if next == *member.current() {
             return Ok(());
         }
+
         let uses_classic = member.classic().is_some();
         self.apply(Change::Current(Arc::clone(member_id), Some(Arc::new(next))));
+
         // Classic members use the join and sync timers instead.
         if !uses_classic {
             self.group.timers.update_rebalance(shared, member_id, &self.group.members[member_id]);
@@ -56,12 +59,15 @@ impl Decision<'_> {
     }
 }
 
+/// The inputs from which the next assignment of one member is computed.
 struct Reconciliation<'a> {
     group: &'a ConsumerGroup,
     member: &'a Member,
     current: &'a CurrentAssignment,
     target: &'a Partitions,
+    /// The topics that the member subscribes to. The target may be older, and contain others.
     subscribed: BTreeSet<TopicId>,
+    /// The partitions that the member reports, or `None` if the heartbeat omits them.
     owned: Option<&'a [HeartbeatTopicPartitions]>,
 }
 
@@ -74,6 +80,8 @@ impl Reconciliation<'_> {
             MemberState::Stable if *member_epoch != target_epoch => Some(self.towards_target(*member_epoch)),
             MemberState::Stable if has_subscription_changed => self.without_unsubscribed(),
             MemberState::Stable => None,
+
+            // The member cannot advance until it reports that it has given up the revoked partitions.
             MemberState::UnrevokedPartitions if owns_any(self.owned, pending_revocation) => {
                 if has_subscription_changed {
                     self.without_unsubscribed()
@@ -109,10 +117,12 @@ impl Reconciliation<'_> {
         if dropped.is_empty() {
             return None;
         }
+
         let mut pending = self.current.pending_revocation.clone();
         for (topic, partitions) in dropped {
             pending.entry(topic).or_default().extend(partitions);
         }
+
         let epoch = self.current.member_epoch;
         let next = CurrentAssignment {
             member_epoch: epoch,
@@ -120,6 +130,8 @@ impl Reconciliation<'_> {
             assigned: kept,
             ..self.current.clone()
         };
+
+        // Wait for the revocation only if the member may still be consuming one of the partitions.
         Some(if owns_any(self.owned, &pending) {
             CurrentAssignment { state: MemberState::UnrevokedPartitions, pending_revocation: pending, ..next }
         } else {
@@ -131,6 +143,8 @@ impl Reconciliation<'_> {
     /// and moves to the target's epoch.
     fn towards_target(&self, member_epoch: i32) -> CurrentAssignment {
         let Split { kept, revoked, free, has_unreleased } = self.split();
+
+        // A member that reports none of the revoked partitions has nothing to give up, and advances at once.
         if !revoked.is_empty() && owns_any(self.owned, &revoked) {
             return CurrentAssignment {
                 member_epoch,
@@ -140,6 +154,7 @@ impl Reconciliation<'_> {
                 pending_revocation: revoked,
             };
         }
+
         let target_epoch = self.group.target.epoch;
         let mut assigned = kept;
         for (topic, partitions) in free {
@@ -155,20 +170,28 @@ impl Reconciliation<'_> {
         }
     }
 
+    /// Compares the current assignment with the target, without the topics that the member has unsubscribed
+    /// from.
     fn split(&self) -> Split {
         let mut split = Split::default();
-        let nothing = (BTreeSet::new(), BTreeMap::new());
+        let no_target = BTreeSet::new();
+        let no_partitions = BTreeMap::new();
         let topics: BTreeSet<TopicId> =
             self.target.keys().chain(self.current.assigned.keys()).copied().collect_set();
+
         for topic in topics {
-            let target = self.target.get(&topic).filter(|_| self.subscribed.contains(&topic));
-            let target = target.unwrap_or(&nothing.0);
-            let has = self.current.assigned.get(&topic).unwrap_or(&nothing.1);
-            for (partition, epoch) in has {
+            let target = match self.target.get(&topic) {
+                Some(target) if self.subscribed.contains(&topic) => target,
+                _ => &no_target,
+            };
+            let held = self.current.assigned.get(&topic).unwrap_or(&no_partitions);
+
+            for (partition, epoch) in held {
                 let into = if target.contains(partition) { &mut split.kept } else { &mut split.revoked };
                 into.entry(topic).or_default().insert(*partition, *epoch);
             }
-            for partition in target.iter().filter(|partition| !has.contains_key(partition)) {
+
+            for partition in target.iter().filter(|partition| !held.contains_key(partition)) {
                 if self.is_free(topic, *partition) {
                     split.free.entry(topic).or_default().insert(*partition);
                 } else {

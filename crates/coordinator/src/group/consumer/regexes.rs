@@ -80,16 +80,20 @@ impl RegexJob {
         ResolvedRegexes { group: self.group, resolved, is_incomplete }
     }
 
+    /// Returns the visible topics that `regex` matches, or `None` if it is invalid or exceeds its share of a
+    /// limit.
     fn matching_topics(&self, regex: &str, is_visible: impl Fn(&str) -> bool) -> Option<BTreeSet<String>> {
         // Only an expression that another implementation has accepted can be invalid here.
         let pattern = Pattern::new(regex).ok()?;
         let mut matcher = pattern.matcher(JOB_STEPS_MAX / self.regexes.len());
+
         let mut topics = BTreeSet::new();
         for name in self.image.topics.iter().map(|topic| &*topic.name) {
             if matcher.matches(name).ok()? && is_visible(name) {
                 topics.insert(name.to_owned());
             }
         }
+
         (strings_size(&topics) <= DECISION_SIZE_MAX / self.regexes.len()).then_some(topics)
     }
 }
@@ -143,6 +147,9 @@ impl Decision<'_> {
             {
                 self.apply(Change::Regex(before.into(), None));
             }
+
+            // The counts already include this member. The first subscriber of an expression has it validated
+            // and resolved. A later one waits for that resolution, unless it already exists.
             match after {
                 Some(after) if self.group.subscribed_regexes.get(after) == Some(&1) => {
                     Pattern::new(after).map_err(|error| invalid(after, error))?;
@@ -152,6 +159,9 @@ impl Decision<'_> {
                 Some(_) | None => update = RegexUpdate::Resolved,
             }
         }
+
+        // A group has one job at a time, and a minimum interval between them. A later heartbeat starts a job
+        // that is skipped here.
         let now_ms = shared.now.wall.0;
         let group = &mut *self.group;
         if group.subscribed_regexes.is_empty()
@@ -160,9 +170,12 @@ impl Decision<'_> {
         {
             return Ok(update);
         }
+
+        // A refresh is also due if an expression is unresolved, topics were created, or the last one is old.
         is_due |= group.subscribed_regexes.len() != group.regexes.len()
             || last.version < topics.new_topics_at()
             || now_ms > last.at_ms.saturating_add(shared.config.consumer_groups.regex_refresh_interval_ms);
+
         if is_due {
             group.is_resolving = true;
             shared.push_effect(Effect::ResolveRegexes(RegexJob {
@@ -189,13 +202,16 @@ impl GroupCoordinator {
     pub(in super::super) fn regexes_resolved(&mut self, found: ResolvedRegexes) {
         let Some(group) = self.groups.get_mut::<ConsumerGroup>(&found.group) else { return };
         group.is_resolving = false;
-        // Each record may list thousands of topics, so each is a decision of its own that needs only fit a
-        // batch alone. The new epoch is written with the last; if that is lost, the changed metadata hash
-        // causes one.
+
+        // Each record may list thousands of topics, so each is a separate decision, which only has to fit a
+        // batch by itself. The new group epoch is written with the last one. If that decision is lost, a
+        // later heartbeat finds that the metadata hash has changed, and bumps the epoch.
         let mut resolved = found.resolved;
         resolved.retain(|regex, _| group.subscribed_regexes.contains_key(&**regex));
+
         let mut is_changed = false;
         loop {
+            // Look the group up again in each pass, because `write_update` borrows the whole coordinator.
             let Some(group) = self.groups.get_mut::<ConsumerGroup>(&found.group) else { return };
             let mut decision = Decision::new(group);
             if let Some((regex, resolved)) = resolved.pop_first() {
@@ -206,13 +222,15 @@ impl GroupCoordinator {
                 is_changed |=
                     decision.try_apply([change], &self.shared.memory, Growth::Existing).is_ok() && differs;
             }
+
             if resolved.is_empty() {
                 decision.update_group_epoch(is_changed, &mut self.topics);
             }
+
             let update = decision.into_update(None);
             self.write_update(update);
             if resolved.is_empty() {
-                return;
+                break;
             }
         }
     }

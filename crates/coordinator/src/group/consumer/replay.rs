@@ -102,6 +102,7 @@ impl ModernGroup for ConsumerGroup {
 }
 
 impl ConsumerGroup {
+    /// Replaces a member's metadata, updates the state that is derived from it, and returns the previous one.
     fn replay_metadata(
         &mut self,
         id: &Arc<str>,
@@ -118,6 +119,7 @@ impl ConsumerGroup {
         before
     }
 
+    /// Replaces a member's current assignment, updates `owners`, and returns the previous assignment.
     fn replay_current(
         &mut self,
         id: &Arc<str>,
@@ -126,6 +128,9 @@ impl ConsumerGroup {
         let before = update_member(&mut self.members, id, |member| {
             std::mem::replace(&mut member.current, current.cloned())
         });
+
+        // Remove only the entries that still name this member. If the record of another member has claimed a
+        // partition in the meantime, that member stays its owner.
         for (topic, partitions) in before.iter().flat_map(|before| before.held()) {
             for partition in partitions.keys() {
                 let key = (*topic, *partition);
@@ -134,6 +139,7 @@ impl ConsumerGroup {
                 }
             }
         }
+
         for (topic, partitions) in current.iter().flat_map(|current| current.held()) {
             for partition in partitions.keys() {
                 self.owners.insert((*topic, *partition), Arc::clone(id));
@@ -142,6 +148,7 @@ impl ConsumerGroup {
         before
     }
 
+    /// Replaces the resolution of `regex`, updates the topics' counts, and returns the previous resolution.
     fn replay_regex(
         &mut self,
         regex: &Arc<str>,
@@ -150,6 +157,7 @@ impl ConsumerGroup {
         for topic in resolved.iter().flat_map(|resolved| &resolved.topics) {
             self.subscription_count(topic).by_regex += 1;
         }
+
         let before = match resolved {
             Some(resolved) => self.regexes.insert(Arc::clone(regex), resolved),
             None => self.regexes.remove(regex),
@@ -194,6 +202,8 @@ impl ConsumerGroup {
             decrement(&mut self.server_assignors, assignor);
         }
         if let Some(instance_id) = &metadata.instance_id {
+            // The member already has its new metadata, which may have the same instance id. The id may also
+            // have passed to another member.
             let keeps = self.members.get(id).and_then(|member| member.metadata().instance_id.as_ref())
                 == Some(instance_id);
             if !keeps && self.static_members.get(instance_id) == Some(id) {
@@ -208,6 +218,7 @@ impl ConsumerGroup {
         }
     }
 
+    /// Returns the counts of `topic`. A new entry is charged to the group's memory.
     fn subscription_count(&mut self, topic: &str) -> &mut super::SubscriptionCount {
         self.subscribed_topics.entry(topic.to_owned()).or_insert_with(|| {
             adjust(&mut self.memory, SUBSCRIBED_TOPIC_SIZE + topic.len(), 0);
@@ -215,6 +226,7 @@ impl ConsumerGroup {
         })
     }
 
+    /// Changes the counts of `topic`, and removes its entry if both are then 0.
     fn change_topic(&mut self, topic: &str, change: impl FnOnce(&mut super::SubscriptionCount)) {
         if let Some(count) = self.subscribed_topics.get_mut(topic) {
             change(count);

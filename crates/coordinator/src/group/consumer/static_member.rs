@@ -46,12 +46,17 @@ impl Decision<'_> {
             let known = self.group.members.get(&member_id).cloned().unwrap_or_default();
             return Ok((member_id, known));
         };
+
         // In the consumer protocol the previous owner must leave first, to release the instance id.
         if !is_classic && old.classic().is_none() && old.epoch() != LEAVE_STATIC_EPOCH {
             return Err(unreleased_instance(&member_id, instance_id, old_id));
         }
+
         let old_id = Arc::clone(old_id);
         let old = old.clone();
+
+        // The new member gets the metadata, the target and the partitions of the old one, so no partition
+        // moves.
         let current = CurrentAssignment {
             member_epoch: JOIN_EPOCH,
             previous_member_epoch: JOIN_EPOCH,
@@ -59,11 +64,13 @@ impl Decision<'_> {
         };
         let new =
             Member { metadata: Some(Arc::new(old.metadata().clone())), current: Some(Arc::new(current)) };
+
         let target = self.group.target.get(&old_id);
         self.remove_member(&old_id);
         self.apply(Change::Member(Arc::clone(&member_id), new.metadata.clone()));
         self.apply(Change::Target(Arc::clone(&member_id), Some(target)));
         self.apply(Change::Current(Arc::clone(&member_id), new.current.clone()));
+
         self.rebalances.push(RebalanceEvent::static_replacement(&*self.group, &member_id));
         Ok((member_id, new))
     }

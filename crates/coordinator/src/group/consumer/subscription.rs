@@ -21,6 +21,9 @@ impl ConsumerGroup {
     /// Returns the group's subscription type. Source: Kafka `ConsumerGroup.subscriptionType`.
     pub(super) fn subscription_type(&self) -> SubscriptionType {
         let counts = self.subscribed_topics.values();
+
+        // Without expressions, every member must name every topic. Otherwise all members must have the same
+        // expression, and name no topic.
         let is_homogeneous = match self.subscribed_regexes.values().next() {
             None => counts.into_iter().all(|count| count.by_name == self.members.len()),
             Some(members) if *members == self.members.len() => {
@@ -66,7 +69,9 @@ impl Decision<'_> {
             let epoch = self.group.group_epoch.saturating_add(1);
             self.apply(Change::Group(Some((epoch, hash))));
         }
+
         self.group.checked_topics = Some(topics.version());
+
         if self.group.has_subscription_metadata {
             self.apply(Change::SubscriptionMetadata(false));
         }

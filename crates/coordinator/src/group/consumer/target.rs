@@ -23,10 +23,12 @@ impl Decision<'_> {
         if !group.is_target_due(shared.now.wall) {
             return;
         }
+
         let now_ms = shared.now.wall.0;
         let assignor = group.preferred_assignor(&shared.config.consumer_groups).to_owned();
         let changed = group.compute_target(&assignor, topics);
         let epoch = group.group_epoch;
+
         let targets = changed.into_iter().map(|(id, target)| Change::Target(id, Some(Arc::new(target))));
         // Without memory the members keep the previous target, and a later heartbeat tries again.
         if self.try_apply(targets, &shared.memory, Growth::Existing).is_ok() {
@@ -55,6 +57,7 @@ impl ConsumerGroup {
             assigned: self.target.members.get(id).map_or(&nothing, |target| target),
         });
         let members: Vec<_> = members.collect();
+
         let assignments = assignor::assign(assignor, &subscriptions.topics, &members, is_homogeneous);
         self.target.changed(self.members.keys(), assignments)
     }
@@ -77,22 +80,26 @@ impl<'a> Subscriptions<'a> {
         Self { group, view, topics: Vec::new(), indexes: BTreeMap::new(), lists: BTreeMap::new() }
     }
 
+    /// Returns the indexes in `topics` of the topics that `member` subscribes to.
     fn of(&mut self, member: &'a Member) -> Arc<[usize]> {
         let MemberMetadata { subscribed_topic_names, .. } = member.metadata();
         let key = (subscribed_topic_names.as_slice(), member.regex());
         if let Some(list) = self.lists.get(&key) {
             return Arc::clone(list);
         }
+
         let ids = self.group.subscribed_topic_ids(member, self.view);
         let list: Arc<[usize]> = ids.into_iter().filter_map(|id| self.index(id)).collect();
         self.lists.insert(key, Arc::clone(&list));
         list
     }
 
+    /// Returns the index of a topic in `topics`, and adds it if needed. Returns `None` if it does not exist.
     fn index(&mut self, id: TopicId) -> Option<usize> {
         if let Some(index) = self.indexes.get(&id) {
             return Some(*index);
         }
+
         let topic = self.view.image().topics.by_id(id)?;
         let index = self.topics.len();
         let partition_count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);

@@ -8,6 +8,7 @@ use super::{AssignedMember, AssignedTopic, Assignment};
 /// The progress of splitting one topic into ranges.
 struct Division {
     partition_count: i32,
+    /// Minimum number of partitions for each subscriber.
     quota: i32,
     /// Number of remaining members that get one extra partition.
     extras: i32,
@@ -26,6 +27,8 @@ impl Division {
         }
     }
 
+    /// Returns the partitions of the next subscriber. For example, 7 partitions give 3 subscribers the ranges
+    /// `0..3`, `3..5` and `5..7`.
     fn take(&mut self) -> std::ops::Range<i32> {
         let is_larger = self.extras > 0;
         self.extras -= i32::from(is_larger);
@@ -56,6 +59,8 @@ pub(super) fn assign_heterogeneous(
     divide(topics, members, |member| &members[member].topics, |topic| subscribers[topic])
 }
 
+/// Splits each topic among its subscribers. `subscribed` returns the topic indexes for a member's index, and
+/// `subscriber_count` the number of subscribers for a topic's index.
 fn divide<'a>(
     topics: &[AssignedTopic],
     members: &[AssignedMember<'_>],
@@ -66,12 +71,15 @@ fn divide<'a>(
     let mut divisions: Vec<Division> = divisions
         .map(|(index, topic)| Division::new(topic.partition_count, subscriber_count(index)))
         .collect();
+
     let mut order: Vec<usize> = (0..members.len()).collect();
-    // Static members come first.
+    // Static members come first, ordered by instance id. So they keep their ranges when a restart changes
+    // their member ids.
     order.sort_by_key(|index| {
         let member = &members[*index];
         (member.instance_id.is_none(), member.instance_id.unwrap_or(member.id))
     });
+
     let mut assignments = vec![Assignment::new(); members.len()];
     for member in order {
         for topic in subscribed(member) {

@@ -25,10 +25,13 @@ pub(super) fn assign(topics: &[AssignedTopic], members: &[AssignedMember<'_>]) -
     if subscribed.is_empty() {
         return vec![Assignment::new(); members.len()];
     }
+
     let mut unassigned = find_unassigned(&subscribed, members);
     let partition_count: usize = subscribed.values().sum();
     let mut quota =
         Quota { minimum: partition_count / members.len(), extras: partition_count % members.len() };
+
+    // Each member keeps those of its partitions that still exist and are subscribed, up to its quota.
     let mut assignments = Vec::with_capacity(members.len());
     let mut capacities = Vec::with_capacity(members.len());
     for (index, member) in members.iter().enumerate() {
@@ -38,15 +41,19 @@ pub(super) fn assign(topics: &[AssignedTopic], members: &[AssignedMember<'_>]) -
             partitions.retain(|partition| usize::try_from(*partition).is_ok_and(|index| index < count));
             !partitions.is_empty()
         });
+
         capacities.push(fit(&mut assignment, &mut quota, members.len() - index, &mut unassigned));
         assignments.push(assignment);
     }
+
+    // Only now are all surplus partitions known. They and those without an owner fill the remaining quotas.
     let mut unassigned = unassigned.into_iter();
     for (assignment, capacity) in assignments.iter_mut().zip(capacities) {
         for (topic, partition) in unassigned.by_ref().take(capacity) {
             add(assignment, topic, partition);
         }
     }
+
     debug_assert!(unassigned.next().is_none(), "the quotas add up to all partitions");
     assignments
 }
@@ -66,6 +73,7 @@ fn find_unassigned(
             }
         }
     }
+
     let unassigned = is_assigned.into_iter().flat_map(|(topic, flags)| {
         let partitions = (0..).zip(flags).filter(|(_, is_assigned)| !is_assigned);
         partitions.map(move |(partition, _)| (topic, partition))
@@ -84,6 +92,7 @@ fn fit(
     let may_have_extra = quota.extras > 0;
     let most = quota.minimum + usize::from(may_have_extra);
     let held: usize = assignment.values().map(std::collections::BTreeSet::len).sum();
+
     let surplus: Vec<(TopicId, i32)> = assignment
         .iter()
         .flat_map(|(topic, partitions)| partitions.iter().map(|partition| (*topic, *partition)))
@@ -93,10 +102,11 @@ fn fit(
         remove(assignment, topic, partition);
         unassigned.push((topic, partition));
     }
+
     let mut capacity = most.saturating_sub(held);
     let mut has_extra = may_have_extra;
-    // A member that does not already use its extra slot leaves it to later members, while enough of them
-    // remain.
+    // A member that already has an extra partition keeps it, which saves a move. Any other member leaves the
+    // extra partition to later members, while enough of them remain to take all extras.
     if capacity > 0 && has_extra && members_left > quota.extras {
         capacity -= 1;
         has_extra = false;

@@ -21,8 +21,10 @@ pub(super) fn assign(topics: &[AssignedTopic], members: &[AssignedMember<'_>]) -
     for topic in &order {
         work.assign_unassigned(*topic);
     }
+
     let movable: Vec<usize> = order.into_iter().filter(|topic| work.subscribers[*topic].len() > 1).collect();
-    // The last topic in which a partition moved. A full round without a move ends the balancing.
+    // A move in one topic changes the loads, and may unbalance another. So the rounds go on until they come
+    // back to `last_moved`, the last topic in which a partition moved.
     let mut last_moved = None;
     for round in 0..ROUNDS_MAX {
         for topic in &movable {
@@ -37,6 +39,7 @@ pub(super) fn assign(topics: &[AssignedTopic], members: &[AssignedMember<'_>]) -
     work.assignments
 }
 
+/// An assignment in progress. Topics and members are identified by their indexes in the input.
 struct Work<'a> {
     topics: &'a [AssignedTopic],
     /// Indexes of the subscribed members, by topic.
@@ -56,6 +59,7 @@ impl<'a> Work<'a> {
         let mut owners: Vec<_> = topics.iter().map(|topic| vec![None; count(topic)]).collect();
         let mut assignments = Vec::with_capacity(members.len());
         let mut loads = vec![0; members.len()];
+
         for (index, member) in members.iter().enumerate() {
             let mut assignment = Assignment::new();
             for topic in member.topics.iter() {
@@ -72,6 +76,7 @@ impl<'a> Work<'a> {
             }
             assignments.push(assignment);
         }
+
         Self { topics, subscribers, owners, assignments, loads }
     }
 
@@ -94,6 +99,7 @@ impl<'a> Work<'a> {
             .then_with(|| self.topics[a].id.cmp(&self.topics[b].id))
     }
 
+    /// Returns the load and the index of each subscriber of `topic`, least loaded first.
     fn by_load(&self, topic: usize) -> BTreeSet<(usize, usize)> {
         self.subscribers[topic].iter().map(|member| (self.loads[*member], *member)).collect_set()
     }
@@ -104,6 +110,7 @@ impl<'a> Work<'a> {
         if unassigned.is_empty() {
             return;
         }
+
         let mut by_load = self.by_load(topic);
         for partition in unassigned {
             let Some((load, member)) = by_load.pop_first() else { return };
@@ -123,12 +130,15 @@ impl<'a> Work<'a> {
         if is_balanced(&by_load) {
             return false;
         }
+
+        // Collect each member's partitions of this topic, which are the ones that it can give away.
         let mut held: Vec<Vec<usize>> = vec![Vec::new(); self.loads.len()];
         for (partition, owner) in self.owners[topic].iter().enumerate() {
             if let Some(owner) = owner {
                 held[*owner].push(partition);
             }
         }
+
         let mut has_moved = false;
         // `by_load` holds the members that may still give or receive a partition.
         while let Some((most, giver)) = by_load.pop_last() {
@@ -138,6 +148,7 @@ impl<'a> Work<'a> {
             }
             // A member without a partition of this topic cannot give one, and is too loaded to receive one.
             let Some(partition) = held[giver].pop() else { continue };
+
             by_load.pop_first();
             self.give(topic, partition, taker);
             held[taker].push(partition);
@@ -148,6 +159,7 @@ impl<'a> Work<'a> {
         has_moved
     }
 
+    /// Makes `member` the owner of a partition, and takes it from its previous owner.
     fn give(&mut self, topic: usize, partition: usize, member: usize) {
         let id = self.topics[topic].id;
         let index = i32::try_from(partition).expect("a topic has less than 2^31 partitions");
@@ -155,6 +167,7 @@ impl<'a> Work<'a> {
             remove(&mut self.assignments[owner], id, index);
             self.loads[owner] -= 1;
         }
+
         add(&mut self.assignments[member], id, index);
         self.loads[member] += 1;
     }
