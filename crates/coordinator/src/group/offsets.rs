@@ -183,12 +183,15 @@ impl Offsets {
                 producers = std::mem::take(&mut slot.open_transactions);
             });
             for producer in producers {
-                if let Some(removed) = self.transactions.get_mut(&producer).and_then(|it| it.remove(key)) {
+                if let Some(removed) =
+                    self.transactions.get_mut(&producer).and_then(|pending| pending.remove(key))
+                {
                     self.memory.adjust(key, 0, removed.transactional_size());
                 }
             }
             return;
         };
+
         let logged = Logged { offset, record_offset };
         if producer_id == ProducerId::NONE {
             let added = logged.offset.metadata.len();
@@ -199,6 +202,7 @@ impl Offsets {
             if !slot.open_transactions.contains(&producer_id) {
                 slot.open_transactions.push(producer_id);
             }
+
             let added = logged.transactional_size();
             let replaced = self.transactions.entry(producer_id).or_default().insert(key.clone(), logged);
             self.memory.adjust(key, added, replaced.map_or(0, |replaced| replaced.transactional_size()));
@@ -236,6 +240,7 @@ impl Offsets {
     ) -> impl Iterator<Item = (&'a Arc<str>, i32, Option<Offset>)> + use<'a> {
         let first = after.as_ref().map_or(Bound::Unbounded, |(topic, _)| Bound::Included(&**topic));
         let topics = self.groups.get(group).map(|topics| topics.range::<str, _>((first, Bound::Unbounded)));
+
         topics.into_iter().flatten().flat_map(move |(topic, slots)| {
             let first = match &after {
                 Some((last_topic, partition)) if last_topic == topic => Bound::Excluded(*partition),
@@ -247,9 +252,11 @@ impl Offsets {
         })
     }
 
-    /// Checks that a commit to a mirror's group has a higher `version` than the last one: the leader epoch of
-    /// the partition, and a counter. A former leader then cannot overwrite the state
-    /// (docs/design/copies.md#mirrors).
+    /// Checks that a commit to a mirror's group has a higher `version` than the last one, so that a former
+    /// leader cannot overwrite the state (docs/design/copies.md#mirrors). A version is the leader epoch of
+    /// the partition and a counter, which the commit carries as its leader epoch and its offset. Errors:
+    /// UNSTABLE_OFFSET_COMMIT while another write of the key is in flight, and FENCED_LEADER_EPOCH if
+    /// `version` is not higher.
     pub(super) fn check_fence(
         &self,
         group: &str,
@@ -259,7 +266,8 @@ impl Offsets {
         let slot = self.groups.get(group).and_then(|topics| topics.get(topic)?.get(&partition));
         let last = slot
             .and_then(|slot| slot.committed.as_ref())
-            .map(|it| (it.offset.leader_epoch, it.offset.offset));
+            .map(|logged| (logged.offset.leader_epoch, logged.offset.offset));
+
         if slot.is_some_and(|slot| slot.in_flight > 0) {
             Err(ErrorCode::UNSTABLE_OFFSET_COMMIT)
         } else if last >= Some(version) {
@@ -293,6 +301,7 @@ impl Offsets {
         self.groups.get(&key.group)?.get(&key.topic)?.get(&key.partition)
     }
 
+    /// Returns the slot of `key`. Missing entries are created, and charged to the group.
     fn slot_mut(&mut self, key: &OffsetKey) -> &mut Slot {
         let Self { groups, memory, .. } = self;
         let topics = groups.entry(Arc::clone(&key.group)).or_insert_with(|| {
@@ -315,18 +324,22 @@ impl Offsets {
         let Some(topics) = self.groups.get_mut(&key.group) else { return };
         let Some(slots) = topics.get_mut(&key.topic) else { return };
         let Some(slot) = slots.get_mut(&key.partition) else { return };
+
         let metadata_size = slot.metadata_size();
         change(slot);
         self.memory.adjust(key, slot.metadata_size(), metadata_size);
+
         if !slot.is_empty() {
             return;
         }
         slots.remove(&key.partition);
         self.memory.adjust(key, 0, SLOT_SIZE);
+
         if slots.is_empty() {
             topics.remove(&key.topic);
             self.memory.adjust(key, 0, TOPIC_SIZE + key.topic.len());
         }
+
         if topics.is_empty() {
             self.groups.remove(&key.group);
             self.memory.adjust(key, 0, GROUP_SIZE + key.group.len());

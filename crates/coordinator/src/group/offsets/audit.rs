@@ -16,7 +16,7 @@ use super::super::groups::Group;
 use super::super::interface::{GroupRequest, GroupResponse};
 use crate::messages::{DeletableGroupResult, ErrorCode, OffsetCommitRequest, OffsetDeleteRequest};
 
-/// Maximum number of changes that are built for one event. Fewer fit into it.
+/// Maximum number of changes that are built for one event. An event with more is marked as truncated.
 pub const AUDITED_PARTITIONS_MAX: usize = 2048;
 
 /// The start of the default client id of Kafka's admin client, which Kafka's tools use.
@@ -24,8 +24,13 @@ const ADMIN_CLIENT_ID_PREFIX: &str = "adminclient-";
 /// The default client ids of Ottla's commands and of its console. They consume only as members.
 const TOOL_CLIENT_IDS: [&str; 2] = ["ottla-cli", "ottla-console"];
 
-/// A partition with its offset before and after a request.
-type OffsetChange<'a> = (&'a str, i32, Option<Offset>, Option<Offset>);
+/// A partition with its offset before and after a request. `None` stands for no offset.
+struct OffsetChange<'a> {
+    topic: &'a str,
+    partition: i32,
+    before: Option<Offset>,
+    after: Option<Offset>,
+}
 
 impl GroupRequest {
     /// Returns `true` if [`GroupCoordinator::expected_events`] may return an event for this request.
@@ -104,8 +109,9 @@ impl GroupCoordinator {
             }
         }
 
-        requested.into_iter().map(|((topic, index), offset)| {
-            (topic, index, self.committed_offset(&request.group_id, topic, index), Some(offset))
+        requested.into_iter().map(|((topic, partition), offset)| {
+            let before = self.committed_offset(&request.group_id, topic, partition);
+            OffsetChange { topic, partition, before, after: Some(offset) }
         })
     }
 
@@ -117,8 +123,9 @@ impl GroupCoordinator {
             topic.partitions.iter().map(|partition| (&*topic.name, partition.partition_index))
         });
         let requested = requested.collect_set().into_iter();
-        requested.map(|(topic, index)| {
-            (topic, index, self.committed_offset(&request.group_id, topic, index), None)
+        requested.map(|(topic, partition)| {
+            let before = self.committed_offset(&request.group_id, topic, partition);
+            OffsetChange { topic, partition, before, after: None }
         })
     }
 
@@ -127,18 +134,21 @@ impl GroupCoordinator {
             event.detail = Some("a share group, whose start offsets are not recorded".to_owned());
         }
 
-        // The offsets of a topic in the trash have a name that no client can commit to.
+        // Omit the offsets of topics in the trash. They are stored under a name that is not a topic's.
         let offsets = self.offsets.iter_after(group_id, None);
         let offsets = offsets.filter(|(topic, ..)| self.topics.topic(topic).is_some());
-        self.with_changes(event, offsets.map(|(topic, index, offset)| (&**topic, index, offset, None)))
+        let changes =
+            offsets.map(|(topic, partition, before)| OffsetChange { topic, partition, before, after: None });
+        self.with_changes(event, changes)
     }
 
     /// Returns `event` with the offsets that differ. The audit queue splits a large event.
     fn with_changes<'a>(&self, mut event: Event, offsets: impl Iterator<Item = OffsetChange<'a>>) -> Event {
-        let mut changed = offsets.filter(|(_, _, before, after)| before != after);
-        for (topic, index, before, after) in changed.by_ref().take(AUDITED_PARTITIONS_MAX) {
+        let mut changed = offsets.filter(|offset| offset.before != offset.after);
+        for OffsetChange { topic, partition, before, after } in changed.by_ref().take(AUDITED_PARTITIONS_MAX)
+        {
             let mut change =
-                Change::of_partition(topic, index, Value::of_option(before), Value::of_option(after));
+                Change::of_partition(topic, partition, Value::of_option(before), Value::of_option(after));
             let topic_id = self.topics.topic_id(topic);
             change.topic_id = (topic_id != TopicId::ZERO).then_some(topic_id.0);
             event.changes.push(change);
@@ -191,11 +201,13 @@ pub fn confirmed_events(expected: Vec<Event>, response: &GroupResponse) -> Vec<E
         }
         _ => return Vec::new(),
     }
+
     expected.into_iter().filter_map(|event| results.confirm(event)).collect()
 }
 
 fn confirmed_deletions(expected: Vec<Event>, results: &[DeletableGroupResult]) -> Vec<Event> {
-    // The id in a bounded event may be only the start of the group's id.
+    // An event has at most `NAME_SIZE_MAX` bytes of the group's id, so compare only those. If several ids
+    // have the same start, the strongest effect counts.
     let errors = results.iter().map(|result| {
         let id = &result.group_id;
         (&id[..id.floor_char_boundary(NAME_SIZE_MAX)], effect_of(result.error_code))
@@ -263,7 +275,8 @@ impl<'a> PartitionResults<'a> {
     fn confirm(&self, mut event: Event) -> Option<Event> {
         event.changes.retain(|change| self.effect(change) != Effect::None);
 
-        // Rejected partitions may have displaced the applied ones from a truncated event.
+        // A truncated event lists only the first partitions. If those were all rejected, a later one may
+        // still have been applied.
         let has_omitted = event.is_truncated && self.effects.values().any(|effect| *effect != Effect::None);
         if event.changes.is_empty() && !has_omitted {
             return None;

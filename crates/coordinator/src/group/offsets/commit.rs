@@ -28,8 +28,13 @@ const GROUP_ID_NOT_FOUND_FROM: i16 = 9;
 /// Size of an offset's value without its metadata, in bytes.
 const VALUE_SIZE: usize = 42;
 
-/// One partition of a commit: topic name and id, partition, and the client's metadata.
-type Entry<'a> = (&'a str, TopicId, i32, Option<&'a str>);
+/// The fields of one partition of an OffsetCommit or TxnOffsetCommit that decide whether it is admitted.
+struct Entry<'a> {
+    topic: &'a str,
+    topic_id: TopicId,
+    partition: i32,
+    metadata: Option<&'a str>,
+}
 
 /// The member identity in an OffsetCommit or TxnOffsetCommit request.
 pub(in super::super) struct Committer<'a> {
@@ -49,6 +54,7 @@ impl GroupCoordinator {
         context: &RequestContext,
         request: &OffsetCommitRequest,
     ) {
+        // Validate the request as a whole. These errors apply to every partition.
         let committer = Committer {
             member_id: &request.member_id,
             group_instance_id: request.group_instance_id.as_deref(),
@@ -61,11 +67,14 @@ impl GroupCoordinator {
             ErrorCode::ILLEGAL_GENERATION
         };
         let admission = self.admit_commit(&request.group_id, &committer, context.api_version, unknown_group);
+
         let entries = || {
             request.topics.iter().flat_map(|topic| {
-                let id = TopicId(topic.topic_id);
-                topic.partitions.iter().map(move |partition| {
-                    (&*topic.name, id, partition.partition_index, partition.committed_metadata.as_deref())
+                topic.partitions.iter().map(move |partition| Entry {
+                    topic: &topic.name,
+                    topic_id: TopicId(topic.topic_id),
+                    partition: partition.partition_index,
+                    metadata: partition.committed_metadata.as_deref(),
                 })
             })
         };
@@ -76,9 +85,15 @@ impl GroupCoordinator {
             let response = GroupResponse::OffsetCommit(offset_commit_error(request, error));
             return self.shared.respond(token, response);
         }
+
+        // Only old clients choose the retention time of their offsets.
         let now = self.shared.now.wall;
-        let expire_timestamp = (request.retention_time_ms != -1)
-            .then(|| Timestamp(now.0.saturating_add(request.retention_time_ms)));
+        let expire_timestamp = match request.retention_time_ms {
+            -1 => None,
+            retention_time_ms => Some(Timestamp(now.0.saturating_add(retention_time_ms))),
+        };
+
+        // Build a record for each valid partition. An invalid one gets its own error, and the others succeed.
         let group = self.groups.intern(&request.group_id);
         let mut records = Vec::new();
         let mut topics = Vec::with_capacity(request.topics.len());
@@ -88,12 +103,16 @@ impl GroupCoordinator {
                 let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
                 let leader_epoch = LeaderEpoch(partition.committed_leader_epoch);
                 let offset = Offset(partition.committed_offset);
+
+                // A mirror stores its state as offsets, which a former leader of the partition must not
+                // overwrite.
                 let mut checked = self.check_metadata(metadata);
                 if group.starts_with(MIRROR_ID_PREFIX) {
                     let key = (&*topic.name, partition.partition_index);
                     checked = checked.and(self.offsets.check_fence(&group, key, (leader_epoch, offset)));
                 }
                 let error = checked.err().unwrap_or(ErrorCode::NONE);
+
                 if error == ErrorCode::NONE {
                     let offset = CommittedOffset {
                         offset,
@@ -105,15 +124,18 @@ impl GroupCoordinator {
                     };
                     records.push(self.offset_record(&group, &topic.name, partition.partition_index, offset));
                 }
+
                 partitions.push(OffsetCommitResponsePartition {
                     partition_index: partition.partition_index,
                     error_code: error.into(),
                 });
             }
+
             let name = topic.name.clone();
             let topic_id = topic.topic_id;
             topics.push(OffsetCommitResponseTopic { name, topic_id, partitions });
         }
+
         let response = OffsetCommitResponse { topics, ..OffsetCommitResponse::default() };
         let reply = Reply {
             token,
@@ -131,6 +153,7 @@ impl GroupCoordinator {
         context: &RequestContext,
         request: &TxnOffsetCommitRequest,
     ) {
+        // Validate the request as a whole. These errors apply to every partition.
         let committer = Committer {
             member_id: &request.member_id,
             group_instance_id: request.group_instance_id.as_deref(),
@@ -139,12 +162,16 @@ impl GroupCoordinator {
         };
         let unknown_group = ErrorCode::ILLEGAL_GENERATION;
         let admission = self.admit_commit(&request.group_id, &committer, context.api_version, unknown_group);
+
         let entries = || {
             request.topics.iter().flat_map(|topic| {
                 // Most versions have no topic id.
-                let id = self.topics.topic_id(&topic.name);
-                topic.partitions.iter().map(move |partition| {
-                    (&*topic.name, id, partition.partition_index, partition.committed_metadata.as_deref())
+                let topic_id = self.topics.topic_id(&topic.name);
+                topic.partitions.iter().map(move |partition| Entry {
+                    topic: &topic.name,
+                    topic_id,
+                    partition: partition.partition_index,
+                    metadata: partition.committed_metadata.as_deref(),
                 })
             })
         };
@@ -154,6 +181,8 @@ impl GroupCoordinator {
             let response = txn_offset_commit_error(request, error, context.api_version);
             return self.shared.respond(token, GroupResponse::TxnOffsetCommit(response));
         }
+
+        // Build a record for each valid partition. An invalid one gets its own error, and the others succeed.
         let now = self.shared.now.wall;
         let group = self.groups.intern(&request.group_id);
         let mut records = Vec::new();
@@ -165,6 +194,7 @@ impl GroupCoordinator {
                 TopicId::ZERO => self.topics.topic_id(&topic.name),
                 id => id,
             };
+
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in &topic.partitions {
                 let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
@@ -180,15 +210,18 @@ impl GroupCoordinator {
                     };
                     records.push(self.offset_record(&group, &topic.name, partition.partition_index, offset));
                 }
+
                 partitions.push(TxnOffsetCommitResponsePartition {
                     partition_index: partition.partition_index,
                     error_code: error.into(),
                 });
             }
+
             let name = topic.name.clone();
             let topic_id = topic.topic_id;
             topics.push(TxnOffsetCommitResponseTopic { name, topic_id, partitions });
         }
+
         let response = TxnOffsetCommitResponse { topics, ..TxnOffsetCommitResponse::default() };
         let producer_id = ProducerId(request.producer_id);
         let kind = BatchKind::Transactional(producer_id, ProducerEpoch(request.producer_epoch));
@@ -229,7 +262,7 @@ impl GroupCoordinator {
         entries: impl Iterator<Item = Entry<'a>>,
     ) -> Result<(), ErrorCode> {
         let mut size = 0;
-        for (topic, topic_id, partition, metadata) in entries {
+        for Entry { topic, topic_id, partition, metadata } in entries {
             let metadata = metadata.unwrap_or_default();
             if self.check_metadata(metadata).is_ok() {
                 admission.admit(topic_id, partition)?;
@@ -237,6 +270,7 @@ impl GroupCoordinator {
                     RECORD_OVERHEAD + records::offset_key_size(group_id, topic) + VALUE_SIZE + metadata.len();
             }
         }
+
         if size > self.shared.journal.decision_size_max() {
             return Err(from_append(ErrorCode::RECORD_LIST_TOO_LARGE));
         }
@@ -245,7 +279,8 @@ impl GroupCoordinator {
 
     fn check_metadata(&self, metadata: &str) -> Result<(), ErrorCode> {
         let size_max = self.shared.config.groups.offset_metadata_size_max;
-        // A string has at most as many UTF-16 code units as bytes.
+        // The limit is in UTF-16 code units, like the length of a Java string. A string has at most as many
+        // of those as bytes, so a short one need not be counted.
         if metadata.len() > size_max && metadata.encode_utf16().count() > size_max {
             Err(ErrorCode::OFFSET_METADATA_TOO_LARGE)
         } else {
@@ -261,6 +296,9 @@ impl GroupCoordinator {
         mut offset: CommittedOffset,
     ) -> (Record, Replay) {
         let key = self.offsets.key(group, topic, partition);
+
+        // Only the flexible version of the record has a topic id. Without it, the offset in memory has none
+        // either.
         let is_flexible = records::is_flexible_allowed(self.topics.image());
         if !is_flexible {
             offset.topic_id = TopicId::ZERO;
@@ -279,6 +317,7 @@ impl GroupCoordinator {
         if records.is_empty() {
             return self.shared.respond(reply.token, reply.response);
         }
+
         let has_group = self.groups.contains_any(group_id);
         let sizes = records.iter().map(|(_, replay)| match replay {
             Replay::Offset(key, Some(offset)) if kind == BatchKind::Plain => self.offsets.growth(key, offset),
@@ -288,10 +327,12 @@ impl GroupCoordinator {
         if !self.shared.memory.admits(sizes.sum(), if has_group { Growth::Existing } else { Growth::New }) {
             return self.shared.fail(reply, memory::EXHAUSTED);
         }
+
         let reply = Some(reply);
         if has_group {
             return self.write(kind, records, Done::Respond(reply));
         }
+
         let group = ClassicGroup::new(Arc::clone(group_id), self.shared.now.wall, &self.shared.memory);
         self.groups.insert(group);
         self.write(kind, records, Done::GroupCreated { group: Arc::clone(group_id), reply });

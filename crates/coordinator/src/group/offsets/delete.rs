@@ -1,5 +1,4 @@
 //! OffsetDelete, DeleteGroups, and the offsets of deleted topics.
-
 //!
 //! No deletion is atomic: its tombstones may fill any number of batches. A group's own tombstones follow
 //! those of its offsets, so an interrupted deletion leaves a group that can be deleted again.
@@ -50,6 +49,9 @@ impl GroupCoordinator {
             .topics
             .iter()
             .any(|topic| self.is_late_mirror_write(context, &request.group_id, &topic.name));
+
+        // The subscriptions of a classic group whose members are not consumers are unknown, so it must be
+        // empty.
         let rejection = match group {
             _ if is_late => Some(ErrorCode::POLICY_VIOLATION),
             Some(Group::Classic(group)) if !group.is_empty() && !group.is_consumer() => {
@@ -63,13 +65,19 @@ impl GroupCoordinator {
                 OffsetDeleteResponse { error_code: error.into(), ..OffsetDeleteResponse::default() };
             return self.shared.respond(token, GroupResponse::OffsetDelete(response));
         }
+
+        // Keep the offsets of subscribed topics. A partition without an offset succeeds, and needs no
+        // tombstone.
         let known = self.offsets.groups.get(request.group_id.as_str());
         let mut deleted = BTreeSet::new();
         let topics = request.topics.iter().map(|topic| {
             let is_subscribed = group.is_some_and(|group| group.is_subscribed_to(&topic.name));
             let error = if is_subscribed { ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC } else { ErrorCode::NONE };
-            let slots =
-                known.filter(|_| !is_subscribed).and_then(|known| known.get_key_value(topic.name.as_str()));
+            let slots = match known {
+                Some(known) if !is_subscribed => known.get_key_value(topic.name.as_str()),
+                _ => None,
+            };
+
             let partitions = topic.partitions.iter().map(|partition| {
                 if let Some((name, slots)) = slots
                     && slots.contains_key(&partition.partition_index)
@@ -85,9 +93,11 @@ impl GroupCoordinator {
         });
         let response = OffsetDeleteResponse { topics: topics.collect(), ..OffsetDeleteResponse::default() };
         let response = GroupResponse::OffsetDelete(response);
+
         if deleted.is_empty() {
             return self.shared.respond(token, response);
         }
+
         let group: Arc<str> = request.group_id.as_str().into();
         let key = |(topic, partition)| OffsetKey { group: Arc::clone(&group), topic, partition };
         self.write_tombstones(deleted.into_iter().map(key).collect());
@@ -107,6 +117,8 @@ impl GroupCoordinator {
             return self.shared.respond(token, GroupResponse::DeleteGroups(results.collect()));
         }
 
+        // Share groups must first delete their state in the share coordinator. If any has such state, the
+        // request is completed after that.
         if !self.delete_share_states(token, context, group_ids) {
             self.delete_groups_now(token, context, group_ids, &BTreeMap::new());
         }
@@ -128,6 +140,7 @@ impl GroupCoordinator {
                 (None, Some(group)) if !group.is_empty() => ErrorCode::NON_EMPTY_GROUP,
                 (None, Some(_)) => ErrorCode::NONE,
             };
+
             if error == ErrorCode::NONE {
                 self.write_tombstones(self.offsets.keys(group_id).collect());
                 self.delete_group(group_id);
@@ -136,6 +149,7 @@ impl GroupCoordinator {
             delete_result(group_id, error)
         });
         let response = GroupResponse::DeleteGroups(results.collect());
+
         if has_deleted {
             self.respond_after_all(token, context, response);
         } else {
@@ -168,6 +182,7 @@ impl GroupCoordinator {
         if self.topics.version() == 0 {
             return;
         }
+
         let image = Arc::clone(self.topics.image());
         let is_lost = |id: TopicId| id != TopicId::ZERO && !image.keeps_topic(id);
         let mut lost = DeletedTopics::new();
@@ -177,6 +192,7 @@ impl GroupCoordinator {
                 lost.entry(topic.to_string()).or_default().insert(id, None);
             }
         }
+
         self.delete_topic_offsets(lost, Slot::predates_deletion);
         self.remove_share_topics(is_lost);
     }
@@ -197,8 +213,9 @@ impl GroupCoordinator {
             };
             for (topic, slots) in common {
                 let ids = &topics[&**topic];
-                let stale =
-                    slots.iter().filter(|(_, slot)| ids.iter().any(|(id, at)| is_stale(slot, *id, *at)));
+                let stale = slots
+                    .iter()
+                    .filter(|(_, slot)| ids.iter().any(|(id, deleted_at)| is_stale(slot, *id, *deleted_at)));
                 keys.extend(stale.map(|(&partition, _)| OffsetKey {
                     group: Arc::clone(group),
                     topic: Arc::clone(topic),
@@ -206,6 +223,7 @@ impl GroupCoordinator {
                 }));
             }
         }
+
         if !keys.is_empty() {
             self.write_tombstones(keys);
             let waits = self.shared.journal.push_after_all(Done::TopicsDeleted(topics), self.shared.now);
@@ -255,8 +273,9 @@ impl Slot {
         self.in_flight == 0 && (offset.topic_id == topic_id || (offset.topic_id == TopicId::ZERO && is_older))
     }
 
-    /// Returns `true` if an offset in the slot may belong to the topic with `topic_id`. Transactional commits
-    /// have no topic id, and in-flight records were decided before the topic was deleted.
+    /// Returns `true` if an offset in the slot may belong to the topic with `topic_id`. The slot does not
+    /// know the topic ids of pending transactional commits, and in-flight records were decided before the
+    /// topic was deleted.
     fn is_of(&self, topic_id: TopicId) -> bool {
         let may_be = |id: TopicId| id == TopicId::ZERO || id == topic_id;
         let is_committed = self.committed.as_ref().is_some_and(|logged| may_be(logged.offset.topic_id));

@@ -34,6 +34,14 @@ pub(in super::super) struct ExpiryScan {
     empty_since: BTreeMap<Arc<str>, Timestamp>,
 }
 
+/// The result of checking the offsets of one group.
+#[derive(Default)]
+struct ExpiredOffsets {
+    expired: Vec<OffsetKey>,
+    /// The group has other offsets, and so is not deleted.
+    keeps_any: bool,
+}
+
 impl GroupCoordinator {
     /// Schedules the next scan for expired offsets.
     pub(in super::super) fn schedule_expiry(&mut self) {
@@ -53,11 +61,17 @@ impl GroupCoordinator {
         }
     }
 
+    /// Expires the offsets of the next groups, and schedules the next slice or the next scan.
     fn expire_slice(&mut self) {
         let after = self.expiry.last_group.take();
+
+        // A wall clock that has jumped ahead would expire offsets that are in use. So the scan is skipped
+        // unless the clock is trusted.
         if self.clock.check(self.shared.now).trusted().is_none() {
             return self.schedule_expiry();
         }
+
+        // Select the groups first, because expiring one may remove it from the map.
         let mut scanned = 0;
         let mut slice = Vec::new();
         let groups =
@@ -70,9 +84,11 @@ impl GroupCoordinator {
             scanned += 1 + self.offsets.count(group_id);
             slice.push(Arc::clone(group_id));
         }
+
         for group_id in slice {
             self.expire_group(&group_id);
         }
+
         if self.expiry.last_group.is_some() {
             // Continue as soon as the host has handled its other work.
             self.arm_expiry(1);
@@ -92,10 +108,13 @@ impl GroupCoordinator {
             self.expiry.empty_since.remove(group_id);
             return ExpiryClock::Commit;
         }
+
         let now = self.shared.now.wall;
         ExpiryClock::NotBefore(*self.expiry.empty_since.entry(Arc::clone(group_id)).or_insert(now))
     }
 
+    /// Deletes the expired offsets of a group, and the group itself if it has neither members nor offsets
+    /// left.
     fn expire_group(&mut self, group_id: &Arc<str>) {
         let Some(group) = self.groups.get_any(group_id) else { return };
         let is_empty = group.is_empty();
@@ -103,7 +122,10 @@ impl GroupCoordinator {
             Group::Classic(group) => group.expiry_clock(),
             _ => Some(self.modern_expiry_clock(group_id, is_empty)),
         };
-        let Some((expired, keeps_any)) = self.expired_offsets(group_id, clock) else { return };
+
+        let Some(ExpiredOffsets { expired, keeps_any }) = self.expired_offsets(group_id, clock) else {
+            return;
+        };
         self.write_tombstones(expired);
         if is_empty && !keeps_any {
             self.delete_group(group_id);
@@ -112,19 +134,15 @@ impl GroupCoordinator {
 
     /// Returns the group's expired offsets and whether any remain, or `None` if no offset may expire in the
     /// group's state.
-    fn expired_offsets(
-        &self,
-        group_id: &Arc<str>,
-        clock: Option<ExpiryClock>,
-    ) -> Option<(Vec<OffsetKey>, bool)> {
-        let Some(topics) = self.offsets.groups.get(group_id) else { return Some((Vec::new(), false)) };
+    fn expired_offsets(&self, group_id: &Arc<str>, clock: Option<ExpiryClock>) -> Option<ExpiredOffsets> {
+        let Some(topics) = self.offsets.groups.get(group_id) else { return Some(ExpiredOffsets::default()) };
 
         // A mirror needs its states and ledgers only until the promotion of their topic.
         if group_id.starts_with(MIRROR_ID_PREFIX) {
             let is_promoted =
                 |key: &OffsetKey| self.topics.topic(&key.topic).is_some() && !self.is_copy(&key.topic);
             let (expired, kept): (Vec<_>, Vec<_>) = self.offsets.keys(group_id).partition(is_promoted);
-            return Some((expired, !kept.is_empty()));
+            return Some(ExpiredOffsets { expired, keeps_any: !kept.is_empty() });
         }
 
         // Without its offsets, a delay topic would release records again. They are deleted with the topic.
@@ -136,18 +154,20 @@ impl GroupCoordinator {
         let mut expired = Vec::new();
         let mut keeps_any = false;
         for (topic, slots) in topics {
-            // Without them, a redrive would repeat finished jobs.
+            // These offsets show which dead letters were sent back. Without them, a redrive would repeat
+            // finished jobs.
             if self.is_redrive_progress(group_id, topic) {
                 keeps_any = true;
                 continue;
             }
 
-            // They are deleted with the topic's entry in the trash.
+            // The offsets of a topic in the trash are deleted with its trash entry.
             if trash::parse_name(topic).is_some() {
                 keeps_any = true;
                 continue;
             }
 
+            // An offset stays while a member subscribes to its topic, or while a newer one is being written.
             let is_subscribed =
                 self.groups.get_any(group_id).is_some_and(|group| group.is_subscribed_to(topic));
             for (&partition, slot) in slots {
@@ -163,11 +183,13 @@ impl GroupCoordinator {
                 }
             }
         }
-        Some((expired, keeps_any))
+
+        Some(ExpiredOffsets { expired, keeps_any })
     }
 
-    /// Returns `true` if the offsets of a group in `topic` show which dead letters were sent back. One of the
-    /// link's two configs is enough, because the letters stay when the other is removed.
+    /// Returns `true` if the offsets of a group in `topic` show which dead letters were sent back. Two
+    /// configs make a dead-letter topic: the share group names the topic, and the topic enables that use.
+    /// Either is enough here, because the dead letters stay when the other is removed.
     fn is_redrive_progress(&self, group_id: &str, topic: &str) -> bool {
         let Some(share_group) = group_id.strip_suffix(REDRIVE_GROUP_SUFFIX) else { return false };
 
@@ -182,6 +204,7 @@ impl GroupCoordinator {
         if let Some(expire_timestamp) = offset.expire_timestamp {
             return now >= expire_timestamp;
         }
+
         let Timestamp(since) = match clock {
             ExpiryClock::Commit => offset.commit_timestamp,
             ExpiryClock::EmptySince(timestamp) => timestamp,

@@ -32,12 +32,14 @@ impl GroupCoordinator {
             return self.shared.respond(token, GroupResponse::OffsetFetch(response));
         }
 
-        // A synchronizer must see the writes that were accepted in earlier epochs.
+        // A synchronizer must see the writes that were accepted in earlier epochs. And while offsets move
+        // into the trash or back, the committed ones are under the wrong names. So those fetches wait too.
         let is_synchronizer = SynchronizerId::parse(&context.client_id).is_some();
         if !request.require_stable && !is_synchronizer && !self.trash_moves.is_in_flight() {
             let response = self.committed_offsets(&request);
             return self.shared.respond(token, GroupResponse::OffsetFetch(response));
         }
+
         let fetch = Box::new(StableFetch { token, api_version: context.api_version, request });
         let waits = self.shared.journal.push_after_all(Done::StableFetch(Some(fetch)), self.shared.now);
         if let Err(Done::StableFetch(Some(fetch))) = waits {
@@ -49,15 +51,17 @@ impl GroupCoordinator {
     pub(in super::super) fn fetch_size(&self, request: &OffsetFetch) -> usize {
         let Some(known) = self.offsets.groups.get(request.group.group_id.as_str()) else { return 0 };
         let size = |slot: &Slot| size_of::<OffsetFetchResponsePartitions>() + slot.metadata_size();
+
         let Some(topics) = &request.group.topics else {
             return known
                 .iter()
                 .map(|(name, slots)| name.len() + slots.values().map(size).sum::<usize>())
                 .sum();
         };
+
         let topics = topics.iter().filter_map(|topic| Some((known.get(topic.name.as_str())?, topic)));
         topics
-            .flat_map(|(slots, topic)| topic.partition_indexes.iter().filter_map(|it| slots.get(it)))
+            .flat_map(|(slots, topic)| topic.partition_indexes.iter().filter_map(|index| slots.get(index)))
             .map(size)
             .sum()
     }
@@ -119,6 +123,7 @@ impl GroupCoordinator {
     ) -> Vec<OffsetFetchResponseTopics> {
         let known = self.known_offsets(&group.group_id);
         let trash = &self.topics.image().trash;
+
         let topics = group.topics.iter().flatten().map(|topic| {
             let slots = known.and_then(|topics| topics.get(topic.name.as_str()));
             let partitions = topic.partition_indexes.iter().map(|&partition| {
@@ -136,6 +141,7 @@ impl GroupCoordinator {
         topics.collect()
     }
 
+    /// Returns all committed offsets of a group, for a request that names no topics.
     fn all_committed(&self, group_id: &str, require_stable: bool) -> Vec<OffsetFetchResponseTopics> {
         let trash = &self.topics.image().trash;
         let topics = self.known_offsets(group_id).into_iter().flatten().map(|(name, slots)| {
@@ -168,15 +174,18 @@ impl Slot {
         require_stable: bool,
         trash: &TrashImage,
     ) -> Option<OffsetFetchResponsePartitions> {
+        // The offset may change when the transaction ends, so the client must retry.
         if require_stable && !self.open_transactions.is_empty() {
             let error_code = ErrorCode::UNSTABLE_OFFSET_COMMIT.into();
             return Some(OffsetFetchResponsePartitions { error_code, ..no_offset(partition_index) });
         }
+
         let offset = &self.committed.as_ref()?.offset;
         let is_known = offset.topic_id != TopicId::ZERO && topic_id != TopicId::ZERO;
         if (is_known && offset.topic_id != topic_id) || trash.contains(offset.topic_id) {
             return None;
         }
+
         Some(OffsetFetchResponsePartitions {
             partition_index,
             committed_offset: offset.offset.0,

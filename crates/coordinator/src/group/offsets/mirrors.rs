@@ -49,7 +49,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Returns `true` if a mirror tries to change the progress of consumers in a topic that is no copy.
+    /// Returns `true` if a mirror tries to change the progress of consumers in a topic that is not a copy,
+    /// for example with a request that arrives after the topic's promotion.
     pub(in super::super) fn is_late_mirror_write(
         &self,
         context: &RequestContext,
@@ -61,7 +62,8 @@ impl GroupCoordinator {
             && !self.is_copy(topic)
     }
 
-    /// Returns `true` if a mirror tries to delete a group that has progress. It removes its own beforehand.
+    /// Returns `true` if a mirror tries to delete a group that has offsets or share state. A mirror removes
+    /// the progress that it has written before it deletes a group, so what remains belongs to consumers.
     pub(super) fn is_late_mirror_deletion(&self, context: &RequestContext, group_id: &str) -> bool {
         if !is_mirror_client(&context.client_id) {
             return false;

@@ -62,7 +62,7 @@ impl GroupCoordinator {
         self.schedule_trash_moves();
     }
 
-    /// Schedules the moves, as after the loading.
+    /// Schedules a round of moves without a delay.
     pub(in super::super) fn schedule_trash_moves(&mut self) {
         self.arm_trash_moves(0);
     }
@@ -106,12 +106,14 @@ impl GroupCoordinator {
         self.shared.timers.arm(&mut self.trash_moves.timer, now, timeout_ms, || TimerKey::TrashMoves);
     }
 
+    /// Decides one round of moves: into the trash, and then back. Fences the consumers of restored topics.
     fn decide_trash_moves(&mut self) {
         let image = Arc::clone(self.topics.image());
         let mut uncommitted = self.uncommitted_offsets();
         self.trash_moves.awaits_marker = false;
 
-        // A restore can replace a topic, whose offsets must then leave the keys first.
+        // A restored topic can replace another one of the same name. The offsets of that one must leave their
+        // keys first, so the moves into the trash come before those out of it.
         let mut moved = BTreeSet::new();
         let names = image.trash.entries().map(|entry| &*entry.topic.name).collect_set();
         for key in self.keys_of_topics(&names) {
@@ -119,24 +121,29 @@ impl GroupCoordinator {
                 moved.insert((key.group, key.topic));
             }
         }
+
         for (key, id) in self.keys_in_trash() {
             let Some(topic) = image.topics.by_id(id) else { continue };
             if self.move_out_of_trash(topic, &key, &mut uncommitted) {
                 moved.insert((key.group, Arc::clone(&topic.name)));
             }
         }
+
+        // The round ends when all its moves are committed. Until then, fetches wait.
         if !moved.is_empty() {
             self.trash_moves.rounds_in_flight += 1;
             let waits = self.shared.journal.push_after_all(Done::TrashMoves, self.shared.now);
             debug_assert!(waits.is_ok(), "the moves are not committed yet");
         }
 
-        // A coordinator that has missed the restore knows the affected groups only by their offsets.
+        // The consumers of a restored topic must give up their positions. A coordinator that has missed the
+        // restore knows their groups only by the offsets that it has moved.
         let is_restored = |topic: &Arc<TopicImage>| image.trash.restored_epoch(topic.id).is_some();
         let mut affected = moved;
         affected.retain(|(_, name)| image.topics.by_name(name).is_some_and(is_restored));
 
-        // A group without offsets may have positions too, which it has yet to commit.
+        // A group without offsets may have positions too, which it has yet to commit. So if this coordinator
+        // has seen the restore, all subscribers are affected.
         for name in std::mem::take(&mut self.trash_moves.restored) {
             let subscribed = self.groups.iter().filter(|group| group.is_subscribed_to(&name));
             affected.extend(subscribed.map(|group| (Arc::clone(group.id()), Arc::clone(&name))));
@@ -211,7 +218,8 @@ impl GroupCoordinator {
         let Some(offset) = self.latest_offset(trash_key, uncommitted) else { return false };
         let key = self.offsets.key(&trash_key.group, &topic.name, trash_key.partition);
 
-        // An offset of the same topic has never left its key, or was committed after the copy.
+        // If the key already has an offset of this topic, keep that one: it has either never left the key, or
+        // was committed after the copy in the trash was made.
         let mut changes = Vec::new();
         if self.latest_offset(&key, uncommitted).is_none_or(|current| current.topic_id != topic.id) {
             changes.push((key, Some(offset)));
@@ -315,6 +323,8 @@ fn trashed_topic_of(image: &MetadataImage, name: &str, offset: &CommittedOffset)
     if holder.is_some_and(|topic| image.trash.restored_epoch(topic.id).is_some()) {
         return None;
     }
+
+    // Otherwise the offset belongs to the first topic of this name that was deleted after the commit.
     let deleted_later = image
         .trash
         .entries()
