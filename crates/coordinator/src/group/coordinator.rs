@@ -279,7 +279,10 @@ impl GroupCoordinator {
         assert_eq!(self.phase, Phase::Loading, "the log is loaded only once");
         self.shared.now = self.clock.for_timestamps(now);
         self.phase = Phase::Active;
+
+        // Mix in the time, so that coordinators with the same seed generate different member ids.
         self.shared.member_ids.reseed(now.mono.0 ^ now.wall.0.cast_unsigned());
+
         let Self { groups, shared, .. } = self;
         for group in groups.values_mut::<ClassicGroup>() {
             if let Some(record) = group.loaded(shared) {
@@ -289,6 +292,7 @@ impl GroupCoordinator {
         self.activate_groups::<ConsumerGroup>();
         self.activate_groups::<StreamsGroup>();
         self.share_loaded();
+
         self.clean_up_missing_topics();
         self.schedule_trash_moves();
         self.schedule_expiry();
@@ -299,6 +303,8 @@ impl GroupCoordinator {
     pub fn unload(&mut self) {
         self.phase = Phase::Unloaded;
         let error = ErrorCode::NOT_COORDINATOR;
+
+        // First fail the requests that wait for records.
         for done in self.shared.journal.drain() {
             match done {
                 Done::Respond(Some(reply)) | Done::GroupCreated { reply: Some(reply), .. } => {
@@ -316,16 +322,18 @@ impl GroupCoordinator {
                     }
                 }
                 Done::Share(done) => {
-                    let pending = done.follow_up.and_then(|(_, completion)| completion.into_reply());
+                    let pending = done.follow_up.and_then(|job| job.completion.into_reply());
                     done.reply.into_iter().chain(pending).for_each(|reply| self.shared.fail(reply, error));
                 }
                 // The requests of the other actions wait in their classic groups, and fail below.
                 _ => {}
             }
         }
+
         for group in std::mem::take(&mut self.groups).values_mut::<ClassicGroup>() {
             group.fail_pending_requests(&mut self.shared, error);
         }
+
         self.share.unload(&mut self.shared, error);
         self.offsets = Offsets::new(&self.shared.memory);
         self.shared.timers = Timers::default();
@@ -336,6 +344,7 @@ impl GroupCoordinator {
         self.shared.now = self.clock.for_timestamps(now);
         match input {
             Input::Request { token, context, request } => {
+                // The state that a request adds is charged to the owner of its group, if it has one.
                 let owner = self.owner_for(&request);
                 let unowned = owner.map(|owner| std::mem::replace(&mut self.shared.memory.usage, owner));
                 self.request(token, &context, request);
@@ -363,6 +372,8 @@ impl GroupCoordinator {
                 self.shared.config.share_groups = *config;
                 self.update_configs::<ShareGroup>();
             }
+
+            // The inputs above also apply while the log is loading. Those below need an active coordinator.
             _ if self.phase != Phase::Active => {}
             Input::ShareStateDone { job, outcomes } => self.share_job_done(job, &outcomes),
             Input::RegexesResolved(found) => self.regexes_resolved(found),
@@ -389,10 +400,13 @@ impl GroupCoordinator {
         if let Some(response) = self.shared.effects.pop_front() {
             return Some(response);
         }
+
+        // Offset tombstones are encoded only now. All other records were encoded when they were decided.
         let (batch, kind, records) = self.shared.journal.poll(|replay| match replay {
             Replay::Offset(key, _) => records::offset_commit(key, None, false),
             Replay::Group => unreachable!("group records are encoded eagerly"),
         })?;
+
         let contents = match kind {
             BatchKind::Plain => BatchContents::Records(records),
             BatchKind::Transactional(producer_id, producer_epoch) => {
@@ -444,6 +458,7 @@ impl GroupCoordinator {
         self.shared.journal.push(Decision { kind, records, done }, self.shared.now);
     }
 
+    /// Applies the offsets of a committed batch, and completes its decisions.
     fn committed(&mut self, batch: Batch<Replay, Done>) {
         let producer_id = match batch.kind() {
             BatchKind::Plain => ProducerId::NONE,
@@ -454,16 +469,20 @@ impl GroupCoordinator {
                 marker.producer_id
             }
         };
+
         self.uncommitted_groups.retain(|_, last| *last > batch.token());
+
         let mut offset = batch.base_offset;
         for replay in batch.replays {
             if let Replay::Offset(key, value) = replay {
-                // In this order, the group's first offset keeps its slot, and so its owner.
+                // Replay first. If the write ended first, a group without other offsets would lose its entry,
+                // and with it the tenant that its offsets are charged to.
                 self.offsets.replay(offset, producer_id, &key, value);
                 self.offsets.end_write(&key);
             }
             offset = offset.next();
         }
+
         for mut done in batch.done {
             self.finish(&mut done, WriteResult::Committed);
         }
@@ -474,14 +493,15 @@ impl GroupCoordinator {
     /// decision left.
     fn rejected(&mut self, batch: AppendToken, error: ErrorCode) {
         let (mut batches, errors) = self.shared.journal.rejected(batch, error);
-        for (at, batch) in batches.iter_mut().enumerate() {
+        for (batch_index, batch) in batches.iter_mut().enumerate() {
             for (index, done) in batch.done.iter_mut().enumerate() {
-                self.finish(done, WriteResult::Rejected(errors.of(at, index)));
+                self.finish(done, WriteResult::Rejected(errors.of(batch_index, index)));
             }
         }
-        for (at, batch) in batches.into_iter().enumerate().rev() {
+
+        for (batch_index, batch) in batches.into_iter().enumerate().rev() {
             for (index, done) in batch.done.into_iter().enumerate().rev() {
-                self.undo(done, errors.of(at, index));
+                self.undo(done, errors.of(batch_index, index));
             }
             for replay in batch.replays {
                 if let Replay::Offset(key, _) = replay {
@@ -491,6 +511,9 @@ impl GroupCoordinator {
         }
     }
 
+    /// Completes a decision: sends its responses, and takes the steps that depend on `result`. A decision
+    /// that times out is completed again when it is committed or rejected, so each response is taken out of
+    /// `done`.
     pub(super) fn finish(&mut self, done: &mut Done, result: WriteResult) {
         match done {
             Done::Consumer(done) => {
@@ -532,6 +555,7 @@ impl GroupCoordinator {
         }
     }
 
+    /// Rolls back the changes that a rejected decision has made in memory.
     pub(super) fn undo(&mut self, done: Done, error: ErrorCode) {
         match done {
             Done::GroupCreated { group, .. } => {
@@ -561,14 +585,19 @@ impl GroupCoordinator {
         }
     }
 
+    /// Handles the writes and the timers that have expired.
     fn timer(&mut self) {
         let now = self.shared.now.mono;
+
+        // The requests of a write that has timed out fail now. The write may still be committed or rejected,
+        // so its decisions return to the journal.
         for (batch, mut dones) in self.shared.journal.take_expired(now) {
             for done in &mut dones {
                 self.finish(done, WriteResult::TimedOut);
             }
             self.shared.journal.put_back(batch, dones);
         }
+
         while let Some((entry, key)) = self.shared.timers.pop(now) {
             match key {
                 TimerKey::Expiry => self.on_expiry_timer(&entry),

@@ -29,6 +29,7 @@ pub(super) fn assign(assignable: &Partitions, members: &[AssignedMember<'_>]) ->
         let partitions = assignable.get(topic).into_iter().flatten();
         partitions.map(|partition| (*topic, *partition)).collect::<Vec<_>>()
     };
+
     let mut assigned = vec![Partitions::new(); members.len()];
     if is_homogeneous {
         let topics = members.first().into_iter().flat_map(|member| &member.topics);
@@ -36,12 +37,15 @@ pub(super) fn assign(assignable: &Partitions, members: &[AssignedMember<'_>]) ->
         distribute(&partitions, &(0..members.len()).collect::<Vec<_>>(), members, &mut assigned);
         return assigned;
     }
+
+    // With different subscriptions, each topic is distributed by itself among its subscribers.
     let topics: BTreeSet<TopicId> = members.iter().flat_map(|member| &member.topics).copied().collect_set();
     for topic in topics {
         let subscribed = members.iter().enumerate().filter(|(_, member)| member.topics.contains(&topic));
         let subscribed: Vec<usize> = subscribed.map(|(index, _)| index).collect();
         distribute(&partitions_of(&topic), &subscribed, members, &mut assigned);
     }
+
     assigned
 }
 
@@ -55,15 +59,21 @@ fn distribute(
     if partitions.is_empty() || readers.is_empty() {
         return;
     }
-    // `sharing` is the number of members per partition, and `all` the total number of assignments.
+
+    // Every partition gets the same number of members, `sharing`, which is just enough to give each member a
+    // partition. The resulting `all` assignments are divided evenly. For example, 5 members and 2 partitions
+    // have a `sharing` of 3, and the 6 assignments are divided as 2, 1, 1, 1, 1.
     let sharing = readers.len().div_ceil(partitions.len());
     let all = sharing * partitions.len();
     let share = |position: usize| {
         (all * (position + 1)).div_ceil(readers.len()) - (all * position).div_ceil(readers.len())
     };
+
+    // Members first keep their previous partitions, within the limits of the member and of the partition.
     let mut read_by: BTreeMap<Partition, usize> =
         partitions.iter().map(|partition| (*partition, 0)).collect_map();
-    let mut has: Vec<BTreeSet<Partition>> = Vec::with_capacity(readers.len());
+    let mut held: Vec<BTreeSet<Partition>> = Vec::with_capacity(readers.len());
+
     for (position, reader) in readers.iter().enumerate() {
         let mut kept = BTreeSet::new();
         for (topic, index) in members[*reader]
@@ -79,24 +89,26 @@ fn distribute(
                 kept.insert((topic, index));
             }
         }
-        has.push(kept);
+        held.push(kept);
     }
+
     // Assign the remaining partitions round robin to members below their share.
     let mut next = 0;
     for (partition, count) in &mut read_by {
         while *count < sharing {
             let positions = (next..readers.len()).chain(0..next);
             let wants = |position: &usize| {
-                has[*position].len() < share(*position) && !has[*position].contains(partition)
+                held[*position].len() < share(*position) && !held[*position].contains(partition)
             };
             let Some(position) = positions.into_iter().find(wants) else { break };
-            has[position].insert(*partition);
+            held[position].insert(*partition);
             *count += 1;
             next = (position + 1) % readers.len();
         }
     }
-    for (reader, has) in readers.iter().zip(has) {
-        for (topic, index) in has {
+
+    for (reader, held) in readers.iter().zip(held) {
+        for (topic, index) in held {
             assigned[*reader].entry(topic).or_default().insert(index);
         }
     }

@@ -9,7 +9,7 @@ use ottla_protocol::collect::CollectTree;
 use super::super::coordinator::GroupCoordinator;
 use super::super::interface::RequestContext;
 use super::change::{Change, StatePartitions};
-use super::jobs::JobCompletion;
+use super::jobs::{JobCompletion, PendingJob};
 use super::{Decision, Partitions, ShareGroup, ShareOperation};
 use crate::host::RequestToken;
 use crate::messages::ErrorCode;
@@ -23,6 +23,7 @@ pub(in super::super) struct Deletion {
     pub(in super::super) groups: Vec<String>,
     /// Share groups whose state could not be deleted.
     errors: BTreeMap<String, ErrorCode>,
+    /// Number of groups whose result from the share coordinator is outstanding.
     missing: usize,
 }
 
@@ -57,7 +58,11 @@ impl GroupCoordinator {
         let mut with_state = Vec::new();
         for group_id in group_ids {
             let Some(group) = self.groups.get::<ShareGroup>(group_id) else { continue };
-            let state = group.state_partitions.as_deref().filter(|_| group.is_empty());
+            if !group.is_empty() {
+                continue;
+            }
+
+            let state = group.state_partitions.as_deref();
             let partitions = state.map(|state| self.stored(state)).unwrap_or_default();
             if !partitions.is_empty() {
                 with_state.push((Arc::clone(&group.id), partitions));
@@ -66,6 +71,7 @@ impl GroupCoordinator {
         if with_state.is_empty() {
             return false;
         }
+
         let deletion = self.share.deletions.next_id;
         self.share.deletions.next_id += 1;
         let pending = Deletion {
@@ -76,6 +82,9 @@ impl GroupCoordinator {
             missing: with_state.len(),
         };
         self.share.deletions.pending.insert(deletion, pending);
+
+        // Mark the topics as deleting before their state is deleted. If the deletion is interrupted, the
+        // record still names the topics whose state another attempt must delete.
         for (id, partitions) in with_state {
             let Some(group) = self.groups.get_mut::<ShareGroup>(&id) else { continue };
             let names = group.state_partitions();
@@ -86,11 +95,14 @@ impl GroupCoordinator {
             };
             let deleting = partitions.keys().map(|topic| (*topic, name(topic))).collect_map();
             let state = StatePartitions { deleting, ..StatePartitions::default() };
+
             let mut decision = Decision::new(group);
             decision.apply(Change::StatePartitions(Some(Arc::new(state))));
             let mut update = decision.into_update(None);
-            update.follow_up =
-                Some((ShareOperation::Delete { partitions }, JobCompletion::GroupDeletion(deletion)));
+            update.follow_up = Some(PendingJob {
+                operation: ShareOperation::Delete { partitions },
+                completion: JobCompletion::GroupDeletion(deletion),
+            });
             self.write_update(update);
         }
         true
@@ -102,11 +114,14 @@ impl GroupCoordinator {
         for (id, topic) in state.initialized.iter().chain(&state.initializing) {
             partitions.entry(*id).or_default().extend(&topic.partitions);
         }
+
+        // The record has no partitions for a topic that is being deleted, so any of them may have state.
         for id in state.deleting.keys() {
             if let Some(topic) = self.topics.image().topics.by_id(*id) {
                 partitions.entry(*id).or_default().extend(topic.partitions.keys());
             }
         }
+
         partitions.retain(|_, partitions| !partitions.is_empty());
         partitions
     }
@@ -117,6 +132,7 @@ impl GroupCoordinator {
         if error != ErrorCode::NONE {
             pending.errors.insert(group.to_string(), error);
         }
+
         pending.missing -= 1;
         if pending.missing == 0
             && let Some(done) = self.share.deletions.pending.remove(&deletion)

@@ -18,6 +18,7 @@ impl GroupCoordinator {
         if let Some(group) = self.groups.get::<ShareGroup>(group_id) {
             return group.describe(&self.topics);
         }
+
         let error = self.groups.not_found(group_id, GROUP_TYPE);
         ShareDescribedGroup {
             group_id: group_id.to_owned(),

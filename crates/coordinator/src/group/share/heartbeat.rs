@@ -10,7 +10,7 @@ use super::super::modern::{GroupUpdate, JOIN_EPOCH, LEAVE_EPOCH, MemberTimer};
 use super::super::rebalances::RebalanceCause;
 use super::super::topics::TopicsView;
 use super::change::{Change, CurrentAssignment, MemberMetadata};
-use super::jobs::JobCompletion;
+use super::jobs::{JobCompletion, PendingJob};
 use super::{Decision, ShareGroup, ShareOperation, no_group};
 use crate::host::RequestToken;
 use crate::memory::Growth;
@@ -79,17 +79,20 @@ impl GroupCoordinator {
         }
     }
 
+    /// Handles a heartbeat that joins or stays in the group. If it fails, its changes are rolled back.
     fn heartbeat_of_share_member(
         &mut self,
         token: RequestToken,
         context: &RequestContext,
         request: &ShareGroupHeartbeatRequest,
     ) -> Result<(), ApiError> {
+        // Only a joining member creates the group, and it never replaces a group of another type.
         let group_id = request.group_id.as_str();
         let is_created = !self.groups.contains::<ShareGroup>(group_id);
         if is_created && (request.member_epoch != JOIN_EPOCH || self.groups.contains_any(group_id)) {
             return Err(no_group(group_id, self.groups.contains_any(group_id)));
         }
+
         let mut update = self.open_share_group(group_id);
         let Self { groups, shared, topics, .. } = self;
         let Some(group) = groups.get_mut::<ShareGroup>(&update.group) else {
@@ -98,11 +101,13 @@ impl GroupCoordinator {
         let mut decision = Decision::new(group);
         let result = Heartbeat { shared, topics, context, request }.decide(&mut decision);
         update.append(decision);
+
         match result {
             Ok((response, operation)) => {
                 let response = GroupResponse::ShareGroupHeartbeat(response);
                 update.reply = Some(Reply { token, api_version: context.api_version, response });
-                update.follow_up = operation.map(|operation| (operation, JobCompletion::Initialized));
+                update.follow_up = operation
+                    .map(|operation| PendingJob { operation, completion: JobCompletion::Initialized });
                 self.write_update(update);
                 Ok(())
             }
@@ -135,6 +140,7 @@ impl GroupCoordinator {
         let (member_id, _) = group.member(&request.member_id)?;
         let group_id = Arc::clone(&group.id);
         let member_id = Arc::clone(member_id);
+
         let response = ShareGroupHeartbeatResponse {
             member_id: Some(member_id.to_string()),
             member_epoch: request.member_epoch,
@@ -157,14 +163,18 @@ impl GroupCoordinator {
         let Self { groups, shared, topics, .. } = self;
         let Some(group) = groups.get_mut::<ShareGroup>(group_id) else { return };
         group.timers.cancel_member(shared, member_id);
+
         let mut decision = Decision::new(group);
         decision.add_cause(cause, Some(member_id));
         decision.apply(Change::Current(Arc::clone(member_id), None));
         decision.apply(Change::Target(Arc::clone(member_id), None));
         decision.apply(Change::Member(Arc::clone(member_id), None));
+
+        // The new epoch makes a later heartbeat compute a target assignment without this member.
         let hash = topics.hash(decision.group.subscribed_topics().into_iter());
         let epoch = decision.group.group_epoch.saturating_add(1);
         decision.apply(Change::Group(Some((epoch, hash))));
+
         let update = decision.into_update(reply);
         self.write_update(update);
     }
@@ -188,9 +198,12 @@ impl Heartbeat<'_> {
         let member_id = self.admit(decision.group)?;
         let before = decision.group.members.get(&member_id).cloned().unwrap_or_default();
         let current = before.current();
+
         // Partitions that were initialized since the last assignment need a new one.
         let is_pending =
             decision.group.target.epoch >= decision.group.group_epoch && decision.group.has_unassigned();
+
+        // Update the member's metadata, within the limit on the group's subscriptions.
         let metadata = self.metadata(before.metadata.as_deref());
         let has_changed = metadata.subscribed_topic_names != before.topics();
         let added = metadata.subscribed_topic_names.len().saturating_sub(before.topics().len());
@@ -203,10 +216,12 @@ impl Heartbeat<'_> {
                 ),
             ));
         }
+
         if before.metadata.as_deref() != Some(&metadata) {
             let change = Change::Member(Arc::clone(&member_id), Some(Arc::new(metadata)));
             decision.try_apply([change], &self.shared.memory, Growth::New)?;
         }
+
         if has_changed && before.metadata.is_none() {
             decision.add_cause(RebalanceCause::MemberJoined, Some(&member_id));
         } else if has_changed {
@@ -214,9 +229,14 @@ impl Heartbeat<'_> {
         } else if is_pending {
             decision.add_cause(RebalanceCause::PartitionsInitialized, None);
         }
+
+        // A new group epoch makes a new target assignment due, which the member then gets at once.
         let has_new_epoch = decision.update_epoch(has_changed || is_pending, self.topics);
         decision.update_target(self.shared.now.wall, self.topics, &self.shared.memory);
         decision.apply_target(&member_id, has_new_epoch, self.topics);
+
+        // Subscribed partitions need state before they can be assigned. That state takes memory, so without
+        // any, a later heartbeat initializes them.
         let config = &self.shared.config.share_groups;
         let now_ms = self.shared.now.wall.0;
         let operation = if self.shared.memory.is_full(Growth::Existing) {
@@ -224,12 +244,16 @@ impl Heartbeat<'_> {
         } else {
             decision.initialize_missing(self.topics, now_ms, config.initialize_retry_interval_ms)
         };
+
         let group = &mut *decision.group;
         group.timers.arm(self.shared, MemberTimer::Session, &member_id, group.times.session_timeout_ms);
+
+        // A heartbeat with the subscription is a full one, which a client sends after a lost response.
         let next = group.members.get(&member_id).map(super::Member::current).unwrap_or_default();
         let sends_assignment = request.member_epoch == JOIN_EPOCH
             || request.subscribed_topic_names.is_some()
             || next.assigned != current.assigned;
+
         let response = ShareGroupHeartbeatResponse {
             member_id: Some(member_id.to_string()),
             member_epoch: next.member_epoch,
@@ -251,15 +275,20 @@ impl Heartbeat<'_> {
                 format!("The share group has reached its maximum capacity of {size_max} members."),
             ));
         }
+
         let (id, member) = match group.member(member_id) {
             Ok(known) => known,
             Err(_) if epoch == JOIN_EPOCH => return Ok(member_id.into()),
             Err(error) => return Err(error),
         };
+
+        // The previous epoch is accepted, because the member may have missed the response with the current
+        // one.
         let CurrentAssignment { member_epoch: known, previous_member_epoch: previous, .. } = member.current();
         if epoch == JOIN_EPOCH || epoch == known || (epoch < known && epoch == previous) {
             return Ok(Arc::clone(id));
         }
+
         let message = if epoch > known {
             format!(
                 "The share group member has a greater member epoch ({epoch}) than the one known by the group \
@@ -284,6 +313,7 @@ impl Heartbeat<'_> {
         names.sort_unstable();
         names.dedup();
         let rack_id = self.request.rack_id.clone();
+
         MemberMetadata {
             rack_id: rack_id.or_else(|| before.and_then(|before| before.rack_id.clone())),
             client_id: self.context.client_id.clone(),

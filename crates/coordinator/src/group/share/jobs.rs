@@ -44,6 +44,13 @@ pub enum ShareOperation {
     },
 }
 
+/// A job that starts when the records of its decision are committed.
+#[derive(Debug)]
+pub(in super::super) struct PendingJob {
+    pub(super) operation: ShareOperation,
+    pub(in super::super) completion: JobCompletion,
+}
+
 /// The action to take when a job completes.
 #[derive(Debug)]
 pub(in super::super) enum JobCompletion {
@@ -106,12 +113,14 @@ impl GroupCoordinator {
         result: WriteResult,
     ) {
         self.shared.finish_reply(&mut update.reply, result);
+
+        // After a timeout the records may still be committed. So the request fails, but the job is kept.
         if result == WriteResult::Committed {
-            if let Some((operation, completion)) = update.follow_up.take() {
-                self.begin_share_job(&update.group, operation, completion);
+            if let Some(job) = update.follow_up.take() {
+                self.begin_share_job(&update.group, job);
             }
-        } else if let Some((_, completion)) = &mut update.follow_up {
-            self.fail_job_completion(completion, result);
+        } else if let Some(job) = &mut update.follow_up {
+            self.fail_job_completion(&mut job.completion, result);
         }
     }
 
@@ -122,11 +131,13 @@ impl GroupCoordinator {
     }
 
     /// Passes a job to the host.
-    fn begin_share_job(&mut self, group: &Arc<str>, operation: ShareOperation, completion: JobCompletion) {
+    fn begin_share_job(&mut self, group: &Arc<str>, job: PendingJob) {
+        let PendingJob { operation, completion } = job;
         let jobs = &mut self.share.jobs;
         let token = ShareJobToken(jobs.next_id);
         jobs.next_id += 1;
         jobs.running.insert(token, Running { group: Arc::clone(group), completion });
+
         self.shared.push_effect(Effect::ShareState(ShareJob { token, group: Arc::clone(group), operation }));
     }
 

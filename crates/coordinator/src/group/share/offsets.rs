@@ -11,7 +11,7 @@ use super::super::interface::{GroupResponse, RequestContext};
 use super::super::modern::GroupUpdate;
 use super::change::StateTopic;
 use super::describe::GROUP_TYPE;
-use super::jobs::{JobCompletion, Outcomes};
+use super::jobs::{JobCompletion, Outcomes, PendingJob};
 use super::{Decision, Partitions, ShareGroup, ShareOperation, no_group};
 use crate::host::RequestToken;
 use crate::memory::{self, Growth};
@@ -54,6 +54,9 @@ impl GroupCoordinator {
             };
             return self.shared.respond(token, GroupResponse::AlterShareGroupOffsets(response));
         }
+
+        // Validate each partition. The valid ones go to `offsets` for the share coordinator, and to
+        // `initializing` for the group's record.
         let mut update = self.open_share_group(group_id);
         let now_ms = self.shared.now.wall.0;
         let mut responses = Vec::new();
@@ -67,6 +70,7 @@ impl GroupCoordinator {
                 if !topic.is_some_and(|topic| topic.partitions.contains_key(&index)) {
                     return altered(index, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
                 }
+
                 // The share coordinator would treat -1 as a late retry of an initialization, and ignore it
                 // (docs/design/groups.md#share-differences).
                 if Offset(partition.start_offset) == Offset::UNKNOWN {
@@ -76,6 +80,7 @@ impl GroupCoordinator {
                         ..altered(index, ErrorCode::INVALID_REQUEST)
                     };
                 }
+
                 starts.insert(index, Offset(partition.start_offset));
                 altered(index, ErrorCode::NONE)
             });
@@ -84,7 +89,10 @@ impl GroupCoordinator {
                 partitions: partitions.collect(),
                 topic_id: topic.map_or(Uuid::ZERO, |topic| topic.id.0),
             });
-            if let Some(topic) = topic.filter(|_| !starts.is_empty()) {
+
+            if let Some(topic) = topic
+                && !starts.is_empty()
+            {
                 // A request may name a topic more than once.
                 let name = requested.topic_name.clone();
                 let empty = StateTopic { name, partitions: BTreeSet::new(), since_ms: now_ms };
@@ -92,10 +100,12 @@ impl GroupCoordinator {
                 offsets.entry(topic.id).or_insert_with(BTreeMap::new).extend(starts);
             }
         }
+
         let response =
             AlterShareGroupOffsetsResponse { responses, ..AlterShareGroupOffsetsResponse::default() };
         let response = GroupResponse::AlterShareGroupOffsets(response);
         let reply = Some(Reply { token, api_version: context.api_version, response });
+
         if offsets.is_empty() {
             let unchanged = GroupUpdate::<ShareGroup>::new(&update.group, reply);
             if is_created {
@@ -104,13 +114,15 @@ impl GroupCoordinator {
             }
             return self.write_update(unchanged);
         }
+
+        // Once the record is committed, the share coordinator resets the state. The response waits for that.
         let Some(group) = self.groups.get_mut::<ShareGroup>(&update.group) else { return };
         let mut decision = Decision::new(group);
         decision.begin_initializing(initializing);
         let state_epoch = decision.group.group_epoch;
         let operation = ShareOperation::Initialize { state_epoch, partitions: offsets };
         update.append(decision);
-        update.follow_up = Some((operation, JobCompletion::Altered(reply)));
+        update.follow_up = Some(PendingJob { operation, completion: JobCompletion::Altered(reply) });
         self.write_update(update);
     }
 
@@ -133,17 +145,23 @@ impl GroupCoordinator {
             Some(_) => None,
             None => Some(groups.not_found(group_id, GROUP_TYPE)),
         };
+
         let mut response = DeleteShareGroupOffsetsResponse::default();
         if let Some(error) = error {
             response.error_code = error.code.into();
             response.error_message = Some(error.text().to_owned());
             return shared.respond(token, GroupResponse::DeleteShareGroupOffsets(response));
         }
+
+        // A group that has never had state has nothing to delete, and its response lists no topics.
         let Some(group) = groups.get_mut::<ShareGroup>(group_id) else { return };
-        let is_known = group.state_partitions.is_some();
+        let requested_topics = if group.state_partitions.is_some() { &request.topics[..] } else { &[] };
+
+        // Mark the topics as deleting. One that already has this mark is deleted again. Its partitions are
+        // not recorded, so any of them may have state.
         let mut state = group.state_partitions();
         let mut partitions = Partitions::new();
-        for requested in request.topics.iter().filter(|_| is_known) {
+        for requested in requested_topics {
             let Some(topic) = topics.topic(&requested.topic_name) else {
                 let error = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
                 response.responses.push(not_deleted(&requested.topic_name, error, error.message()));
@@ -160,14 +178,18 @@ impl GroupCoordinator {
                 response.responses.push(not_deleted(&requested.topic_name, error, message));
             }
         }
+
+        // If there is state to delete, the response waits for the share coordinator.
         let mut update = group.update_state_partitions(state, None);
         let response = GroupResponse::DeleteShareGroupOffsets(response);
         let reply = Some(Reply { token, api_version: context.api_version, response });
         if partitions.is_empty() {
             update.reply = reply;
         } else {
-            update.follow_up =
-                Some((ShareOperation::Delete { partitions }, JobCompletion::OffsetsDeleted(reply)));
+            update.follow_up = Some(PendingJob {
+                operation: ShareOperation::Delete { partitions },
+                completion: JobCompletion::OffsetsDeleted(reply),
+            });
         }
         self.write_update(update);
     }
@@ -179,6 +201,7 @@ impl GroupCoordinator {
         outcomes: &Outcomes,
         mut reply: Option<Reply>,
     ) {
+        // The response has one result for each topic: the first error of its partitions.
         let mut errors = BTreeMap::<TopicId, ErrorCode>::new();
         for ((topic_id, _), error) in outcomes {
             let first = errors.entry(*topic_id).or_insert(ErrorCode::NONE);
@@ -186,6 +209,7 @@ impl GroupCoordinator {
                 *first = *error;
             }
         }
+
         if let Some(Reply { response: GroupResponse::DeleteShareGroupOffsets(response), .. }) = &mut reply {
             for (topic_id, error) in &errors {
                 let topic = self.topics.image().topics.by_id(*topic_id);
@@ -198,6 +222,8 @@ impl GroupCoordinator {
                 response.responses.push(result);
             }
         }
+
+        // A topic that failed stays marked as deleting, so that another request can retry it.
         let update = match self.groups.get_mut::<ShareGroup>(group_id) {
             Some(group) => {
                 let mut state = group.state_partitions();

@@ -112,6 +112,7 @@ pub(in super::super) fn is_share_record(record_type: i16) -> bool {
 }
 
 /// Decodes a share group record into its group id and change. `key` is positioned after the record type.
+/// The caller has checked [`is_share_record`], so the last arm matches the one remaining type.
 pub(in super::super) fn decode(
     record_type: i16,
     key: &mut Reader<'_>,

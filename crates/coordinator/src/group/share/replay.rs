@@ -14,7 +14,7 @@ use super::super::modern::{
 use super::change::Change;
 use super::change::StatePartitions;
 use super::config::group_times;
-use super::jobs::{JobCompletion, ShareOperation};
+use super::jobs::PendingJob;
 use super::{GROUP_SIZE, ShareGroup};
 use crate::memory::{MemoryBudget, adjust};
 
@@ -24,7 +24,7 @@ const SHARE_STATE_SIZE: usize = 750;
 
 impl ModernGroup for ShareGroup {
     type Change = Change;
-    type FollowUp = (ShareOperation, JobCompletion);
+    type FollowUp = PendingJob;
 
     fn new(id: Arc<str>, budget: &MemoryBudget) -> Self {
         Self {
@@ -74,9 +74,11 @@ impl ModernGroup for ShareGroup {
                 Change::Current(id, before)
             }
             Change::StatePartitions(partitions) => {
+                // The group is also charged for the state of its partitions in the share coordinator.
                 let size = |state: &Option<Arc<StatePartitions>>| {
-                    let topics =
-                        state.iter().flat_map(|it| it.initializing.values().chain(it.initialized.values()));
+                    let topics = state
+                        .iter()
+                        .flat_map(|state| state.initializing.values().chain(state.initialized.values()));
                     topics.map(|topic| topic.partitions.len()).sum::<usize>()
                         * (SHARE_STATE_SIZE + self.id.len())
                 };

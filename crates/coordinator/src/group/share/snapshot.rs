@@ -48,7 +48,8 @@ impl Observable for ShareGroup {
 
     fn label(&self, member_id: &str) -> Option<MemberLabel> {
         let metadata = self.members.get(member_id)?.metadata.as_ref();
-        let (client_id, host) = metadata.map_or(("", ""), |it| (&it.client_id, &it.client_host));
+        let (client_id, host) =
+            metadata.map_or(("", ""), |metadata| (&metadata.client_id, &metadata.client_host));
         Some(MemberLabel::new(member_id, None, client_id, host))
     }
 

@@ -44,6 +44,7 @@ impl ShareGroup {
         let mut missing = BTreeMap::new();
         for name in self.subscribed_topics() {
             let Some(topic) = topics.topic(name) else { continue };
+
             let initializing = state.initializing.get(&topic.id);
             // A start time in the future means that the clock was set back, so retry at once.
             let initializing =
@@ -53,6 +54,7 @@ impl ShareGroup {
                 let has = |topic: &&StateTopic| topic.partitions.contains(partition);
                 initialized.filter(has).is_some() || initializing.filter(has).is_some()
             };
+
             let partitions: BTreeSet<i32> =
                 topic.partitions.keys().copied().filter(|partition| !known(partition)).collect();
             if !partitions.is_empty() {
@@ -75,9 +77,12 @@ impl Decision<'_> {
                     known.partitions.extend(topic.partitions);
                     known.since_ms = topic.since_ms;
                 }
-                None => drop(state.initializing.insert(id, topic)),
+                None => {
+                    state.initializing.insert(id, topic);
+                }
             }
         }
+
         self.apply(Change::StatePartitions(Some(Arc::new(state))));
     }
 
@@ -93,6 +98,7 @@ impl Decision<'_> {
         if missing.is_empty() {
             return None;
         }
+
         let partitions = missing.iter().map(|(id, topic)| {
             (*id, topic.partitions.iter().map(|partition| (*partition, Offset::UNKNOWN)).collect())
         });
@@ -118,7 +124,11 @@ impl GroupCoordinator {
             // The group was deleted in the meantime.
             return self.write_update(GroupUpdate::<ShareGroup>::new(group_id, reply));
         };
+
         let mut state = group.state_partitions();
+
+        // Every partition stops initializing. One that has failed then has no state, so a heartbeat retries
+        // it.
         for ((topic_id, partition), error) in outcomes {
             let initializing = state.initializing.get_mut(topic_id);
             let since_ms = initializing.as_ref().map_or(0, |topic| topic.since_ms);
@@ -135,6 +145,7 @@ impl GroupCoordinator {
                 topic.partitions.insert(*partition);
             }
         }
+
         state.initializing.retain(|_, topic| !topic.partitions.is_empty());
         let update = group.update_state_partitions(state, reply);
         self.write_update(update);
@@ -148,6 +159,7 @@ impl GroupCoordinator {
             let state = group.state_partitions.as_deref();
             state.is_some_and(|state| state.topics().any(&is_deleted))
         });
+
         for id in groups.map(|group| Arc::clone(&group.id)).collect::<Vec<_>>() {
             let Some(group) = self.groups.get_mut::<ShareGroup>(&id) else { continue };
             let mut state = group.state_partitions();

@@ -20,12 +20,17 @@ impl ShareGroup {
     /// partitions.
     /// Source: Kafka `GroupMetadataManager.initializedAssignmentPending`.
     pub(super) fn has_unassigned(&self) -> bool {
-        let Some(state) = self.state_partitions.as_deref().filter(|_| !self.is_empty()) else { return false };
+        if self.is_empty() {
+            return false;
+        }
+        let Some(state) = self.state_partitions.as_deref() else { return false };
+
         let subscribed = self.subscribed_topics();
         let mut assigned = Partitions::new();
         for (topic, partitions) in self.target.members.values().flat_map(|target| target.iter()) {
             assigned.entry(*topic).or_default().extend(partitions);
         }
+
         let initialized = state.initialized.iter().filter(|(_, topic)| subscribed.contains(&*topic.name));
         initialized.into_iter().any(|(id, topic)| assigned.get(id) != Some(&topic.partitions))
     }
@@ -49,6 +54,7 @@ impl Decision<'_> {
             self.group.checked_topics = Some(topics.version());
             return false;
         }
+
         let hash = topics.hash(subscribed());
         let is_changed = is_changed || hash != self.group.metadata_hash;
         if is_changed {
@@ -56,6 +62,7 @@ impl Decision<'_> {
             let epoch = self.group.group_epoch.saturating_add(1);
             self.apply(Change::Group(Some((epoch, hash))));
         }
+
         self.group.checked_topics = Some(topics.version());
         is_changed
     }
@@ -68,6 +75,7 @@ impl Decision<'_> {
         if group.target.epoch >= group.group_epoch || !is_due {
             return;
         }
+
         let nothing = Partitions::new();
         let members = group.members.iter().map(|(id, member)| AssignedMember {
             topics: member.topic_ids(topics),
@@ -75,6 +83,7 @@ impl Decision<'_> {
         });
         let targets = assign(&group.initialized(), &members.collect::<Vec<_>>());
         let changed = group.target.changed(group.members.keys(), targets);
+
         let epoch = group.group_epoch;
         let targets = changed.into_iter().map(|(id, target)| Change::Target(id, Some(Arc::new(target))));
         // Without memory the members keep the previous target, and a later heartbeat tries again.
@@ -97,6 +106,7 @@ impl Decision<'_> {
         if !is_behind && !has_subscription_changed {
             return;
         }
+
         let subscribed = member.topic_ids(topics);
         let target =
             self.group.target.members.get(member_id).map(|target| (**target).clone()).unwrap_or_default();
@@ -110,6 +120,7 @@ impl Decision<'_> {
         } else {
             CurrentAssignment { assigned, ..current.clone() }
         };
+
         if next != current {
             self.apply(Change::Current(Arc::clone(member_id), Some(Arc::new(next))));
         }
