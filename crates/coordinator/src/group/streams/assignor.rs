@@ -42,12 +42,18 @@ pub(super) fn assign(
     if members.is_empty() {
         return Vec::new();
     }
+
     let tasks_of = |is_wanted: fn(&AssignedSubtopology<'_>) -> bool| -> Vec<TaskId> {
         let wanted = subtopologies.iter().enumerate().filter(move |(_, subtopology)| is_wanted(subtopology));
-        wanted.flat_map(|(index, s)| (0..s.task_count).map(move |partition| (index, partition))).collect()
+        wanted
+            .flat_map(|(index, subtopology)| {
+                (0..subtopology.task_count).map(move |partition| (index, partition))
+            })
+            .collect()
     };
     let active = tasks_of(|_| true);
     let stateful = tasks_of(|subtopology| subtopology.is_stateful);
+
     let previous = Previous::new(subtopologies, members);
     let mut load = Load::new(members, active.len(), active.len() + stateful.len() * standby_replicas);
     load.assign_active(active, &previous);
@@ -74,8 +80,11 @@ impl Previous {
         let flat = |tasks: &Tasks| -> Vec<TaskId> {
             let known =
                 tasks.iter().filter_map(|(id, partitions)| Some((*indexes.get(id.as_str())?, partitions)));
-            known.flat_map(|(index, partitions)| partitions.iter().map(move |p| (index, *p))).collect()
+            known
+                .flat_map(|(index, partitions)| partitions.iter().map(move |partition| (index, *partition)))
+                .collect()
         };
+
         for (index, member) in members.iter().enumerate() {
             previous.active.extend(flat(&member.previous.active).into_iter().map(|task| (task, index)));
             for task in flat(&member.previous.standby) {
@@ -88,8 +97,11 @@ impl Previous {
 
 /// The even share of a number of tasks.
 struct Quota {
+    /// Number of tasks for the members that have not reached their share.
     tasks: usize,
+    /// Number of those members.
     members: usize,
+    /// `tasks` divided by `members`, rounded up.
     share: usize,
 }
 
@@ -98,7 +110,8 @@ impl Quota {
         Self { tasks, members, share: tasks.div_ceil(members) }
     }
 
-    /// Updates the quota after a member has reached `member_tasks` tasks.
+    /// Updates the quota after a member has reached `member_tasks` tasks. For example, 7 tasks give 3 members
+    /// a share of 3. Once one member has 3, the share of the other two is 2.
     fn count(&mut self, member_tasks: usize) {
         if member_tasks == self.share {
             self.members = self.members.saturating_sub(1);
@@ -143,7 +156,9 @@ struct Load {
     processes: Vec<Process>,
     /// Processes by their load.
     by_load: BTreeSet<(u64, usize)>,
+    /// The quota of active tasks.
     active_quota: Quota,
+    /// The quota of active and standby tasks together.
     quota: Quota,
 }
 
@@ -160,6 +175,7 @@ impl Load {
             processes[process].members.insert((0, index));
             loads.push(MemberLoad { process, ..MemberLoad::default() });
         }
+
         Self {
             by_load: (0..processes.len()).map(|process| (0, process)).collect_set(),
             members: loads,
@@ -169,14 +185,16 @@ impl Load {
         }
     }
 
+    /// Gives a task to a member, and updates the orders by load and the quotas.
     fn add(&mut self, member_index: usize, task: TaskId, is_active: bool) {
         let member = &mut self.members[member_index];
         let before = member.count();
         if is_active {
-            member.active.insert(task)
+            member.active.insert(task);
         } else {
-            member.standby.insert(task)
-        };
+            member.standby.insert(task);
+        }
+
         let process = &mut self.processes[member.process];
         self.by_load.remove(&(process.load(), member.process));
         process.members.remove(&(before, member_index));
@@ -184,6 +202,7 @@ impl Load {
         process.tasks.insert(task);
         process.task_count += 1;
         self.by_load.insert((process.load(), member.process));
+
         if is_active {
             self.active_quota.count(before + 1);
         }
@@ -207,17 +226,21 @@ impl Load {
     fn assign_active(&mut self, mut tasks: Vec<TaskId>, previous: &Previous) {
         // Order by partition first, so that the tasks of a subtopology are spread across members.
         tasks.sort_by_key(|(subtopology, partition)| (*partition, *subtopology));
+
+        // A task stays with its previous owner, if that is below its quota.
         tasks.retain(|task| {
             let owner = previous.active.get(task).copied();
-            let owner = owner.filter(|&member| self.members[member].count() < self.active_quota.share);
-            owner.map(|member| self.add(member, *task, true)).is_none()
+            !self.try_add_active(owner, *task)
         });
+
+        // Otherwise it goes to a member that already has its state, because it had the standby task.
         tasks.retain(|task| {
             let copies = previous.standby.get(task).map_or(&[][..], Vec::as_slice);
             let holder = self.least_of(copies, |_| true);
-            let holder = holder.filter(|&member| self.members[member].count() < self.active_quota.share);
-            holder.map(|member| self.add(member, *task, true)).is_none()
+            !self.try_add_active(holder, *task)
         });
+
+        // The remaining tasks go to the least loaded members.
         tasks.sort_unstable();
         for task in tasks {
             if let Some(member) = self.least_loaded(|_| true) {
@@ -226,8 +249,24 @@ impl Load {
         }
     }
 
+    /// Gives an active task to `member` and returns `true`, unless there is no member or it has reached its
+    /// quota.
+    fn try_add_active(&mut self, member: Option<usize>, task: TaskId) -> bool {
+        let Some(member) = member else { return false };
+        if self.members[member].count() >= self.active_quota.share {
+            return false;
+        }
+
+        self.add(member, task, true);
+        true
+    }
+
+    /// Assigns up to `replicas` standby tasks for each of `tasks`. A process never gets the same task twice.
     fn assign_standby(&mut self, mut tasks: Vec<TaskId>, replicas: usize, previous: &Previous) {
         tasks.sort_by_key(|(subtopology, partition)| std::cmp::Reverse((*partition, *subtopology)));
+
+        // Prefer the members that already have the task's state: its previous owner, and then those with a
+        // previous standby task. `left` gets the tasks that still lack replicas, with their number.
         let mut left = Vec::new();
         for task in tasks {
             for placed in 0..replicas {
@@ -245,6 +284,8 @@ impl Load {
                 }
             }
         }
+
+        // The remaining replicas go to the least loaded processes.
         left.sort_unstable_by(|a, b| b.cmp(a));
         for (task, replicas) in left {
             for _ in 0..replicas {
@@ -266,6 +307,7 @@ impl Load {
                 .map(|(index, partitions)| (subtopologies[index].id.to_owned(), partitions))
                 .collect_map()
         };
+
         let members = self.members.into_iter();
         members
             .map(|member| ByKind {

@@ -83,7 +83,8 @@ fn subtopology_size(subtopology: &StreamsSubtopology) -> usize {
     let named = subtopology.source_topics.iter().chain(&subtopology.repartition_sink_topics);
     let internal = subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics);
     let internal = internal.map(|topic| {
-        100 + topic.name.len() + strings_size(topic.topic_configs.iter().flat_map(|it| [&it.key, &it.value]))
+        100 + topic.name.len()
+            + strings_size(topic.topic_configs.iter().flat_map(|config| [&config.key, &config.value]))
     });
     let copartitioned = subtopology.copartition_groups.iter().map(|group| {
         100 + 2
@@ -91,6 +92,7 @@ fn subtopology_size(subtopology: &StreamsSubtopology) -> usize {
                 + group.source_topic_regex.len()
                 + group.repartition_source_topics.len())
     });
+
     250 + subtopology.subtopology_id.len()
         + strings_size(named)
         + internal.chain(copartitioned).sum::<usize>()

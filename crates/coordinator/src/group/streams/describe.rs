@@ -39,6 +39,7 @@ impl GroupCoordinator {
             }
             return described;
         }
+
         let message = self.groups.not_found(group_id, GROUP_TYPE).text().to_owned();
         StreamsDescribedGroup {
             group_id: group_id.to_owned(),
@@ -82,6 +83,7 @@ impl StreamsGroup {
             topics.sort_by(|a, b| a.name.cmp(&b.name));
             topics
         };
+
         StreamsDescribedSubtopology {
             subtopology_id: subtopology.subtopology_id.clone(),
             source_topics: sorted(&subtopology.source_topics),
@@ -114,6 +116,7 @@ impl StreamsGroup {
         let current = member.current();
         let endpoint = metadata.user_endpoint.as_ref();
         let reported = self.task_offsets.get(id);
+
         StreamsDescribedMember {
             member_id: id.to_string(),
             member_epoch: current.member_epoch,

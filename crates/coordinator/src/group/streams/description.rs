@@ -58,6 +58,7 @@ impl DescriptionState {
         if self.stored.is_some() || self.backoff.is_some_and(is_waiting) {
             return false;
         }
+
         let delay_ms = self.backoff.map_or(BACKOFF_MS_MIN, |(_, last_ms)| (2 * last_ms).min(BACKOFF_MS_MAX));
         self.backoff = Some((now, delay_ms));
         true
@@ -77,6 +78,7 @@ impl GroupCoordinator {
             let error = groups.not_found(&request.group_id, GROUP_TYPE);
             return shared.respond(token, update_response(Err(error)));
         };
+
         let mut decision = Decision::new(group);
         let response = update_response(decision.store_description(request, &shared.memory));
         let update = decision.into_update(Some(Reply { token, api_version: context.api_version, response }));
@@ -92,15 +94,18 @@ impl Decision<'_> {
         budget: &MemoryBudget,
     ) -> Result<(), ApiError> {
         self.group.member(&request.member_id)?;
+
         let received = request.topology_epoch;
-        let epoch = self.group.topology.as_ref().map_or(-1, |it| it.epoch);
+        let epoch = self.group.topology.as_ref().map_or(-1, |topology| topology.epoch);
         if received != epoch {
             return Err(ApiError::invalid_request(format!(
                 "Topology epoch {received} does not match the group's current topology epoch {epoch}."
             )));
         }
-        // Members retry COORDINATOR_NOT_AVAILABLE at once and look for another coordinator, so both limits
-        // use the error that ends the attempt.
+
+        // The description may be too large, or the memory may be exhausted. Both get this error, which ends
+        // the attempt. After COORDINATOR_NOT_AVAILABLE, a member would look for another coordinator and retry
+        // at once.
         let failed = ErrorCode::STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED;
         let size = processor_graph::memory_size(&request.topology_description);
         if size > DESCRIPTION_SIZE_MAX {
@@ -111,10 +116,12 @@ impl Decision<'_> {
             );
             return Err(ApiError::new(failed, message));
         }
+
         let description = processor_graph::validate(request.topology_description)?;
         if !budget.admits(size.saturating_sub(self.group.description.memory_size()), Growth::New) {
             return Err(ApiError::new(failed, EXHAUSTED_MESSAGE));
         }
+
         self.group.description.stored = Some((description, budget.charge(size)));
         Ok(())
     }

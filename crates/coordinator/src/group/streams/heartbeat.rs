@@ -51,6 +51,7 @@ impl GroupCoordinator {
         }
     }
 
+    /// Handles a heartbeat that joins or stays in the group. If it fails, its changes are rolled back.
     fn heartbeat_of_streams_member(
         &mut self,
         token: RequestToken,
@@ -60,12 +61,14 @@ impl GroupCoordinator {
         let is_joining = request.member_epoch == JOIN_EPOCH;
         let mut update = self.open_streams_group(&request.group_id, is_joining)?;
         let is_new = update.is_created;
+
         let Self { groups, shared, topics, .. } = self;
         let group =
             groups.get_mut::<StreamsGroup>(&update.group).expect("the group exists or was just created");
         let mut decision = Decision::new(group);
         let result = Heartbeat { shared, topics, context, request, is_new }.decide(&mut decision);
         update.append(decision);
+
         match result {
             Ok(response) => {
                 let response = GroupResponse::StreamsGroupHeartbeat(Box::new(response));
@@ -111,19 +114,24 @@ struct Heartbeat<'a> {
 }
 
 impl Heartbeat<'_> {
+    /// Updates the member, the topology, the group epoch, the target assignment and the member's current
+    /// assignment, in this order, and returns the response.
     fn decide(&mut self, decision: &mut Decision<'_>) -> Result<StreamsHeartbeat, ApiError> {
         let request = self.request;
-        let static_join = request.instance_id.as_deref().filter(|_| request.member_epoch == JOIN_EPOCH);
+        let static_join =
+            if request.member_epoch == JOIN_EPOCH { request.instance_id.as_deref() } else { None };
         if let Some(instance_id) = static_join {
             decision.maybe_replace_static(&request.member_id, instance_id, &self.shared.memory)?;
         }
         let (member_id, before) = self.find_member(decision.group)?;
         let was_empty = decision.group.is_empty();
-        let mut status = Vec::new();
+
+        // Write the member's metadata if it differs. That starts a rebalance, except for a static member that
+        // restarts with changes that the assignor does not see, such as another host.
         let metadata = self.metadata(before.metadata());
         let topology_epoch = metadata.topology_epoch;
-        let mut has_changed = metadata != *before.metadata();
-        if has_changed {
+        let mut has_changed = false;
+        if metadata != *before.metadata() {
             has_changed = static_join.is_none()
                 || before.metadata.is_none()
                 || affects_assignment(before.metadata(), &metadata);
@@ -135,23 +143,31 @@ impl Heartbeat<'_> {
             let cause = if is_new { RebalanceCause::MemberJoined } else { RebalanceCause::MemberChanged };
             decision.add_cause(cause, Some(&member_id));
         }
+
         // Compare with the topology from before this heartbeat, because the group's first topology cannot be
         // stale.
         let known_epoch = decision.group.topology.as_ref().map(|topology| topology.epoch);
         let topology = decision.update_topology(request.topology.as_ref(), &self.shared.memory)?;
-        if let Some(known) = known_epoch.filter(|known| topology_epoch < *known) {
+        let mut status = Vec::new();
+        if let Some(known) = known_epoch
+            && topology_epoch < known
+        {
             status.push(StatusCode::StaleTopology.with(format!(
                 "The member's topology epoch {topology_epoch} is behind the group's topology epoch {known}."
             )));
         }
+
+        // The first member starts the initial delay, so that more can join before any task is assigned.
         let configured = self.update_epoch(decision, &topology, has_changed)?;
         if was_empty {
             decision.group.delay_assignment(self.shared);
         }
         status.extend(decision.update_target(self.shared, &configured));
+
         let is_waiting = decision.group.initial_delay.is_set();
-        let target = (!is_waiting).then(|| decision.group.target.get(&member_id));
+        let target = if is_waiting { None } else { Some(decision.group.target.get(&member_id)) };
         decision.reconcile(self.shared, &member_id, target, owned(request).as_ref())?;
+
         let timeout_ms = decision.group.config.times.session_timeout_ms;
         decision.group.timers.arm(self.shared, MemberTimer::Session, &member_id, timeout_ms);
         if request.shutdown_application && decision.group.shutdown_requested_by.is_none() {
@@ -161,6 +177,7 @@ impl Heartbeat<'_> {
             status.push(problem.clone());
         }
         decision.group.update_task_offsets(&member_id, request, &self.shared.memory);
+
         let mut response = self.respond(decision.group, &member_id, before.current(), status);
         // A member with a stale topology would describe another version of the application.
         response.topology_description_required = topology_epoch == topology.epoch
@@ -193,6 +210,7 @@ impl Heartbeat<'_> {
                 |(id, member)| (Arc::clone(id), member.clone()),
             ));
         }
+
         let (id, member) = group.known_member(member_id, self.request.instance_id.as_deref())?;
         check_epoch(member.current(), self.request.member_epoch, owned(self.request).as_ref())?;
         Ok((Arc::clone(id), member.clone()))
@@ -214,6 +232,7 @@ impl Heartbeat<'_> {
             tags.sort_by(|a, b| a.key.cmp(&b.key));
             tags
         });
+
         MemberMetadata {
             instance_id: self.request.instance_id.clone().or_else(|| before.instance_id.clone()),
             rack_id: rack_id.clone().or_else(|| before.rack_id.clone()),
@@ -237,6 +256,7 @@ impl Heartbeat<'_> {
         topology: &Arc<StreamsGroupTopologyValue>,
         has_member_changed: bool,
     ) -> Result<Arc<ConfiguredTopology>, ApiError> {
+        // The hash is computed only if a topic has changed since the last check.
         let names = topology::topics(topology);
         let group = &mut *decision.group;
         let version = group.checked_topics;
@@ -246,17 +266,21 @@ impl Heartbeat<'_> {
         if may_differ {
             hash = self.topics.hash(names.into_iter());
         }
-        let known = group.configured.clone().filter(|_| hash == group.metadata.metadata_hash);
-        let configured = match known {
-            Some(configured) => configured,
-            None => Arc::new(topology::configure(topology, self.topics)?),
+
+        // The configured topology is valid as long as the hash is the same.
+        let configured = match &group.configured {
+            Some(configured) if hash == group.metadata.metadata_hash => Arc::clone(configured),
+            _ => Arc::new(topology::configure(topology, self.topics)?),
         };
         group.configured = Some(Arc::clone(&configured));
         group.checked_topics = Some(self.topics.version());
+
         let validated = if configured.is_ready() { topology.epoch } else { NOT_VALIDATED };
         if configured.is_ready() {
             check_tasks(self.request, &configured)?;
         }
+
+        // The group's record holds the inputs of the assignment. If one differs, a new assignment is needed.
         let metadata = StreamsGroupMetadataValue {
             metadata_hash: hash,
             validated_topology_epoch: validated,
@@ -273,9 +297,11 @@ impl Heartbeat<'_> {
             let epoch = metadata.epoch.saturating_add(1);
             decision.apply(Change::Group(Some(Arc::new(StreamsGroupMetadataValue { epoch, ..metadata }))));
         }
+
         Ok(configured)
     }
 
+    /// Builds the response for a member whose assignment was `before` when its heartbeat arrived.
     fn respond(
         &self,
         group: &mut StreamsGroup,
@@ -289,17 +315,22 @@ impl Heartbeat<'_> {
                  entire application."
             )));
         }
+
+        // Every member must learn when the tasks behind an endpoint change. The new epoch makes its next
+        // heartbeat return all endpoints.
         let member = group.members.get(member_id).cloned().unwrap_or_default();
         let CurrentAssignment { member_epoch, assigned, .. } = member.current();
         let is_new_assignment = self.request.member_epoch == JOIN_EPOCH || *assigned != before.assigned;
         if is_new_assignment && member.metadata().user_endpoint.is_some() {
             group.endpoint_epoch = group.endpoint_epoch.saturating_add(1);
         }
+
         // Resend the assignment if the member reports other tasks, because a response may be lost. Kafka
         // sends it only once (docs/design/groups.md#resent-assignments).
         let sends_assignment =
             is_new_assignment || owned(self.request).is_some_and(|owned| !owns_exactly(&owned, assigned));
         let sends_endpoints = group.endpoint_epoch != self.request.endpoint_information_epoch;
+
         StreamsGroupHeartbeatResponse {
             member_id: member_id.to_string(),
             member_epoch: *member_epoch,
@@ -375,6 +406,7 @@ fn stored_topology(topology: &StreamsHeartbeatTopology) -> StreamsGroupTopologyV
         });
         topics.collect()
     };
+
     let subtopologies = topology.subtopologies.iter().map(|subtopology| StreamsSubtopology {
         subtopology_id: subtopology.subtopology_id.clone(),
         source_topics: subtopology.source_topics.clone(),
@@ -415,6 +447,7 @@ fn check_tasks(
             let message = format!("Subtopology {id} does not exist in the topology.");
             return Err(ApiError::invalid_request(message));
         };
+
         if let Some(task) = partitions.iter().find(|partition| !(0..*count).contains(*partition)) {
             return Err(ApiError::invalid_request(format!(
                 "Task {task} for subtopology {id} is invalid. Number of tasks for this subtopology: {count}"
@@ -436,6 +469,7 @@ fn check_epoch(
     if epoch == known || (epoch < known && is_previous) {
         return Ok(());
     }
+
     let which = if epoch > known { "greater" } else { "smaller" };
     Err(ApiError::new(
         ErrorCode::FENCED_MEMBER_EPOCH,

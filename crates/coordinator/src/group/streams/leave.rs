@@ -28,11 +28,14 @@ impl GroupCoordinator {
         let Some(group) = self.groups.get_mut::<StreamsGroup>(group_id) else {
             return Err(self.groups.not_found(group_id, GROUP_TYPE));
         };
+
         if request.shutdown_application && group.shutdown_requested_by.is_none() {
             group.shutdown_requested_by = Some(request.member_id.as_str().into());
         }
+
         let (member_id, member) = group.known_member(&request.member_id, request.instance_id.as_deref())?;
         let member_id = Arc::clone(member_id);
+
         let response = StreamsGroupHeartbeatResponse {
             member_id: request.member_id.clone(),
             member_epoch: request.member_epoch,
@@ -42,10 +45,13 @@ impl GroupCoordinator {
         let response = GroupResponse::StreamsGroupHeartbeat(Box::new(response));
         let group_id = Arc::clone(&group.id);
         let reply = Some(Reply { token, api_version: context.api_version, response });
+
         if request.member_epoch != LEAVE_STATIC_EPOCH {
             self.fence_streams_member(&group_id, &member_id, RebalanceCause::MemberLeft, reply);
             return Ok(());
         }
+
+        // A static member that leaves temporarily stays in the group, so that its restart moves no task.
         let current = departed_assignment(member);
         let mut decision = Decision::new(group);
         decision.apply(Change::Current(member_id, Some(Arc::new(current))));
@@ -65,15 +71,19 @@ impl GroupCoordinator {
         let Self { groups, shared, .. } = self;
         let Some(group) = groups.get_mut::<StreamsGroup>(group_id) else { return };
         group.timers.cancel_member(shared, member_id);
+
         let mut decision = Decision::new(group);
         decision.add_cause(cause, Some(member_id));
         decision.apply(Change::Current(Arc::clone(member_id), None));
         decision.apply(Change::Target(Arc::clone(member_id), None));
         decision.apply(Change::Member(Arc::clone(member_id), None));
+
+        // The new epoch makes a later heartbeat compute a target assignment without this member.
         let metadata = &decision.group.metadata;
         let epoch = metadata.epoch.saturating_add(1);
         let metadata = StreamsGroupMetadataValue { epoch, ..(**metadata).clone() };
         decision.apply(Change::Group(Some(Arc::new(metadata))));
+
         let update = decision.into_update(reply);
         self.write_update(update);
     }

@@ -39,6 +39,8 @@ pub(super) fn decide<'a>(
     let ordered = in_java_order(subtopologies)?;
     let mut counts = repartition(&ordered, existing)?;
     copartition(&ordered, existing, &mut counts)?;
+
+    // A changelog topic has one partition for each task, and so as many as the subtopology's largest input.
     for subtopology in &ordered {
         let input =
             |topic| existing(topic).or_else(|| counts.get(topic).copied()).ok_or(CountError::Malformed);
@@ -62,14 +64,19 @@ fn in_java_order(subtopologies: &[StreamsSubtopology]) -> Result<Vec<&StreamsSub
     while subtopologies.len() > capacity / 4 * 3 {
         capacity *= 2;
     }
+
+    // Java mixes the high half of the hash into the low one. Entries of one bucket keep their order.
     let bucket = |subtopology: &StreamsSubtopology| {
         let hash = java_string_hash(&subtopology.subtopology_id).cast_unsigned();
         (hash ^ (hash >> 16)) as usize & (capacity - 1)
     };
-    let ids: BTreeSet<&str> = subtopologies.iter().map(|s| s.subtopology_id.as_str()).collect_set();
+
+    let ids: BTreeSet<&str> =
+        subtopologies.iter().map(|subtopology| subtopology.subtopology_id.as_str()).collect_set();
     if ids.len() < subtopologies.len() {
         return Err(CountError::Malformed);
     }
+
     let mut ordered: Vec<&StreamsSubtopology> = subtopologies.iter().collect();
     ordered.sort_by_key(|subtopology| bucket(subtopology));
     Ok(ordered)
@@ -84,6 +91,7 @@ fn repartition<'a>(
     ordered: &[&'a StreamsSubtopology],
     existing: &impl Fn(&str) -> Option<i32>,
 ) -> Result<Counts<'a>, CountError> {
+    // Start with the counts that the application specifies, and note which subtopologies read each topic.
     let mut counts = Counts::new();
     let mut readers = BTreeMap::<&str, Vec<usize>>::new();
     for (index, subtopology) in ordered.iter().enumerate() {
@@ -94,6 +102,9 @@ fn repartition<'a>(
             }
         }
     }
+
+    // `schedule` holds the round and the index of each visit. The first round has the subtopologies with an
+    // input whose count is known.
     let has_input = |subtopology: &StreamsSubtopology, counts: &Counts<'_>| {
         !subtopology.source_topics.is_empty()
             || subtopology.repartition_source_topics.iter().any(|topic| counts.contains_key(&*topic.name))
@@ -106,6 +117,8 @@ fn repartition<'a>(
             is_scheduled[index] = true;
         }
     }
+
+    // A subtopology gives the count of its largest known input to its outputs that have none yet.
     while let Some((round, index)) = schedule.pop_first() {
         let subtopology = ordered[index];
         let repartitioned = subtopology
@@ -120,22 +133,34 @@ fn repartition<'a>(
             }
             counts.insert(sink, largest);
             for &reader in readers.get(sink.as_str()).into_iter().flatten() {
-                if !std::mem::replace(&mut is_scheduled[reader], true) {
+                if !is_scheduled[reader] {
+                    is_scheduled[reader] = true;
+
+                    // Kafka reaches a later subtopology in the same round, and an earlier one in the next.
                     let round = if reader > index { round } else { round + 1 };
                     schedule.insert((round, reader));
                 }
             }
         }
     }
+
     let lacks_number = |topic: &str| !counts.contains_key(topic);
-    if ordered.iter().flat_map(|s| &s.repartition_sink_topics).any(|sink| lacks_number(sink)) {
+    if ordered
+        .iter()
+        .flat_map(|subtopology| &subtopology.repartition_sink_topics)
+        .any(|sink| lacks_number(sink))
+    {
         return Err(CountError::Invalid(
             "Failed to compute number of partitions for all repartition topics. There may be loops in the topology \
              that cannot be resolved."
                 .to_owned(),
         ));
     }
-    if ordered.iter().flat_map(|s| &s.repartition_source_topics).any(|topic| lacks_number(&topic.name)) {
+    if ordered
+        .iter()
+        .flat_map(|subtopology| &subtopology.repartition_source_topics)
+        .any(|topic| lacks_number(&topic.name))
+    {
         return Err(CountError::Invalid(
             "Failed to compute number of partitions for all repartition topics, because a repartition source topic is \
              never used as a sink topic."
@@ -151,7 +176,8 @@ fn copartition<'a>(
     existing: &impl Fn(&str) -> Option<i32>,
     counts: &mut Counts<'a>,
 ) -> Result<(), CountError> {
-    let repartition = || ordered.iter().flat_map(|s| &s.repartition_source_topics);
+    // A fixed topic is a repartition topic whose count the application specifies.
+    let repartition = || ordered.iter().flat_map(|subtopology| &subtopology.repartition_source_topics);
     let fixed: BTreeSet<&str> =
         repartition().filter(|topic| topic.partitions != 0).map(|topic| topic.name.as_str()).collect_set();
     let internal: BTreeSet<&str> = repartition().map(|topic| topic.name.as_str()).collect_set();
@@ -159,8 +185,10 @@ fn copartition<'a>(
     // groups.
     let fixed_counts: BTreeSet<i32> =
         fixed.iter().filter_map(|topic| existing(topic).or_else(|| counts.get(topic).copied())).collect();
+
     for subtopology in ordered {
         for group in &subtopology.copartition_groups {
+            // A group names its topics by their indexes in the subtopology's lists.
             let at = |index: i16| usize::try_from(index).ok();
             let external =
                 group.source_topics.iter().map(|&i| Some(subtopology.source_topics.get(at(i)?)?.as_str()));
@@ -168,6 +196,7 @@ fn copartition<'a>(
                 .repartition_source_topics
                 .iter()
                 .map(|&i| Some(subtopology.repartition_source_topics.get(at(i)?)?.name.as_str()));
+
             let topics: Option<BTreeSet<&'a str>> = external.chain(own).collect();
             let topics = topics.ok_or(CountError::Malformed)?;
             equalize(&topics, &fixed, &fixed_counts, &internal, existing, counts)?;
@@ -176,7 +205,8 @@ fn copartition<'a>(
     Ok(())
 }
 
-/// Sets the topics of one co-partition group to the same partition count.
+/// Sets the repartition topics of one co-partition group to the same partition count. `internal` are all
+/// repartition topics of the topology, and `fixed` those with a specified count.
 fn equalize<'a>(
     topics: &BTreeSet<&'a str>,
     fixed: &BTreeSet<&str>,
@@ -193,6 +223,9 @@ fn equalize<'a>(
     };
     let repartition = with_counts(true)?;
     let external = with_counts(false)?;
+
+    // The application's own topics cannot change, so they determine the count. Without any, the fixed topics
+    // do, and without those the largest repartition topic.
     let common = if !external.is_empty() {
         common_count(&external, external.values().copied())?
     } else if fixed.is_empty() {
@@ -203,6 +236,7 @@ fn equalize<'a>(
     };
     // A group without topics imposes no constraint.
     let Some(common) = common else { return Ok(()) };
+
     for (topic, partitions) in &repartition {
         if fixed.contains(topic) && *partitions != common {
             return Err(CountError::Mismatch(format!(
@@ -211,6 +245,7 @@ fn equalize<'a>(
             )));
         }
     }
+
     counts.extend(repartition.keys().map(|topic| (*topic, common)));
     Ok(())
 }
@@ -224,6 +259,7 @@ fn common_count(
     if numbers.all(|number| number == first) {
         return Ok(Some(first));
     }
+
     let shown: Vec<String> =
         shown.iter().map(|(topic, partitions)| format!("{topic}={partitions}")).collect();
     let shown = shown.join(", ");

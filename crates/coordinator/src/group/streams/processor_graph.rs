@@ -46,6 +46,7 @@ pub(super) fn validate(
         let subtopology_id = subtopology.subtopology_id;
         subtopologies.push(described::TopologyDescriptionSubtopology { subtopology_id, nodes });
     }
+
     let mut global_stores = Vec::with_capacity(description.global_stores.len());
     for store in description.global_stores {
         let nodes = [convert_node(store.source)?, convert_node(store.processor)?];
@@ -57,6 +58,7 @@ pub(super) fn validate(
         let [source, processor] = nodes;
         global_stores.push(described::TopologyDescriptionGlobalStore { source, processor });
     }
+
     Ok(described::TopologyDescription { subtopologies, global_stores })
 }
 
@@ -70,6 +72,7 @@ fn convert_node(
         successors: distinct(&node.successors),
         ..described::TopologyDescriptionNode::default()
     };
+
     match node.node_type {
         SOURCE => converted.source_topics = distinct(&node.source_topics),
         PROCESSOR => converted.stores = distinct(&node.stores),
@@ -91,12 +94,14 @@ fn check_edges(nodes: &[described::TopologyDescriptionNode]) -> Result<(), ApiEr
     let invalid = |name: &str, problem: &str| {
         ApiError::invalid_request(format!("Topology node {name:.NAME_SHOWN_MAX$} {problem}."))
     };
+
     let mut indexes = BTreeMap::new();
     for (index, node) in nodes.iter().enumerate() {
         if indexes.insert(node.name.as_str(), index).is_some() {
             return Err(invalid(&node.name, "occurs twice in its subtopology"));
         }
     }
+
     let mut predecessor_counts = vec![0_usize; nodes.len()];
     for name in nodes.iter().flat_map(|node| &node.successors) {
         let Some(index) = indexes.get(name.as_str()) else {
@@ -104,6 +109,7 @@ fn check_edges(nodes: &[described::TopologyDescriptionNode]) -> Result<(), ApiEr
         };
         predecessor_counts[*index] += 1;
     }
+
     let mut removable: Vec<usize> =
         (0..nodes.len()).filter(|index| predecessor_counts[*index] == 0).collect();
     while let Some(index) = removable.pop() {
@@ -114,6 +120,8 @@ fn check_edges(nodes: &[described::TopologyDescriptionNode]) -> Result<(), ApiEr
             }
         }
     }
+
+    // A node that could not be removed has a predecessor that could not be either.
     match predecessor_counts.iter().position(|count| *count > 0) {
         Some(index) => Err(invalid(&nodes[index].name, "is in or after a cycle of successors")),
         None => Ok(()),

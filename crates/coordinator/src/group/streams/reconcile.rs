@@ -31,6 +31,7 @@ impl Decision<'_> {
         if member.is_reconciled_to(self.group.target.epoch) {
             return Ok(());
         }
+
         let reconciliation = Reconciliation {
             group: self.group,
             member,
@@ -42,12 +43,14 @@ impl Decision<'_> {
         if next == *member.current() {
             return Ok(());
         }
+
         self.apply(Change::Current(Arc::clone(member_id), Some(Arc::new(next))));
         self.group.timers.update_rebalance(shared, member_id, &self.group.members[member_id]);
         Ok(())
     }
 }
 
+/// The inputs from which the next assignment of one member is computed.
 struct Reconciliation<'a> {
     group: &'a StreamsGroup,
     member: &'a Member,
@@ -62,6 +65,8 @@ impl Reconciliation<'_> {
         let CurrentAssignment { member_epoch, state, pending_revocation, .. } = self.current;
         Ok(match state {
             MemberState::Stable | MemberState::UnreleasedTasks => Some(self.towards_target(*member_epoch)),
+
+            // The member cannot advance until it reports that it has given up the revoked tasks.
             MemberState::UnrevokedTasks if owns_any(self.owned, pending_revocation) => None,
             MemberState::UnrevokedTasks => Some(self.towards_target(member_epoch.saturating_add(1))),
             // A newer broker wrote this state, so the member must restart without tasks.
@@ -85,10 +90,12 @@ impl Reconciliation<'_> {
     fn towards_target(&self, member_epoch: i32) -> CurrentAssignment {
         let mut split = Split::default();
         let CurrentAssignment { assigned, .. } = self.current;
-        for ((kind, target), (_, has)) in self.target.iter().zip(assigned.iter()) {
-            self.split(kind, target, has, &mut split);
+        for ((kind, target), (_, held)) in self.target.iter().zip(assigned.iter()) {
+            self.split(kind, target, held, &mut split);
         }
         let Split { kept, revoked, free, has_unreleased } = split;
+
+        // A member that reports none of the revoked tasks has nothing to give up, and advances at once.
         if !revoked.is_empty() && owns_any(self.owned, &revoked) {
             return CurrentAssignment {
                 member_epoch,
@@ -98,6 +105,7 @@ impl Reconciliation<'_> {
                 pending_revocation: revoked,
             };
         }
+
         let mut assigned = kept;
         for (kind, tasks) in free.iter() {
             for (subtopology, partitions) in tasks {
@@ -114,23 +122,32 @@ impl Reconciliation<'_> {
         }
     }
 
-    fn split(&self, kind: TaskKind, target: &Tasks, has: &HeldTasks, split: &mut Split) {
+    /// Compares the `held` tasks of one kind with their `target`, and adds the result to `split`.
+    fn split(&self, kind: TaskKind, target: &Tasks, held: &HeldTasks, split: &mut Split) {
+        // Only an active task commits offsets, and so needs the epoch of its assignment.
         let epoch = if kind == TaskKind::Active { self.group.target.epoch } else { 0 };
-        let nothing = (BTreeSet::new(), BTreeMap::new());
-        let subtopologies: BTreeSet<&String> = target.keys().chain(has.keys()).collect_set();
+        let no_target = BTreeSet::new();
+        let no_tasks = BTreeMap::new();
+
+        let subtopologies: BTreeSet<&String> = target.keys().chain(held.keys()).collect_set();
         for subtopology in subtopologies {
-            let target = target.get(subtopology).unwrap_or(&nothing.0);
-            let has = has.get(subtopology).unwrap_or(&nothing.1);
-            let (kept, revoked) = has.iter().partition(|(partition, _)| target.contains(partition));
+            let target = target.get(subtopology).unwrap_or(&no_target);
+            let held = held.get(subtopology).unwrap_or(&no_tasks);
+            let (kept, revoked) = held.iter().partition(|(partition, _)| target.contains(partition));
+
             let holders = self.group.holders.get(subtopology);
             let mut free = BTreeMap::new();
-            for partition in target.iter().filter(|partition| !has.contains_key(partition)) {
-                if holders.and_then(|tasks| tasks.get(partition)).is_none_or(|it| self.is_free(kind, it)) {
+            for partition in target.iter().filter(|partition| !held.contains_key(partition)) {
+                if holders
+                    .and_then(|tasks| tasks.get(partition))
+                    .is_none_or(|owners| self.is_free(kind, owners))
+                {
                     free.insert(*partition, epoch);
                 } else {
                     split.has_unreleased = true;
                 }
             }
+
             for (into, tasks) in
                 [(&mut split.kept, kept), (&mut split.revoked, revoked), (&mut split.free, free)]
             {

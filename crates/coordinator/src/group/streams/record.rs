@@ -86,6 +86,7 @@ fn current_value(current: &CurrentAssignment) -> StreamsGroupCurrentMemberAssign
         });
         tasks.collect()
     };
+
     let CurrentAssignment { assigned, pending_revocation: pending, .. } = current;
     StreamsGroupCurrentMemberAssignmentValue {
         member_epoch: current.member_epoch,
@@ -116,6 +117,7 @@ fn current_assignment(value: StreamsGroupCurrentMemberAssignmentValue) -> Curren
         });
         held.collect_map()
     };
+
     CurrentAssignment {
         member_epoch: value.member_epoch,
         previous_member_epoch: value.previous_member_epoch,
@@ -147,6 +149,7 @@ pub(in super::super) fn is_streams_record(record_type: i16) -> bool {
 }
 
 /// Decodes a streams group record into its group id and change. `key` is positioned after the record type.
+/// The caller has checked [`is_streams_record`], so the last arm matches the one remaining type.
 pub(in super::super) fn decode(
     record_type: i16,
     key: &mut Reader<'_>,

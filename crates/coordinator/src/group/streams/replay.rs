@@ -114,12 +114,14 @@ impl StreamsGroup {
         if metadata.is_none() {
             self.task_offsets.remove(id);
         }
+
         let before =
             update_member(&mut self.members, id, |member| std::mem::replace(&mut member.metadata, metadata));
         self.clear_shutdown_if_empty();
         before
     }
 
+    /// Replaces a member's current assignment, updates `holders`, and returns the previous assignment.
     fn replay_current(
         &mut self,
         id: &Arc<str>,
@@ -128,6 +130,8 @@ impl StreamsGroup {
         let before = update_member(&mut self.members, id, |member| {
             std::mem::replace(&mut member.current, current.cloned())
         });
+
+        // Remove the member from its previous tasks, and drop the entries that become empty.
         for held in before.iter().flat_map(|before| [&before.assigned, &before.pending_revocation]) {
             for (kind, subtopology, partitions) in held.subtopologies() {
                 let Some(tasks) = self.holders.get_mut(subtopology) else { continue };
@@ -143,6 +147,7 @@ impl StreamsGroup {
                 }
             }
         }
+
         for held in current.iter().flat_map(|current| [&current.assigned, &current.pending_revocation]) {
             for (kind, subtopology, partitions) in held.subtopologies() {
                 let tasks = self.holders.entry(subtopology.clone()).or_default();
@@ -151,6 +156,7 @@ impl StreamsGroup {
                 }
             }
         }
+
         self.clear_shutdown_if_empty();
         before
     }

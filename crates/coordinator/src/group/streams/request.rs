@@ -71,6 +71,7 @@ fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
     reject_if(is_blank(&request.group_id), "GroupId can't be empty.")?;
     reject_if(request.instance_id.as_deref().is_some_and(is_blank), "InstanceId can't be empty.")?;
     reject_if(request.rack_id.as_deref().is_some_and(is_blank), "RackId can't be empty.")?;
+
     let active = &request.active_tasks;
     let standby = &request.standby_tasks;
     let warmup = &request.warmup_tasks;
@@ -92,9 +93,12 @@ fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
         }
         _ => {}
     }
+
+    // A heartbeat reports the tasks of all three kinds, or omits them all.
     let is_present = [active.is_some(), standby.is_some(), warmup.is_some()];
     let is_partial = is_present.contains(&true) && is_present.contains(&false);
     reject_if(is_partial, "If one task-type is non-null, all must be non-null.")?;
+
     task_offsets::check(request)?;
     let is_late = request.member_epoch != JOIN_EPOCH && request.topology.is_some();
     reject_if(is_late, "Topology can only be provided when (re-)joining.")

@@ -20,7 +20,11 @@ struct ActiveTasks {
 impl PartitionSet for ActiveTasks {
     fn for_each(&self, image: &MetadataImage, visit: &mut dyn FnMut(&Arc<TopicImage>, i32)) {
         for tasks in [&self.current.assigned.active, &self.current.pending_revocation.active] {
-            for subtopology in self.topology.subtopologies.iter().filter(|_| !tasks.is_empty()) {
+            if tasks.is_empty() {
+                continue;
+            }
+
+            for subtopology in &self.topology.subtopologies {
                 let Some(partitions) = tasks.get(&subtopology.subtopology_id) else { continue };
                 for topic in topology::sources(subtopology).filter_map(|name| image.topics.by_name(name)) {
                     partitions.keys().for_each(|index| visit(topic, *index));

@@ -30,7 +30,8 @@ impl StreamsGroup {
         }
     }
 
-    /// Returns the member with `instance_id`. It is O(members), unless that is `expected_id`.
+    /// Returns the member with `instance_id`. `expected_id` is tried first; any other result takes
+    /// O(members).
     fn owner(&self, instance_id: &str, expected_id: &str) -> Option<(&Arc<str>, &Member)> {
         let mut members = self.members.get_key_value(expected_id).into_iter().chain(&self.members);
         members.find(|(_, member)| member.metadata().instance_id.as_deref() == Some(instance_id))
@@ -48,6 +49,8 @@ impl Decision<'_> {
         budget: &MemoryBudget,
     ) -> Result<(), ApiError> {
         let Some((old_id, old)) = self.group.owner(instance_id, member_id) else { return Ok(()) };
+
+        // An owner that has not left keeps the instance id, but may itself join again.
         if old.epoch() != LEAVE_STATIC_EPOCH {
             let is_rejoining = &**old_id == member_id;
             return if is_rejoining {
@@ -56,6 +59,8 @@ impl Decision<'_> {
                 Err(unreleased_instance(member_id, instance_id, old_id))
             };
         }
+
+        // The new member gets the metadata, the target and the tasks of the old one, so no task moves.
         let member_epoch = JOIN_EPOCH;
         let previous_member_epoch = JOIN_EPOCH;
         let current = CurrentAssignment { member_epoch, previous_member_epoch, ..old.current().clone() };
@@ -69,6 +74,7 @@ impl Decision<'_> {
             Change::Current(new_id, Some(Arc::new(current))),
         ];
         self.try_apply(changes, budget, Growth::Existing)?;
+
         self.rebalances.push(RebalanceEvent::static_replacement(&*self.group, member_id));
         Ok(())
     }

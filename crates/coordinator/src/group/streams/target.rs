@@ -26,24 +26,31 @@ impl Decision<'_> {
             let detail = "Assignment delayed due to the configured initial rebalance delay.";
             return Some(StatusCode::AssignmentDelayed.with(detail));
         }
+
         if group.target.epoch >= group.epoch() {
             return None;
         }
+
         let now_ms = shared.now.wall.0;
         if !group.target.has_interval_elapsed(group.config.times.assignment_interval_ms, shared.now.wall) {
             let detail = "Assignment delayed due to the configured assignment interval.";
             return Some(StatusCode::AssignmentDelayed.with(detail));
         }
+
+        // The client chooses the subtopology ids, which every member's target repeats. So check their size
+        // before any copy is made.
         let epoch = group.epoch();
         if group.target_ids_size(configured) > DECISION_SIZE_MAX {
             let detail = "Assignment delayed because its records are too large.";
             return Some(StatusCode::AssignmentDelayed.with(detail));
         }
+
         let targets = group.compute_target(configured).into_iter();
         let targets = targets.map(|(id, target)| Change::Target(id, Some(Arc::new(target))));
         if let Err(error) = self.try_apply(targets, &shared.memory, Growth::Existing) {
             return Some(StatusCode::AssignmentDelayed.with(error.text()));
         }
+
         self.apply(Change::TargetEpoch(Some((epoch, now_ms.max(0)))));
         None
     }
@@ -75,6 +82,7 @@ impl StreamsGroup {
                 })
                 .collect();
             subtopologies.sort_by_key(|subtopology| subtopology.id);
+
             let nothing = ByKind::default();
             let members = self.members.iter().map(|(id, member)| AssignedMember {
                 process_id: member.process_id(),
@@ -95,7 +103,11 @@ impl GroupCoordinator {
     pub(super) fn assign_after_delay(&mut self, group_id: &Arc<str>) {
         let Self { groups, shared, .. } = self;
         let Some(group) = groups.get_mut::<StreamsGroup>(group_id) else { return };
-        let Some(configured) = group.configured.clone().filter(|_| !group.is_empty()) else { return };
+        if group.is_empty() {
+            return;
+        }
+        let Some(configured) = group.configured.clone() else { return };
+
         let mut decision = Decision::new(group);
         // There is no request to return the status to.
         let _ = decision.update_target(shared, &configured);

@@ -98,13 +98,19 @@ pub(super) fn configure(
         let topic = view.topic(name)?;
         Some(i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX))
     };
-    let source_topics: BTreeSet<&str> =
-        topology.subtopologies.iter().flat_map(|s| s.source_topics.iter().map(String::as_str)).collect_set();
+
+    // All counts derive from the source topics, so those must exist.
+    let source_topics: BTreeSet<&str> = topology
+        .subtopologies
+        .iter()
+        .flat_map(|subtopology| subtopology.source_topics.iter().map(String::as_str))
+        .collect_set();
     let missing: Vec<&str> = source_topics.into_iter().filter(|name| existing(name).is_none()).collect();
     if !missing.is_empty() {
         let detail = format!("Source topics {} are missing.", summary(&missing));
         return Ok(ConfiguredTopology::with_problem(StatusCode::MissingSourceTopics.with(detail)));
     }
+
     let decided = match partition_counts::decide(&topology.subtopologies, &existing) {
         Ok(decided) => decided,
         Err(CountError::Mismatch(detail)) => {
@@ -116,12 +122,18 @@ pub(super) fn configure(
         }
         Err(CountError::Malformed) => return Err(ErrorCode::UNKNOWN_SERVER_ERROR.into()),
     };
+
+    // A subtopology has one task for each partition of its largest input.
     let count = |name: &str| existing(name).or_else(|| decided.get(name).copied()).unwrap_or(0);
     let task_counts: BTreeMap<String, i32> = topology
         .subtopologies
         .iter()
-        .map(|s| (s.subtopology_id.clone(), sources(s).map(count).max().unwrap_or(0)))
+        .map(|subtopology| {
+            (subtopology.subtopology_id.clone(), sources(subtopology).map(count).max().unwrap_or(0))
+        })
         .collect_map();
+
+    // An internal topic has the count that the application specifies, or else the computed one.
     let mut internal = BTreeMap::<&str, (&StreamsTopicInfo, i32)>::new();
     for subtopology in &topology.subtopologies {
         for topic in subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics) {
@@ -135,11 +147,14 @@ pub(super) fn configure(
             internal.insert(&topic.name, (topic, partitions));
         }
     }
+
     check_size(
         topology,
         &task_counts,
         internal.values().map(|(_, partitions)| i64::from(*partitions)).sum(),
     )?;
+
+    // Internal topics that exist must have that count. The others are to be created.
     let mut missing_topics = Vec::new();
     for (name, (topic, expected)) in &internal {
         match existing(name) {
@@ -156,26 +171,35 @@ pub(super) fn configure(
         }
     }
     let names: Vec<&str> = missing_topics.iter().map(|topic| topic.name.as_str()).collect();
-    let problem = (!names.is_empty()).then(|| {
-        StatusCode::MissingInternalTopics.with(format!("Internal topics are missing: {}", summary(&names)))
-    });
+    let problem = if names.is_empty() {
+        None
+    } else {
+        let detail = format!("Internal topics are missing: {}", summary(&names));
+        Some(StatusCode::MissingInternalTopics.with(detail))
+    };
+
     let partition_counts =
         internal.into_iter().map(|(name, (_, partitions))| (name.to_owned(), partitions)).collect_map();
     Ok(ConfiguredTopology { task_counts, partition_counts, missing_topics, problem })
 }
 
+/// Checks the topology against [`TASKS_MAX`] and [`TASK_SOURCES_MAX`].
 fn check_size(
     topology: &StreamsGroupTopologyValue,
     task_counts: &BTreeMap<String, i32>,
     internal_partition_count: i64,
 ) -> Result<(), ApiError> {
     let tasks = |subtopology: &StreamsSubtopology| i64::from(task_counts[&subtopology.subtopology_id].max(0));
-    let task_sources = topology.subtopologies.iter().map(|it| tasks(it) * sources(it).count() as i64);
+    let task_sources = topology
+        .subtopologies
+        .iter()
+        .map(|subtopology| tasks(subtopology) * sources(subtopology).count() as i64);
     let counts = [
         ("tasks", topology.subtopologies.iter().map(tasks).sum(), TASKS_MAX),
         ("partitions of internal topics", internal_partition_count, TASKS_MAX),
         ("source partitions", task_sources.sum(), TASK_SOURCES_MAX),
     ];
+
     match counts.into_iter().find(|(_, count, limit)| count > limit) {
         None => Ok(()),
         Some((unit, count, limit)) => Err(ApiError::new(
