@@ -25,6 +25,7 @@ impl GroupCoordinator {
         fn sum<G: GroupKind>(ids: &[String], groups: &Groups, size: fn(&G) -> usize) -> usize {
             ids.iter().filter_map(|id| groups.get(id)).map(size).sum()
         }
+
         match request {
             GroupRequest::DescribeGroups { groups } => sum(groups, &self.groups, ClassicGroup::memory_size),
             GroupRequest::ConsumerGroupDescribe { groups } => {
@@ -50,6 +51,9 @@ impl GroupCoordinator {
         if let Some(response) = self.reject(context, &request) {
             return self.shared.respond(token, response);
         }
+
+        // The offsets of a topic move when it enters or leaves the trash. Requests for offsets must see the
+        // result.
         if matches!(
             request,
             GroupRequest::OffsetCommit(_)
@@ -135,12 +139,15 @@ impl GroupCoordinator {
     /// active. Source: Kafka `GroupCoordinatorService`.
     fn reject(&self, context: &RequestContext, request: &GroupRequest) -> Option<GroupResponse> {
         let version = context.api_version;
+
+        // Check the request itself first, so that an invalid one gets the same error in every phase.
         if let GroupRequest::SyncGroup(sync) = request {
             let names_protocol = sync.protocol_type.is_some() && sync.protocol_name.is_some();
             if version >= SYNC_PROTOCOL_FROM && !names_protocol {
                 return Some(request.error_response(ErrorCode::INCONSISTENT_GROUP_PROTOCOL, version));
             }
         }
+
         // A synchronizer must see the resets that were accepted in earlier epochs.
         if let GroupRequest::SharePartitions { group } = request
             && SynchronizerId::parse(&context.client_id).is_some()
@@ -148,32 +155,38 @@ impl GroupCoordinator {
         {
             return Some(request.error_response(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, version));
         }
+
         if let GroupRequest::JoinGroup(join) = request
             && let Some(error) = self.reject_join(join)
         {
             return Some(GroupResponse::JoinGroup(join_error(&join.member_id, error, version)));
         }
+
         if let GroupRequest::ConsumerGroupHeartbeat(heartbeat) = request
             && let Err(response) =
                 check_request(heartbeat, version, &self.shared.config.consumer_groups.assignors)
         {
             return Some(GroupResponse::ConsumerGroupHeartbeat(response));
         }
+
         if let GroupRequest::StreamsGroupHeartbeat(heartbeat) = request
             && let Err(response) = streams::check_request(heartbeat)
         {
             return Some(GroupResponse::StreamsGroupHeartbeat(response));
         }
+
         if let GroupRequest::StreamsGroupTopologyDescriptionUpdate(update) = request
             && let Err(error) = streams::check_description_update(update, &self.shared.config.streams_groups)
         {
             return Some(streams::update_response(Err(error)));
         }
+
         if let GroupRequest::ShareGroupHeartbeat(heartbeat) = request
             && let Err(response) = check_share_request(heartbeat)
         {
             return Some(GroupResponse::ShareGroupHeartbeat(response));
         }
+
         let lacks_group_id = match request {
             GroupRequest::AlterShareGroupOffsets(request) => request.group_id.is_empty(),
             GroupRequest::DeleteShareGroupOffsets(request) => request.group_id.is_empty(),
@@ -188,6 +201,7 @@ impl GroupCoordinator {
         if lacks_group_id {
             return Some(request.error_response(ErrorCode::INVALID_GROUP_ID, version));
         }
+
         match self.phase {
             Phase::Active => None,
             // Heartbeats succeed during loading, so that live members keep their sessions.
@@ -202,6 +216,7 @@ impl GroupCoordinator {
     fn reject_join(&self, request: &JoinGroupRequest) -> Option<ErrorCode> {
         let config = &self.shared.config.groups;
         let session_timeouts = config.session_timeout_ms_min..=config.session_timeout_ms_max;
+
         if request.group_id.is_empty() {
             Some(ErrorCode::INVALID_GROUP_ID)
         } else if !session_timeouts.contains(&request.session_timeout_ms) {

@@ -124,6 +124,9 @@ impl GroupRequest {
 
 impl GroupResponse {
     /// Converts this response into an error response, after the records of its request failed to be written.
+    ///
+    /// The request is no longer available. A response with one result for each partition or group keeps its
+    /// entries, because the client looks for the error there.
     pub(super) fn failed(self, error: ErrorCode, api_version: i16) -> Self {
         match self {
             Self::OffsetCommit(mut response) => {
@@ -350,6 +353,7 @@ pub(super) fn offset_fetch_error(
             ..OffsetFetchResponseGroup::default()
         };
     }
+
     let topics = group.topics.iter().flatten().map(|topic| OffsetFetchResponseTopics {
         name: topic.name.clone(),
         topic_id: topic.topic_id,

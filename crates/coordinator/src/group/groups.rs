@@ -64,7 +64,8 @@ impl Group {
         each_type!(self, group => group.list())
     }
 
-    /// Returns `false` for the group of a mirror. Its offsets are no positions, so tools would report a lag.
+    /// Returns `false` for the group of a mirror. Its offsets hold the mirror's own state, and not the
+    /// positions of consumers, so tools would report a lag that does not exist.
     pub(super) fn is_listed(&self) -> bool {
         !self.id().starts_with(MIRROR_ID_PREFIX)
     }

@@ -105,10 +105,12 @@ impl GroupCoordinator {
             self.groups.remove::<G>(group_id);
             return;
         }
+
         if !change.is_tombstone() && !self.groups.contains::<G>(group_id) {
             // This may replace a simple group, which has no record that a tombstone could delete.
             self.groups.insert(G::new(self.groups.intern(group_id), &self.shared.memory));
         }
+
         if let Some(group) = self.groups.get_mut::<G>(group_id) {
             group.replay(change);
         }
@@ -136,6 +138,7 @@ impl GroupCoordinator {
             classic.cancel_timers(&mut self.shared);
             records.push(super::records::group_metadata(id, None));
         }
+
         GroupUpdate { records, removed_classic, ..self.create_group(id) }
     }
 
@@ -155,6 +158,7 @@ impl GroupCoordinator {
             self.update_configs::<StreamsGroup>();
             return self.update_configs::<ShareGroup>();
         };
+
         let config = &self.shared.config;
         let image = self.topics.image();
         for resource in changes.configs.iter().filter(|resource| resource.kind == ConfigResourceType::Group) {

@@ -25,13 +25,18 @@ impl GroupCoordinator {
         if self.phase != Phase::Active {
             return;
         }
+
         let Self { groups, shared, clock, .. } = self;
         shared.now = clock.for_timestamps(now);
+
         let mut count = 0;
-        for group in groups.values_mut::<ClassicGroup>().filter(|it| it.memory.budget().tenant() == tenant) {
+        for group in
+            groups.values_mut::<ClassicGroup>().filter(|group| group.memory.budget().tenant() == tenant)
+        {
             if count == EVICTED_GROUPS_MAX || shared.memory.usage.used() <= shared.memory.limit {
-                return;
+                break;
             }
+
             let size = group.memory_size();
             for record in group.evict_silent_members(shared) {
                 shared.write_group(record, Done::Nothing);
@@ -56,6 +61,7 @@ impl GroupCoordinator {
             GroupRequest::TxnOffsetCommit(request) => &request.group_id,
             _ => return None,
         };
+
         let of_sender = || self.shared.memory.usage.of(&self.sender);
         let Some(group) = self.groups.get_any_mut(id) else { return Some(of_sender()) };
         if memory::is_adopted(group.memory(), &self.sender) {
@@ -66,6 +72,7 @@ impl GroupCoordinator {
             }
             self.offsets.transfer(id, &budget);
         }
+
         Some(group.memory().budget().clone())
     }
 }

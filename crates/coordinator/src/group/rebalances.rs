@@ -81,7 +81,7 @@ impl RebalanceCause {
 /// One event that starts or prolongs a rebalance. The events of one rebalance have the same epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RebalanceEvent {
-    /// The time of the event.
+    /// The wall-clock time of the event; for a modern group, the time at which its records were committed.
     pub at: Timestamp,
     /// The generation or group epoch that results.
     pub epoch: i32,
@@ -122,8 +122,9 @@ impl RebalanceEvent {
 
     /// Adds the reason from a JoinGroup or LeaveGroup request.
     pub(super) fn with_reason(mut self, reason: Option<&str>) -> Self {
-        self.reason = reason.filter(|it| !it.is_empty()).map(|it| shorten(it, REASON_SIZE_MAX));
-        let is_poll_timeout = self.reason.as_ref().is_some_and(|it| it.contains(POLL_TIMEOUT_REASON));
+        self.reason =
+            reason.filter(|reason| !reason.is_empty()).map(|reason| shorten(reason, REASON_SIZE_MAX));
+        let is_poll_timeout = self.reason.as_ref().is_some_and(|reason| reason.contains(POLL_TIMEOUT_REASON));
         if self.cause == RebalanceCause::MemberLeft && is_poll_timeout {
             self.cause = RebalanceCause::PollTimeout;
         }
@@ -158,14 +159,18 @@ impl Rebalances {
         self.histories.get(group)
     }
 
+    /// Adds `event` to the history of `group`, and queues it for the host.
     pub(super) fn record(&mut self, group: &Arc<str>, event: RebalanceEvent, now: Timestamp) {
         let event = Arc::new(RebalanceEvent { at: now, sequence: self.next_sequence, ..event });
         self.next_sequence += 1;
         self.order.insert(event.sequence, Arc::clone(group));
+
+        // Several events may lead to the same epoch, and count as one rebalance.
         let history = Arc::make_mut(self.histories.entry(Arc::clone(group)).or_default());
         if event.has_new_epoch && history.counted_epoch.replace(event.epoch) != Some(event.epoch) {
             history.count += 1;
         }
+
         history.events.push_back(Arc::clone(&event));
         if history.events.len() > GROUP_EVENTS_MAX {
             self.evict_oldest(group);
@@ -174,6 +179,7 @@ impl Rebalances {
         {
             self.evict_oldest(&oldest);
         }
+
         self.unreported.push_back((Arc::clone(group), event));
     }
 

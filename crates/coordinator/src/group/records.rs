@@ -83,6 +83,7 @@ pub(super) fn is_flexible_allowed(image: &MetadataImage) -> bool {
 pub(super) fn offset_commit(key: &OffsetKey, value: Option<&CommittedOffset>, is_flexible: bool) -> Record {
     let OffsetKey { group, topic, partition } = key;
     let key = OffsetCommitKey { group: (**group).into(), topic: (**topic).into(), partition: *partition };
+
     let value = value.map(|value| {
         let version = match value.expire_timestamp {
             Some(_) => OFFSET_COMMIT_VERSION_WITH_EXPIRY,
@@ -99,6 +100,7 @@ pub(super) fn offset_commit(key: &OffsetKey, value: Option<&CommittedOffset>, is
         };
         encode_value(&value, version)
     });
+
     Record { key: encode_key(&key), value }
 }
 
@@ -122,6 +124,7 @@ pub(super) fn decode(
         Unreadable::Key(source) => key_error(source),
         Unreadable::Value(source) => value_error(source),
     };
+
     let record = match record_type {
         OffsetCommitKey::RECORD_TYPE => {
             let key = OffsetCommitKey::decode(&mut reader, 0).map_err(key_error)?;
@@ -161,6 +164,7 @@ pub(super) fn decode(
         }
         _ => return Ok(None),
     };
+
     Ok(Some(record))
 }
 

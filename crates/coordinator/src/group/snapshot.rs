@@ -24,7 +24,7 @@ const MEMBER_WORK: usize = 10;
 /// The names by which an operator finds a member. Those that the client chooses are shortened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberLabel {
-    /// The member id.
+    /// The member id, shortened to 160 bytes.
     pub id: Box<str>,
     /// `group.instance.id`.
     pub instance_id: Option<Box<str>>,
@@ -49,6 +49,8 @@ pub fn shorten(text: &str, size_max: usize) -> Box<str> {
     if text.len() <= size_max {
         return text.into();
     }
+
+    // Both cuts move to a character boundary, in the direction that shortens the text.
     let head = (0..=size_max.saturating_sub(TAIL_SIZE + 3)).rev().find_map(|end| text.get(..end));
     let tail = (text.len().saturating_sub(TAIL_SIZE)..=text.len()).find_map(|start| text.get(start..));
     [head.unwrap_or_default(), "...", tail.unwrap_or_default()].concat().into()
@@ -63,7 +65,7 @@ pub trait PartitionSet: Debug + Send + Sync {
 /// One member, with its assignment.
 #[derive(Clone, Debug)]
 pub struct MemberSnapshot {
-    /// Its names.
+    /// The member's id, instance id, client id and host.
     pub label: MemberLabel,
     /// The partitions that it reads, or `None` if it has no assignment or is not a consumer.
     pub assignment: Option<Arc<dyn PartitionSet>>,
@@ -152,6 +154,9 @@ impl GroupCoordinator {
         if self.phase != Phase::Active {
             return None;
         }
+
+        // Continue with the rest of the cursor's group, unless it is complete or deleted, and then with the
+        // groups after it.
         let after = cursor.as_ref().map(|cursor| Arc::clone(&cursor.group));
         let incomplete = cursor.filter(|cursor| !cursor.is_group_complete);
         let continued = incomplete.and_then(|cursor| Some((self.groups.get_any(&cursor.group)?, cursor)));
@@ -160,6 +165,7 @@ impl GroupCoordinator {
                 let id = Arc::clone(group.id());
                 (group, SnapshotCursor { group: id, member: None, offset: None, is_group_complete: false })
             });
+
         for (group, mut cursor) in continued.into_iter().chain(following) {
             page.push(self.snapshot_of(group, &mut cursor, work));
             if *work == 0 {
@@ -172,9 +178,15 @@ impl GroupCoordinator {
     /// Returns the part of `group` after `cursor`. It has at least one member or offset if any is left.
     fn snapshot_of(&self, group: &Group, cursor: &mut SnapshotCursor, work: &mut usize) -> GroupSnapshot {
         let group = group.observable();
+
+        // Take at least one member, so that every page makes progress.
         let mut members = Vec::new();
         let mut next_member = group.next_member(cursor.member.as_deref());
-        while let Some(id) = next_member.filter(|_| *work > 0 || members.is_empty()) {
+        while let Some(id) = next_member {
+            if *work == 0 && !members.is_empty() {
+                break;
+            }
+
             members.extend(
                 group.label(id).map(|label| MemberSnapshot { label, assignment: group.assignment(id) }),
             );
@@ -182,6 +194,8 @@ impl GroupCoordinator {
             cursor.member = Some(Arc::clone(id));
             next_member = group.next_member(Some(id));
         }
+
+        // The same holds for the offsets. Those of topics in the trash are skipped, but count as work.
         let mut offsets = Vec::new();
         let mut has_more_offsets = false;
         let after = cursor.offset.clone();
@@ -190,6 +204,7 @@ impl GroupCoordinator {
                 has_more_offsets = true;
                 break;
             }
+
             *work = work.saturating_sub(1);
             let snapshot = |offset| OffsetSnapshot { topic: Arc::clone(topic), partition, offset };
             if ottla_metadata::trash::parse_name(topic).is_none() {
@@ -197,6 +212,7 @@ impl GroupCoordinator {
             }
             cursor.offset = Some((Arc::clone(topic), partition));
         }
+
         cursor.is_group_complete = next_member.is_none() && !has_more_offsets;
         *work = work.saturating_sub(GROUP_WORK);
         let (kind, state) = group.kind_and_state();

@@ -42,11 +42,13 @@ impl TopicsView {
     /// have changed.
     pub(super) fn update(&mut self, image: Arc<MetadataImage>, changes: Option<&MetadataChanges>) {
         self.version += 1;
+
         let offset = image.provenance.last_contained_offset.0;
         let is_new = changes.is_none_or(|changes| changes.topics.values().any(|topic| topic.is_new));
         if is_new || self.new_topics_at.is_none() {
             self.new_topics_at = Some(offset);
         }
+
         let mut changed: Vec<Arc<str>> = Vec::new();
         if let Some(changes) = changes {
             let known = changes.topics.keys().filter_map(|id| image.topics.by_id(*id));
@@ -54,6 +56,9 @@ impl TopicsView {
             changed.extend(changes.deleted_topics.values().map(|topic| Arc::clone(&topic.name)));
         }
         self.image = image;
+
+        // Forgetting a change is safe: a group that last checked before `tracked_since` computes its hash
+        // again.
         if changes.is_none() || self.changed_at.len() + changed.len() > CHANGES_MAX {
             self.tracked_since = self.version;
             self.changed_at.clear();
@@ -63,6 +68,7 @@ impl TopicsView {
             self.tracked_since = self.version - TRACKED_VERSIONS;
             self.changed_at.retain(|_, changed| *changed > self.tracked_since);
         }
+
         for name in changed {
             self.hashes.remove(&*name);
             self.changed_at.insert(name, self.version);
@@ -132,8 +138,10 @@ fn topic_hash(topic: &TopicImage, image: &MetadataImage) -> u64 {
         let half = u64::try_from(half).unwrap_or(u64::MAX);
         bytes.extend_from_slice(&half.to_le_bytes());
     }
+
     put_text(&mut bytes, &topic.name);
     put_int(&mut bytes, topic.partitions.len());
+
     for (index, partition) in &topic.partitions {
         bytes.extend_from_slice(&index.to_le_bytes());
         let brokers = partition.replicas.iter().filter_map(|id| image.cluster.brokers.get(id));
@@ -145,6 +153,7 @@ fn topic_hash(topic: &TopicImage, image: &MetadataImage) -> u64 {
             put_text(&mut bytes, rack);
         }
     }
+
     XxHash3_64::oneshot(&bytes)
 }
 

@@ -51,6 +51,7 @@ impl<'a, G: ModernGroup> Decision<'a, G> {
             self.records_size += record_size(&record);
             self.records.push(record);
         }
+
         self.undo.push(self.group.replay(change));
     }
 
@@ -61,14 +62,18 @@ impl<'a, G: ModernGroup> Decision<'a, G> {
         budget: &MemoryBudget,
         growth: Growth,
     ) -> Result<(), ApiError> {
+        // The group's size is known only after a replay. So apply the changes, and undo them if they do not
+        // fit.
         let memory_size = self.group.memory().amount();
         let records_size = self.records_size;
         let record_count = self.records.len();
         let change_count = self.undo.len();
+
         changes.into_iter().for_each(|change| self.apply(change));
         if self.group.memory().amount() <= memory_size || !budget.is_full_for(self.group.memory(), growth) {
             return Ok(());
         }
+
         self.group.roll_back(self.undo.split_off(change_count));
         self.records.truncate(record_count);
         self.records_size = records_size;
@@ -141,6 +146,7 @@ impl GroupCoordinator {
         let records = std::mem::take(&mut update.records);
         let mut done = G::done(Box::new(update));
         let now = self.shared.now;
+
         if records.is_empty() {
             if !self.uncommitted_groups.contains_key(&group) {
                 self.finish(&mut done, WriteResult::Committed);
@@ -149,10 +155,13 @@ impl GroupCoordinator {
             }
             return;
         }
+
+        // A decision is atomic, so it cannot be split over several batches.
         if records.iter().map(record_size).sum::<usize>() > DECISION_SIZE_MAX {
             self.finish(&mut done, WriteResult::Rejected(ErrorCode::RECORD_LIST_TOO_LARGE));
             return self.undo(done, ErrorCode::RECORD_LIST_TOO_LARGE);
         }
+
         let records = records.into_iter().map(|record| (record, Replay::Group)).collect();
         let batch =
             self.shared.journal.push(journal::Decision { kind: BatchKind::Plain, records, done }, now);
@@ -175,24 +184,30 @@ impl GroupCoordinator {
     /// Rolls `update` back. Requests that wait in a classic group that it created fail with `error`.
     pub(in super::super) fn roll_back<G: ModernGroup>(&mut self, update: GroupUpdate<G>, error: ErrorCode) {
         let Self { groups, shared, .. } = self;
+
+        // Revert the steps of the decision, last first.
         if update.is_classic_created
             && let Some(mut group) = groups.remove::<ClassicGroup>(&update.group)
         {
             group.fail_pending_requests(shared, from_append(error));
             group.cancel_timers(shared);
         }
+
         if let Some(group) = update.removed {
             groups.insert(*group);
         }
+
         if let Some(group) = groups.get_mut::<G>(&update.group) {
             group.roll_back(update.undo);
             group.resume(shared);
         }
+
         if update.is_created
             && let Some(group) = groups.remove::<G>(&update.group)
         {
             group.into_group().cancel_timers(shared);
         }
+
         if let Some(mut group) = update.removed_classic {
             group.resume(shared);
             groups.insert(*group);

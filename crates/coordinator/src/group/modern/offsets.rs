@@ -53,18 +53,27 @@ pub(in super::super) fn admit_commit<M: GroupMember>(
     held: impl FnOnce(&M) -> BTreeMap<(TopicId, i32), i32>,
 ) -> Result<Admission, ErrorCode> {
     let Committer { member_id, group_instance_id, generation: epoch, is_transactional } = *committer;
+
+    // A client that does not use group management, such as an admin tool, sends no epoch. It may commit while
+    // the group has no members.
     if epoch < 0 && members.is_empty() {
         return Ok(Admission::All);
     }
+
+    // A transactional commit may be anonymous, because TxnOffsetCommit has no member id before version 3.
     if is_transactional && epoch == -1 && member_id.is_empty() && group_instance_id.is_none() {
         return Ok(Admission::All);
     }
+
     let member = members.get(member_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
     // Producers and classic members know generations, not member epochs.
     let uses_generations = is_transactional || member.is_classic();
     if !uses_generations && api_version < MEMBER_EPOCHS_FROM {
         return Err(ErrorCode::UNSUPPORTED_VERSION);
     }
+
+    // A member's epoch may grow while its commit is on the way. Such a commit is still valid for the
+    // partitions that the member has owned ever since.
     let error = epoch_error(uses_generations);
     if epoch > member.epoch() {
         return Err(error);
@@ -86,6 +95,7 @@ pub(in super::super) fn admit_fetch<M: GroupMember>(
     if member_id.is_none() && epoch < 0 {
         return Ok(());
     }
+
     let member = member_id.and_then(|id| members.get(id)).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
     if epoch == member.epoch() { Ok(()) } else { Err(epoch_error(member.is_classic())) }
 }

@@ -18,11 +18,13 @@ pub(in super::super) fn check_instance<'a, M>(
         let message = format!("Instance id {instance_id} is unknown.");
         return Err(ApiError::new(ErrorCode::UNKNOWN_MEMBER_ID, message));
     };
+
     if &**id != member_id {
         let message =
             format!("Static member {member_id} with instance id {instance_id} was fenced by member {id}.");
         return Err(ApiError::new(ErrorCode::FENCED_INSTANCE_ID, message));
     }
+
     Ok((id, member))
 }
 

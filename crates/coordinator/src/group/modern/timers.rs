@@ -78,6 +78,7 @@ impl MemberTimers {
         let Some(timeout_ms) = member.revocation_timeout_ms() else {
             return self.cancel(shared, MemberTimer::Rebalance, member_id);
         };
+
         self.arm(shared, MemberTimer::Rebalance, member_id, timeout_ms);
         if let Some(timeouts) = self.members.get_mut(member_id) {
             timeouts.rebalance_epoch = member.epoch();
@@ -129,11 +130,14 @@ impl MemberTimers {
         if !shared.timers.is_due(&mut timeouts.timers[timer as usize], entry, key, shared.now.mono) {
             return false;
         }
+
         let Some(member) = members.get(member_id) else {
             // The member was replaced by a static member with a new id, or its join was rolled back.
             self.cancel_member(shared, member_id);
             return false;
         };
+
+        // A member that has reached another epoch has completed the revocation for which the timer ran.
         timer != MemberTimer::Rebalance || member.epoch() == timeouts.rebalance_epoch
     }
 }
@@ -149,6 +153,7 @@ impl GroupCoordinator {
     ) {
         let Self { groups, shared, .. } = self;
         let Some(group) = groups.get_any_mut(group_id) else { return };
+
         let has_expired = match group {
             Group::Consumer(group) => {
                 group.timers.has_expired(shared, &group.members, entry, timer, member_id)
@@ -162,11 +167,13 @@ impl GroupCoordinator {
         if !has_expired {
             return;
         }
+
         let cause = match timer {
             MemberTimer::Session => RebalanceCause::SessionTimeout,
             MemberTimer::Rebalance | MemberTimer::Join => RebalanceCause::RebalanceTimeout,
             MemberTimer::Sync => RebalanceCause::SyncTimeout,
         };
+
         match group {
             Group::Consumer(group) => {
                 let event = RebalanceEvent::new(group, cause, Some(member_id));
