@@ -88,6 +88,7 @@ trait Coordinator: Sized {
     /// Returns the coordinators of this kind, and the source of producer ids.
     fn table(runtime: &mut CoordinatorRuntime) -> (&mut CoordinatorTable<Self>, &mut ProducerIds);
 
+    /// Wraps a response for the shard that has sent the sub-request.
     fn into_sub_response(response: Self::Response) -> SubResponse;
 
     /// Builds the error response for a request that cannot be passed to a coordinator.
@@ -190,8 +191,8 @@ pub(crate) struct CoordinatorRuntime {
     transactions: CoordinatorTable<TransactionCoordinator>,
     share_states: CoordinatorTable<ShareStateCoordinator>,
     producer_ids: ProducerIds,
-    /// The requests that coordinators are handling, by token, each with the memory reserved for its response.
-    in_flight: BTreeMap<u64, (RequestId, Option<Reservation>)>,
+    /// The requests that coordinators are handling, by token.
+    in_flight: BTreeMap<u64, InFlightRequest>,
     /// The expected audit events of those requests that have any, each with the tenant of its sender.
     expected_events: BTreeMap<RequestToken, (Tenant, Vec<Event>)>,
     next_token: u64,
@@ -208,6 +209,14 @@ pub(crate) struct CoordinatorRuntime {
     /// Seed of the group coordinators.
     seed: u64,
     events: VecDeque<CoordinatorEvent>,
+}
+
+/// A request that a coordinator has received, and has not responded to yet.
+struct InFlightRequest {
+    /// The receiver of the response.
+    reply_to: RequestId,
+    /// The memory that is reserved for the response, until this value is dropped.
+    _memory: Option<Reservation>,
 }
 
 impl CoordinatorRuntime {
@@ -276,12 +285,23 @@ struct CoordinatorSlot<C> {
     /// Number of failed attempts to load the log.
     failures: u32,
     state: CoordinatorState,
-    /// Topics that were deleted while it was active. Each notification visits all groups, so they are passed
-    /// together.
+    /// Topics that were deleted while the coordinator was active, and of which it has not been notified yet.
+    /// A notification visits all groups, so `run_kind` passes them all in one.
     deleted_topics: DeletedTopics,
 }
 
+/// The name and the id of each deleted topic.
 type DeletedTopics = Vec<(String, TopicId)>;
+
+/// A load that has failed, and whose backoff has passed.
+struct DueReload {
+    partition: PartitionId,
+    leader_epoch: LeaderEpoch,
+    /// Number of failed attempts so far.
+    failures: u32,
+    /// The topics that were deleted since the first attempt began.
+    deleted: DeletedTopics,
+}
 
 enum CoordinatorState {
     /// The log is being replayed. Topics that are deleted meanwhile are collected.
@@ -316,20 +336,25 @@ impl<C: Coordinator> CoordinatorTable<C> {
         if slot.partition != partition {
             return;
         }
+
         match slot.state {
             CoordinatorState::Active if slot.committed_offset < end_offset => {
                 slot.committed_offset = end_offset;
                 slot.coordinator.committed(end_offset, now);
                 self.dirty.insert(partition.partition);
             }
+
+            // Everything that was replayed is now committed, so the coordinator may respond from it.
             CoordinatorState::Flushing(replayed, ref mut deleted) if replayed <= end_offset => {
                 let deleted = std::mem::take(deleted);
                 slot.committed_offset = end_offset;
                 slot.state = CoordinatorState::Active;
                 slot.coordinator.loaded(now);
+
                 if !deleted.is_empty() {
                     slot.coordinator.topics_deleted(deleted, now);
                 }
+
                 self.dirty.insert(partition.partition);
             }
             _ => {}
@@ -366,8 +391,11 @@ impl<C: Coordinator> CoordinatorTable<C> {
 
     /// Makes a coordinator that is loading, or has failed to load, begin again at once.
     fn restart_loading(&mut self, partition: PartitionId, now: Now) {
-        let slot = self.slots.get_mut(&partition.partition);
-        let Some(slot) = slot.filter(|slot| slot.partition == partition) else { return };
+        let Some(slot) = self.slots.get_mut(&partition.partition) else { return };
+        if slot.partition != partition {
+            return;
+        }
+
         let deleted = match &mut slot.state {
             CoordinatorState::Loading(_, deleted) => {
                 slot.coordinator.unload();
@@ -377,6 +405,7 @@ impl<C: Coordinator> CoordinatorTable<C> {
             _ => return,
         };
 
+        // A failed load whose backoff ends now is replaced by a new one at the next tick.
         slot.failures = 0;
         slot.state = CoordinatorState::Failed(now.mono, deleted);
         self.dirty.insert(partition.partition);
@@ -393,7 +422,9 @@ impl<C: Coordinator> CoordinatorTable<C> {
     /// Unloads every coordinator, which redirects the clients of pending requests.
     pub fn unload_all(&mut self) {
         let all: Vec<PartitionId> = self.slots.values().map(|slot| slot.partition).collect();
-        all.into_iter().for_each(|partition| self.unload(partition));
+        for partition in all {
+            self.unload(partition);
+        }
     }
 
     /// Returns `true` if this shard has no coordinator of this kind.
@@ -413,6 +444,7 @@ impl<C: Coordinator> CoordinatorTable<C> {
         if slot.partition != partition {
             return None;
         }
+
         self.dirty.insert(partition.partition);
         Some(&mut slot.coordinator)
     }
@@ -423,6 +455,8 @@ impl<C: Coordinator> CoordinatorTable<C> {
         self.slots.values_mut().map(|slot| &mut slot.coordinator)
     }
 
+    /// Returns the earliest time at which a coordinator needs a tick. A loader that waits for no job needs
+    /// one at once, to replay its next slice.
     fn find_deadline(&self) -> Monotonic {
         let deadlines = self.slots.values().map(|slot| match &slot.state {
             CoordinatorState::Loading(loader, _) if loader.awaited.is_some() => Monotonic::NEVER,
@@ -439,9 +473,11 @@ impl CoordinatorRuntime {
     /// Loads the coordinators of the first metadata image.
     pub(crate) fn start(&mut self, cx: &mut ShardContext, replicas: &mut ReplicaManager, now: Now) {
         self.producer_ids.on_metadata(&cx.image);
+
         self.reconcile::<GroupCoordinator>(cx, replicas, now);
         self.reconcile::<TransactionCoordinator>(cx, replicas, now);
         self.reconcile_share_coordinators(cx, replicas, now);
+
         if !self.transactions.is_empty() {
             self.request_producer_ids(cx);
         }
@@ -457,24 +493,32 @@ impl CoordinatorRuntime {
     ) {
         let image = Arc::clone(&cx.image);
         self.producer_ids.on_metadata(&image);
+
+        // Drop the offsets and the share states of topics that are gone for good.
         for topic in changes.erased_topics(&image) {
             if changes.deleted_topics.contains_key(&topic.id) {
                 self.groups.topic_deleted(&topic.name, topic.id);
             }
-            // The offsets of a topic in the trash have another name. Its own may be a new topic's by now.
+            // The offsets of a topic in the trash are stored under a name that is derived from its id. The
+            // topic's original name may belong to a new topic by now.
             if changes.left_trash.contains_key(&topic.id) {
                 self.groups.topic_deleted(&ottla_metadata::trash::name_of(topic.id), topic.id);
             }
+
             self.share_states.topic_deleted(&topic.name, topic.id);
         }
+
         for topic in changes.restored_topics(&image) {
             self.on_topic_restored(&topic.name, now);
         }
+
         if !changes.configs.is_empty() {
             self.update_limits(cx, replicas);
         }
         self.update_group_metadata(cx, changes, now);
         self.update_share_state_metadata(&image, now);
+
+        // Load and unload coordinators, for each internal topic whose partitions have changed.
         let has_changed =
             |name| image.topics.by_name(name).is_some_and(|topic| changes.topics.contains_key(&topic.id));
         if has_changed(CONSUMER_OFFSETS) {
@@ -488,6 +532,7 @@ impl CoordinatorRuntime {
         if has_changed(SHARE_GROUP_STATE) {
             self.reconcile_share_coordinators(cx, replicas, now);
         }
+
         if changes.features {
             self.update_transaction_version(cx, now);
         }
@@ -527,6 +572,8 @@ impl CoordinatorRuntime {
         }
     }
 
+    /// Passes a request to the coordinator on `partition`, or rejects it if the lookup of that partition has
+    /// failed.
     fn submit<C: Coordinator>(
         &mut self,
         cx: &mut ShardContext,
@@ -551,6 +598,7 @@ impl CoordinatorRuntime {
     /// Notifies the coordinator on a changed partition, if there is one, of the committed offset.
     pub(crate) fn on_partition_changed(&mut self, replicas: &ReplicaManager, id: PartitionId, now: Now) {
         let Some(partition) = replicas.partition(id) else { return };
+
         let committed = partition.acknowledgeable();
         match &**partition.topic() {
             CONSUMER_OFFSETS => self.groups.committed(id, committed, now),
@@ -563,9 +611,11 @@ impl CoordinatorRuntime {
     /// Runs the coordinators' timers that are due, and continues loading.
     pub(crate) fn tick(&mut self, cx: &mut ShardContext, replicas: &mut ReplicaManager, now: Now) {
         self.release_expired_heartbeats(cx, replicas, now);
+
         self.tick_kind::<GroupCoordinator>(cx, replicas, now);
         self.tick_kind::<TransactionCoordinator>(cx, replicas, now);
         self.tick_kind::<ShareStateCoordinator>(cx, replicas, now);
+
         if self.producer_ids.take_missed() {
             self.request_producer_ids(cx);
         }
@@ -581,6 +631,9 @@ impl CoordinatorRuntime {
     /// Begins to load the coordinators of partitions that this shard now leads, and unloads the others.
     fn reconcile<C: Coordinator>(&mut self, cx: &mut ShardContext, replicas: &mut ReplicaManager, now: Now) {
         let Some(topic) = cx.image.topics.by_name(C::TOPIC) else { return };
+
+        // Unload the coordinators whose partition this shard does not lead, and those that are bound to an
+        // earlier leader epoch.
         let mut led = Vec::new();
         for index in topic.partitions.keys() {
             let id = PartitionId { topic_id: topic.id, partition: *index };
@@ -593,17 +646,22 @@ impl CoordinatorRuntime {
                 _ => C::table(self).0.unload(id),
             }
         }
+
         // Remove the unloaded coordinators first: a new one may need the same slot.
         self.run(cx, replicas, now);
+
+        // Load the missing coordinators. A failed load keeps its backoff, unless a new leader epoch has
+        // begun.
         for (id, leader_epoch) in led {
             let slot = C::table(self).0.slots.get(&id.partition);
-            let keeps = slot.is_some_and(|slot| {
+            let is_kept = slot.is_some_and(|slot| {
                 !matches!(slot.state, CoordinatorState::Failed(..)) || slot.leader_epoch >= leader_epoch
             });
-            if !keeps {
+            if !is_kept {
                 self.begin_loading::<C>(cx, replicas, id, leader_epoch, 0, DeletedTopics::new());
             }
         }
+
         let table = C::table(self).0;
         table.deadline = table.find_deadline();
     }
@@ -620,8 +678,10 @@ impl CoordinatorRuntime {
         deleted: DeletedTopics,
     ) {
         let Some(partition) = replicas.partition(id) else { return };
+
         let loader = Loader::new(self.next_loader_id, &cx.config, C::TOPIC, id.partition);
         self.next_loader_id += 1;
+
         let slot = CoordinatorSlot {
             coordinator: C::new(self, cx, partition),
             partition: id,
@@ -656,23 +716,29 @@ impl CoordinatorRuntime {
         now: Now,
     ) {
         let CoordinatorRequestPart { reply_to, sender, context, partition, request } = part;
+
+        // If the coordinator is still loading, it may be able to finish in time for this request.
         self.load_now::<C>(cx, replicas, partition, now);
         self.maybe_warn_of_memory(cx, now);
-        let size =
-            C::table(self).0.slots.get(&partition).map(|slot| slot.coordinator.response_size(&request));
-        let memory = match size
-            .ok_or(ErrorCode::NOT_COORDINATOR)
-            .and_then(|size| cx.reserve_response(&sender.tenant, size))
-        {
+
+        // Reserve the memory of the response before the coordinator copies its state into it.
+        let reserved = match C::table(self).0.slots.get(&partition) {
+            Some(slot) => cx.reserve_response(&sender.tenant, slot.coordinator.response_size(&request)),
+            None => Err(ErrorCode::NOT_COORDINATOR),
+        };
+        let memory = match reserved {
             Ok(memory) => memory,
             Err(error) => {
                 return cx.rpc.reply(reply_to, C::into_sub_response(C::reject(&request, error, &context)));
             }
         };
+
         let token = RequestToken(self.next_token);
         self.next_token += 1;
-        self.in_flight.insert(token.0, (reply_to, memory));
+        self.in_flight.insert(token.0, InFlightRequest { reply_to, _memory: memory });
 
+        // The audit events depend on the state before the request. They are recorded later, as far as the
+        // response confirms them.
         if let Some(author) = &sender.author
             && let Some(slot) = C::table(self).0.slots.get(&partition)
         {
@@ -691,6 +757,8 @@ impl CoordinatorRuntime {
                 self.run_kind::<C>(cx, replicas, now);
             }
         }
+
+        // If the coordinator has found no producer id, request a block for the client's retry.
         if self.producer_ids.take_missed() {
             self.request_producer_ids(cx);
         }
@@ -698,7 +766,7 @@ impl CoordinatorRuntime {
 
     /// Sends a coordinator's response.
     fn respond<C: Coordinator>(&mut self, cx: &mut ShardContext, token: RequestToken, response: C::Response) {
-        if let Some((reply_to, _)) = self.in_flight.remove(&token.0) {
+        if let Some(InFlightRequest { reply_to, .. }) = self.in_flight.remove(&token.0) {
             cx.rpc.reply(reply_to, C::into_sub_response(response));
         }
     }
@@ -728,6 +796,9 @@ impl CoordinatorRuntime {
         if table.deadline > now.mono {
             return;
         }
+
+        // Run the timers, and find the loads that can continue. Only one of those gets a slice in each tick,
+        // so that loading does not block the shard for long.
         let mut to_load = None;
         let mut to_reload = Vec::new();
         for (index, slot) in &mut table.slots {
@@ -740,25 +811,33 @@ impl CoordinatorRuntime {
                     to_load = to_load.or(Some(*index))
                 }
                 CoordinatorState::Failed(reload_at, deleted) if *reload_at <= now.mono => {
-                    let deleted = std::mem::take(deleted);
-                    to_reload.push((slot.partition, slot.leader_epoch, slot.failures, deleted));
+                    to_reload.push(DueReload {
+                        partition: slot.partition,
+                        leader_epoch: slot.leader_epoch,
+                        failures: slot.failures,
+                        deleted: std::mem::take(deleted),
+                    });
                 }
                 _ => {}
             }
         }
+
         if !to_reload.is_empty() {
             // Send the pending responses of the coordinators that are about to be replaced.
             self.run_kind::<C>(cx, replicas, now);
         }
-        for (id, leader_epoch, failures, deleted) in to_reload {
-            self.begin_loading::<C>(cx, replicas, id, leader_epoch, failures, deleted);
-            C::table(self).0.dirty.insert(id.partition);
+        for DueReload { partition, leader_epoch, failures, deleted } in to_reload {
+            self.begin_loading::<C>(cx, replicas, partition, leader_epoch, failures, deleted);
+            C::table(self).0.dirty.insert(partition.partition);
         }
+
         if let Some(index) = to_load {
             self.load_slice::<C>(cx, replicas, index, now);
         }
     }
 
+    /// Passes the result of `job` to the loader of a coordinator of kind `C`, and replays the next slice. The
+    /// result is ignored unless the loader waits for exactly this job: it may belong to an earlier loader.
     fn resume_loading_of<C: Coordinator>(
         &mut self,
         cx: &mut ShardContext,
@@ -773,6 +852,7 @@ impl CoordinatorRuntime {
         if slot.partition != id || loader.awaited != Some(job) {
             return;
         }
+
         match result {
             Ok(bytes) => {
                 loader.read_done(bytes);
@@ -793,10 +873,12 @@ impl CoordinatorRuntime {
         // Take the slot out of the table while loading, and put it back afterwards.
         let Some(mut slot) = C::table(self).0.slots.remove(&index) else { return };
         let result = Self::load_slice_of(cx, replicas, &mut slot, now);
+
         let id = slot.partition;
         let table = C::table(self).0;
         table.slots.insert(index, slot);
         table.dirty.insert(index);
+
         match result {
             Ok(true) => {}
             Ok(false) => table.unload(id),
@@ -814,6 +896,7 @@ impl CoordinatorRuntime {
         let CoordinatorState::Loading(loader, deleted) = &mut slot.state else { return Ok(true) };
         let id = slot.partition;
         let Some(partition) = replicas.partition_mut(id) else { return Ok(false) };
+
         if let Err(error) = partition.get_or_open_log(cx, now) {
             if partition.has_log_job() {
                 loader.await_log_job();
@@ -827,10 +910,13 @@ impl CoordinatorRuntime {
                 Err(loader::LoadError::Unopened(error))
             };
         }
+
         let Some(log) = partition.log_if_open() else { return Ok(false) };
         match loader.step(&mut slot.coordinator, log)? {
             Step::More => {}
             Step::Deferred(error) => {
+                // The log needs work before it can be read. Wait for the job that does it. If none has begun,
+                // nothing would resume the loader, so the load fails and is retried.
                 partition.maybe_run_deferred_work(cx, now);
                 if !partition.has_log_job() {
                     return Err(error.into());
@@ -851,11 +937,15 @@ impl CoordinatorRuntime {
                         "skipped coordinator records that cannot be decoded"
                     );
                 }
+
                 let end = log.log_end_offset();
                 let topics = std::mem::take(deleted);
-                // The loaded state must be as durable as later writes: records that only this replica has may
-                // be lost.
+
+                // The loaded state must be as durable as later writes, because records that only this replica
+                // has may still be lost. So the coordinator of a replicated partition always waits until the
+                // end of its log is committed. Without replication, only some kinds wait for the flush.
                 partition.request_flush_if_required(end);
+
                 let must_wait = C::IS_ACTIVE_ONLY_WHEN_FLUSHED || partition.replicas().is_some();
                 if must_wait && partition.acknowledgeable() < end {
                     slot.state = CoordinatorState::Flushing(end, topics);
@@ -867,17 +957,23 @@ impl CoordinatorRuntime {
                         slot.coordinator.topics_deleted(topics, now);
                     }
                 }
+
                 replicas.mark_changed(id);
             }
         }
+
         Ok(true)
     }
 
+    /// Unloads a coordinator whose log could not be read, and schedules another attempt after a backoff.
     fn load_failed<C: Coordinator>(&mut self, index: i32, error: &loader::LoadError, now: Now) {
         let table = C::table(self).0;
         let Some(slot) = table.slots.get_mut(&index) else { return };
+
         let backoff = ExponentialBackoff::new(RELOAD_BACKOFF, RELOAD_BACKOFF_MAX).delay(slot.failures);
         slot.failures = slot.failures.saturating_add(1);
+
+        // Only a record that cannot be replayed has a remedy: an operator can allow the loader to skip it.
         let topic = C::TOPIC;
         let cause = error.to_string();
         let read = FailedRead { topic: topic.to_owned(), partition: index, offset: None, cause };
@@ -891,6 +987,8 @@ impl CoordinatorRuntime {
             ?backoff,
             "failed to load coordinator; retrying"
         );
+
+        // Discard the partial state, but keep the deleted topics for the next attempt.
         slot.coordinator.unload();
         let deleted = match &mut slot.state {
             CoordinatorState::Loading(_, deleted) => std::mem::take(deleted),
@@ -922,7 +1020,8 @@ impl CoordinatorRuntime {
     }
 
     /// Restarts the load of a coordinator whose log is being repaired. A failed load need not wait for its
-    /// backoff, and one in progress may have replayed a value whose tombstone a recopy removes.
+    /// backoff. A load in progress may have replayed a value whose tombstone a recopy removes, so it would
+    /// never see the deletion of that value.
     pub(crate) fn restart_loading(&mut self, partition: PartitionId, now: Now) {
         self.groups.restart_loading(partition, now);
         self.transactions.restart_loading(partition, now);
@@ -999,25 +1098,33 @@ impl CoordinatorRuntime {
         if C::table(self).0.dirty.is_empty() {
             return;
         }
+
         while let Some(index) = C::table(self).0.dirty.pop_first() {
+            // An effect needs the whole runtime, and may cause further effects. So the slot is looked up
+            // again for each one.
             while let Some(slot) = C::table(self).0.slots.get_mut(&index) {
                 if !slot.deleted_topics.is_empty() {
                     slot.coordinator.topics_deleted(std::mem::take(&mut slot.deleted_topics), now);
                 }
+
                 let Some(effect) = slot.coordinator.poll_effect() else { break };
                 let partition = slot.partition;
                 C::perform(self, cx, replicas, partition, effect, now);
             }
+
             while let Some(slot) = C::table(self).0.slots.get_mut(&index)
                 && let Some((group, event)) = slot.coordinator.poll_rebalance()
             {
                 self.rebalance_log.log(&group, &event, now.mono);
             }
+
+            // An unloaded coordinator has now sent its last responses.
             let table = C::table(self).0;
             if table.slots.get(&index).is_some_and(|slot| matches!(slot.state, CoordinatorState::Unloading)) {
                 table.slots.remove(&index);
             }
         }
+
         let table = C::table(self).0;
         table.deadline = table.find_deadline();
     }
@@ -1037,14 +1144,18 @@ impl CoordinatorRuntime {
             let topic = C::TOPIC;
             tracing::warn!(topic, partition = partition.partition, %error, "failed to append coordinator records");
         }
+
         if let Some(slot) = C::table(self).0.slots.get_mut(&partition.partition)
             && slot.partition == partition
         {
             slot.coordinator.appended(batch, result, now);
         }
+
         replicas.mark_changed(partition);
     }
 
+    /// Appends a batch to a partition that this broker leads, and returns its base offset. The caller must
+    /// mark the partition as changed.
     fn append_batch(
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
@@ -1052,7 +1163,7 @@ impl CoordinatorRuntime {
         batch: &CoordinatorBatch,
         now: Now,
     ) -> Result<Offset, ErrorCode> {
-        let verifies = cx.config.transactions.is_partition_verification_enabled;
+        let is_verification_enabled = cx.config.transactions.is_partition_verification_enabled;
         let partition = replicas.partition_mut(id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         if !partition.is_leader() {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
@@ -1063,6 +1174,7 @@ impl CoordinatorRuntime {
         if batch.bytes.len() > partition.topic_config().rules.batch_bytes_max as usize {
             return Err(ErrorCode::MESSAGE_TOO_LARGE);
         }
+
         let context = AppendContext {
             origin: AppendOrigin::Coordinator,
             leader_epoch: partition.leader_epoch(),
@@ -1071,16 +1183,20 @@ impl CoordinatorRuntime {
         };
         let mut leader_batch = LeaderBatch::new(&batch.bytes).map_err(|_| ErrorCode::CORRUPT_MESSAGE)?;
         let header = *leader_batch.header();
+
+        // A producer may write transactional records only if its transaction coordinator has confirmed that
+        // this partition is in the transaction, or if the transaction is already open in this log.
         let is_transactional_data = header.attributes.is_transactional() && !header.attributes.is_control();
         let is_verified = partition.verifications().sequence_min(header.producer_id).is_some();
         let log = partition.get_or_open_log(cx, now)?;
         if is_transactional_data
-            && verifies
+            && is_verification_enabled
             && !is_verified
             && !log.has_open_transaction(header.producer_id, header.producer_epoch)
         {
             return Err(ErrorCode::INVALID_TXN_STATE);
         }
+
         let rolled = match log.append_as_leader(std::slice::from_mut(&mut leader_batch), &context) {
             Ok(written) => written.rolled,
             Err(error) => {
@@ -1089,6 +1205,7 @@ impl CoordinatorRuntime {
             }
         };
         let appended = leader_batch.into_outcome().map_err(|error| ErrorCode::from(&error))?;
+
         partition.verifications_mut().appended(&header);
         partition.advance_high_watermark(now.mono);
         partition.request_flush_if_required(appended.last_offset.next());
@@ -1096,6 +1213,7 @@ impl CoordinatorRuntime {
             // Flush the completed segment, as Kafka does: only then may it be compacted.
             partition.request_flush(appended.base_offset);
         }
+
         let records = (appended.last_offset.next().0 - appended.base_offset.0).unsigned_abs();
         cx.count_append(id.topic_id, batch.bytes.len(), Ok(records));
         Ok(appended.base_offset)

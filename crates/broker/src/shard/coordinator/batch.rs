@@ -30,6 +30,7 @@ pub(super) fn build(
     compression: Compression,
 ) -> Result<CoordinatorBatch, ErrorCode> {
     let plain = BatchOptions { base_sequence: BASE_SEQUENCE, compression, ..BatchOptions::default() };
+
     let bytes = match contents {
         BatchContents::Records(list) => records(timestamp, plain, &list)?,
         BatchContents::Transactional { producer_id, producer_epoch, records: list } => {
@@ -39,6 +40,7 @@ pub(super) fn build(
         }
         BatchContents::Marker(marker) => {
             check_producer(marker.producer_id, marker.producer_epoch)?;
+
             let end =
                 EndTransactionMarker { result: marker.result, coordinator_epoch: marker.coordinator_epoch.0 };
             let bytes = end.batch(marker.producer_id, marker.producer_epoch, timestamp);
@@ -46,6 +48,7 @@ pub(super) fn build(
             return Ok(CoordinatorBatch { bytes: bytes.into(), transaction_version });
         }
     };
+
     Ok(CoordinatorBatch { bytes, transaction_version: 0 })
 }
 

@@ -26,6 +26,7 @@ impl CoordinatorRuntime {
         if !concerns_groups || self.groups.is_empty() {
             return;
         }
+
         // Some group configs are dynamic.
         let changed_config = changes.has_broker_configs().then_some(&cx.config);
         let changes = Arc::new(changes.clone());
@@ -35,6 +36,7 @@ impl CoordinatorRuntime {
                 coordinator.handle(Input::StreamsGroupConfig(Box::new(config.streams_groups)), now);
                 coordinator.handle(Input::ShareGroupConfig(Box::new(config.share_groups)), now);
             }
+
             let image = Arc::clone(&cx.image);
             let changes = Some(Arc::clone(&changes));
             coordinator.handle(Input::Metadata { image, changes }, now);
@@ -87,9 +89,11 @@ impl CoordinatorRuntime {
             Some((partition, regexes)) => Self::run_regex_job(cx, partition, regexes),
             None => self.regex_jobs = None,
         }
+
         if let Some(group) = resolved.incomplete_group() {
             tracing::warn!(group, "subscription regex is too expensive to match; it selects no topics");
         }
+
         if let Some(coordinator) = self.groups.coordinator_of(partition) {
             coordinator.handle(Input::RegexesResolved(resolved), now);
         }

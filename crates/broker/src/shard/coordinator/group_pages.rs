@@ -25,6 +25,7 @@ pub struct GroupPage {
 pub struct GroupPageCursor {
     /// The partition of `__consumer_offsets`.
     partition: i32,
+    /// The position in that partition's coordinator, or `None` for its start.
     within: Option<SnapshotCursor>,
 }
 
@@ -36,7 +37,9 @@ pub(crate) struct OffsetsCollector {
     /// The coordinator's committed offset at the first page. The high watermark is ahead of it during a
     /// flush.
     end: Offset,
+    /// The position of the next page in the coordinator, or `None` before its first page.
     cursor: Option<SnapshotCursor>,
+    /// The offsets of the pages so far.
     backup: OffsetsBackup,
 }
 
@@ -48,41 +51,59 @@ impl CoordinatorRuntime {
         collector: &mut OffsetsCollector,
     ) -> Option<((i32, Offset), OffsetsBackup)> {
         let partition = collector.queue.last()?;
-        let slot = self.groups.slots.get(partition).filter(|it| matches!(it.state, CoordinatorState::Active));
-        let mut groups = Vec::new();
-        let mut work = PAGE_WORK;
+        let slot =
+            self.groups.slots.get(partition).filter(|slot| matches!(slot.state, CoordinatorState::Active));
+
+        // The records below the committed offset at the first page are reflected in every page.
         let cursor = collector.cursor.take();
         if let (Some(slot), None) = (slot, &cursor) {
             collector.end = slot.committed_offset;
         }
+
+        let mut groups = Vec::new();
+        let mut work = PAGE_WORK;
         collector.cursor = slot.and_then(|slot| slot.coordinator.snapshot(cursor, &mut work, &mut groups));
         for group in groups.into_iter().filter(|group| !group.offsets.is_empty()) {
             let topics = collector.backup.groups.entry(group.id.to_string()).or_default();
-            for it in group.offsets {
-                topics.entry(it.topic.to_string()).or_default().insert(it.partition, it.offset.0);
+            for committed in group.offsets {
+                topics
+                    .entry(committed.topic.to_string())
+                    .or_default()
+                    .insert(committed.partition, committed.offset.0);
             }
         }
+
         if collector.cursor.is_some() {
             return None;
         }
+
+        // This partition is done. If its coordinator is not active, the pages are incomplete and are dropped.
         let backup = std::mem::take(&mut collector.backup);
-        collector.queue.pop().map(|partition| (partition, collector.end)).zip(slot.map(|_| backup))
+        let partition = collector.queue.pop()?;
+        if slot.is_some() { Some(((partition, collector.end), backup)) } else { None }
     }
 
+    /// Returns the page of this shard's groups that begins at `cursor`.
     pub(crate) fn group_page(&self, mut cursor: GroupPageCursor) -> GroupPage {
         let mut groups = Vec::new();
         let mut work = PAGE_WORK;
         for (&partition, slot) in self.groups.slots.range(cursor.partition..) {
-            let within = cursor.within.take().filter(|_| partition == cursor.partition);
+            // The cursor's position applies only to its own coordinator, which may have been unloaded since.
+            let within = if partition == cursor.partition { cursor.within.take() } else { None };
             if let within @ Some(_) = slot.coordinator.snapshot(within, &mut work, &mut groups) {
                 return GroupPage { groups, next: Some(GroupPageCursor { partition, within }) };
             }
         }
+
         GroupPage { groups, next: None }
     }
 
+    /// Returns the state of a share partition, if its coordinator is on this shard and is active.
     pub(crate) fn share_summary(&self, cx: &ShardContext, key: &SharePartitionKey) -> Option<StateSummary> {
         let slot = self.share_states.slots.get(&cx.share_state_partition(key).ok()?)?;
-        slot.coordinator.summary(key).filter(|_| matches!(slot.state, CoordinatorState::Active))
+        if !matches!(slot.state, CoordinatorState::Active) {
+            return None;
+        }
+        slot.coordinator.summary(key)
     }
 }

@@ -94,6 +94,7 @@ impl Coordinator for GroupCoordinator {
             seed,
             CoordinatorRuntime::coordinator_memory(cx),
         );
+
         let image = Arc::clone(&cx.image);
         coordinator.handle(Input::Metadata { image, changes: None }, Now::default());
         coordinator.set_clock(cx.identity.clock.clone());
@@ -168,11 +169,13 @@ impl Coordinator for GroupCoordinator {
                 runtime.events.push_back(CoordinatorEvent::ShareStateJob { partition, job })
             }
             Effect::Respond { token, response } => {
+                // Record the audit events of the changes that have succeeded.
                 if let Some((tenant, expected)) = runtime.expected_events.remove(&token) {
                     for event in confirmed_events(expected, &response) {
                         cx.budgets.audit.record(event, &tenant, now.mono);
                     }
                 }
+
                 runtime.respond::<Self>(cx, token, response);
             }
         }

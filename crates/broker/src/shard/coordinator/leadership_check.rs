@@ -58,14 +58,17 @@ type ElectableReplicas = BTreeMap<BrokerId, bool>;
 /// A heartbeat that waits for a round.
 struct HeldHeartbeat {
     partition: PartitionId,
+    /// The time at which the heartbeat was first held. It does not change if the heartbeat is held again.
     arrived_at: Monotonic,
     request: Held,
 }
 
 /// A round in flight.
 struct Round {
+    /// This broker's leader epoch when the round began.
     epoch: LeaderEpoch,
     began: Monotonic,
+    /// The replicas to which the round's requests were sent.
     electable: ElectableReplicas,
     /// Number of outstanding responses.
     missing: usize,
@@ -96,7 +99,8 @@ struct EpochState {
     responded: Option<Monotonic>,
     /// No replica responded in the last round.
     is_unreachable: bool,
-    /// End and replicas of the last round, if it failed slowly.
+    /// The end time and the replicas of the last round, if a replica has not responded to it and it took
+    /// longer than [`HEARTBEAT_WAIT_MAX`].
     timed_out: Option<(Monotonic, ElectableReplicas)>,
 }
 
@@ -115,6 +119,7 @@ impl Confirmations {
         self.heartbeats.front().map_or(Monotonic::NEVER, |(deadline, ..)| *deadline)
     }
 
+    /// Returns the results of the partition's rounds in `epoch`. Those of another epoch are discarded.
     fn epoch_state(&mut self, id: PartitionId, epoch: LeaderEpoch) -> &mut EpochState {
         let new = || EpochState {
             epoch,
@@ -125,6 +130,7 @@ impl Confirmations {
             is_unreachable: false,
             timed_out: None,
         };
+
         let state = self.epochs.entry(id).or_insert_with(new);
         if state.epoch != epoch {
             *state = new();
@@ -145,14 +151,20 @@ impl CoordinatorRuntime {
         let is_heartbeat = is_heartbeat(&part.request);
         let must_be_newest =
             is_heartbeat || matches!(&part.request, GroupRequest::OffsetFetch(fetch) if fetch.require_stable);
-        let slot = self.groups.slots.get(&part.partition).filter(|_| must_be_newest);
-        let Some(id) = slot.map(|slot| slot.partition) else { return Some(part) };
+        if !must_be_newest {
+            return Some(part);
+        }
+        let Some(slot) = self.groups.slots.get(&part.partition) else { return Some(part) };
+        let id = slot.partition;
+
+        // If no other replica can be elected, none can have replaced this broker.
         let electable = Self::electable_replicas(cx, replicas, id);
         if electable.is_empty() {
             return Some(part);
         }
+
         let epoch = Self::leader_epoch_of(replicas, id);
-        let is_current = cx.may(Action::ConfirmAssignment, now);
+        let has_lease = cx.may(Action::ConfirmAssignment, now);
         let confirmations = &mut self.confirmations;
         let has_round = confirmations.rounds.contains_key(&id);
         let state = confirmations.epoch_state(id, epoch);
@@ -160,16 +172,23 @@ impl CoordinatorRuntime {
             self.release(cx, replicas, part, Some(ErrorCode::NOT_COORDINATOR), now);
             return None;
         }
+
+        // A recent round is enough for a heartbeat while the broker has its lease. An OffsetFetch always
+        // needs a round that began after it arrived.
         let is_confirmed = state.confirmed.is_some_and(|began| now.mono.since(began) <= CONFIRMATION_TTL);
-        if is_heartbeat && is_confirmed && is_current {
+        if is_heartbeat && is_confirmed && has_lease {
             return Some(part);
         }
+
+        // If the same replicas have made the last round time out, the next one will probably time out too. It
+        // begins all the same, so that their return is noticed.
         let expects_timeout = state.timed_out.as_ref().is_some_and(|(ended, earlier_electable)| {
             *earlier_electable == electable && (has_round || now.mono.since(*ended) <= ROUND_TIMEOUT)
         });
         if !has_round {
             self.confirm_leadership(cx, replicas, id, electable, now);
         }
+
         let confirmations = &mut self.confirmations;
         if is_heartbeat {
             let held = HeldHeartbeat { partition: id, arrived_at: now.mono, request: part };
@@ -178,7 +197,11 @@ impl CoordinatorRuntime {
             // Waiting again would only block the client's connection, and with it the client's heartbeats.
             self.release(cx, replicas, part, Some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS), now);
         } else if let Some(round) = confirmations.rounds.get_mut(&id) {
-            if has_round { &mut round.next } else { &mut round.waiting_fetches }.push(part);
+            if has_round {
+                round.next.push(part);
+            } else {
+                round.waiting_fetches.push(part);
+            }
         }
         None
     }
@@ -193,12 +216,14 @@ impl CoordinatorRuntime {
         replicas: &ReplicaManager,
         id: PartitionId,
     ) -> ElectableReplicas {
-        let replicas = replicas.partition(id).and_then(|partition| partition.replicas());
-        let Some(leader) = replicas.and_then(|replicas| replicas.leading()) else { return BTreeMap::new() };
-        let eligible = cx.image.topics.partition(id).into_iter().flat_map(|partition| &partition.elr);
-        let eligible =
-            eligible.filter(|broker| **broker != cx.identity.node_id).map(|broker| (*broker, false));
-        eligible.chain(leader.electable_replicas().map(|broker| (broker, true))).collect_map()
+        let replication = replicas.partition(id).and_then(|partition| partition.replicas());
+        let Some(leader) = replication.and_then(|state| state.leading()) else { return BTreeMap::new() };
+
+        // The in-sync replicas come last, so that they replace the entry of a broker that is in both lists.
+        let elr = cx.image.topics.partition(id).into_iter().flat_map(|partition| &partition.elr);
+        let eligible = elr.filter(|broker| **broker != cx.identity.node_id).map(|broker| (*broker, false));
+        let in_sync = leader.electable_replicas().map(|broker| (broker, true));
+        eligible.chain(in_sync).collect_map()
     }
 
     /// Begins a round with the `electable` replicas, of which there is at least one.
@@ -210,6 +235,9 @@ impl CoordinatorRuntime {
         electable: ElectableReplicas,
         now: Now,
     ) {
+        debug_assert!(!electable.is_empty(), "a round without requests would never end");
+        debug_assert!(!self.confirmations.rounds.contains_key(&id), "a partition has one round at a time");
+
         let epoch = Self::leader_epoch_of(replicas, id);
         let partition = OffsetForLeaderPartition {
             partition: id.partition,
@@ -218,12 +246,14 @@ impl CoordinatorRuntime {
         };
         let topic = OffsetForLeaderTopic { topic: CONSUMER_OFFSETS.to_owned(), partitions: vec![partition] };
         let request = OffsetForLeaderEpochRequest { replica_id: cx.identity.node_id.0, topics: vec![topic] };
+
         for (&replica, &is_in_sync) in &electable {
             let purpose = OutboundRequestKind::ConfirmLeadership { partition: id, is_in_sync };
             let body = PeerBody::new(request.clone());
             let to = cx.broker_address(replica);
             cx.rpc.send_to_peer(to, PeerChannel::Leadership, body, ROUND_TIMEOUT, purpose);
         }
+
         let round = Round {
             epoch,
             began: now.mono,
@@ -251,9 +281,11 @@ impl CoordinatorRuntime {
     ) {
         let epoch = Self::leader_epoch_of(replicas, id);
         let Some(mut round) = self.confirmations.rounds.remove(&id) else { return };
+
         round.missing -= 1;
         match body.and_then(error_code_of) {
-            // Only a leader responds without an error, and it cannot be the leader of the same epoch.
+            // Only a leader responds without an error. That replica cannot lead in this broker's epoch, so it
+            // counts like one that reports a newer epoch.
             Some(ErrorCode::NONE | ErrorCode::FENCED_LEADER_EPOCH) => round.is_replaced = true,
             Some(_) => {
                 round.has_response = true;
@@ -261,16 +293,22 @@ impl CoordinatorRuntime {
             }
             None => round.has_missing_response = true,
         }
+
+        // Held heartbeats use a single response, without waiting for the end of the round. A round of an
+        // earlier leader epoch says nothing about the current one.
         let state = self.confirmations.epoch_state(id, epoch);
         state.is_replaced |= round.is_replaced && round.epoch == epoch;
         if round.has_response && round.epoch == epoch {
             state.responded = Some(round.began);
             state.is_unreachable = false;
         }
+
         if round.missing > 0 {
             self.confirmations.rounds.insert(id, round);
             return;
         }
+
+        // That was the last response.
         if round.epoch == epoch {
             state.is_unreachable = !round.has_response;
             if round.has_in_sync_response || !round.electable.values().any(|is_in_sync| *is_in_sync) {
@@ -279,13 +317,19 @@ impl CoordinatorRuntime {
             } else {
                 state.unconfirmed_since.get_or_insert(round.began);
             }
+
             let is_slow = now.mono.since(round.began) > HEARTBEAT_WAIT_MAX;
-            state.timed_out =
-                (round.has_missing_response && is_slow).then(|| (now.mono, round.electable.clone()));
+            state.timed_out = if round.has_missing_response && is_slow {
+                Some((now.mono, round.electable.clone()))
+            } else {
+                None
+            };
         }
+
         self.complete_round(cx, replicas, id, round, now);
     }
 
+    /// Releases the requests that waited for a round, which has all its responses.
     fn complete_round(
         &mut self,
         cx: &mut ShardContext,
@@ -296,19 +340,28 @@ impl CoordinatorRuntime {
     ) {
         let error = if round.is_replaced {
             Some(ErrorCode::NOT_COORDINATOR)
+        } else if round.has_missing_response {
+            Some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
         } else {
-            round.has_missing_response.then_some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
+            None
         };
-        round.waiting_fetches.into_iter().for_each(|held| self.release(cx, replicas, held, error, now));
-        // They are handled as if they arrived now: this broker may have lost the leadership, or its last
-        // follower.
-        round.next.into_iter().for_each(|part| self.submit_or_hold(cx, replicas, part, now));
-        // The first of them has begun a round whose requests are not sent yet, so it serves the others too.
-        if let Some(round) = self.confirmations.rounds.get_mut(&id) {
-            round.waiting_fetches.append(&mut round.next);
+        for held in round.waiting_fetches {
+            self.release(cx, replicas, held, error, now);
         }
 
-        // This broker may have been paused since an old round began, so the heartbeats wait for another.
+        // The requests that arrived during the round are handled as if they arrived now: this broker may have
+        // lost the leadership, or its last follower.
+        for part in round.next {
+            self.submit_or_hold(cx, replicas, part, now);
+        }
+
+        // The first of them has begun a round whose requests are not sent yet, so it serves the others too.
+        if let Some(new_round) = self.confirmations.rounds.get_mut(&id) {
+            new_round.waiting_fetches.append(&mut new_round.next);
+        }
+
+        // The result of a round is outdated if the leader epoch has changed, or if the round began long ago:
+        // this broker may have been paused and replaced since. The heartbeats then wait for another round.
         let is_outdated = round.epoch != Self::leader_epoch_of(replicas, id)
             || now.mono.since(round.began) > CONFIRMATION_TTL;
         let electable = Self::electable_replicas(cx, replicas, id);
@@ -319,10 +372,14 @@ impl CoordinatorRuntime {
             }
             return;
         }
+
+        // Release the heartbeats of this partition. The others keep their order.
         let (released, waiting): (VecDeque<_>, _) =
             heartbeats.drain(..).partition(|(_, held)| held.partition == id);
         *heartbeats = waiting;
-        released.into_iter().for_each(|(_, held)| self.release_heartbeat(cx, replicas, held, now));
+        for (_, held) in released {
+            self.release_heartbeat(cx, replicas, held, now);
+        }
     }
 
     /// Passes on the heartbeats that have waited for [`HEARTBEAT_WAIT_MAX`].
@@ -352,33 +409,44 @@ impl CoordinatorRuntime {
         let electable = Self::electable_replicas(cx, replicas, id);
         let session = Duration::from_millis(cx.config.node.session_timeout_ms.max(0).unsigned_abs().into());
         let replica_count = cx.image.topics.partition(id).map_or(0, |partition| partition.replicas.len());
+
+        // With enough replicas, the silence of all in-sync followers would take more than one failure of
+        // theirs. It is more likely that this broker is the one that is cut off.
         let may_be_isolated =
             replica_count >= ISOLATION_REPLICAS_MIN && electable.values().any(|is_in_sync| *is_in_sync);
-        // Without an in-sync follower, silence is normal. But the controller may then elect a replica from
-        // the ELR.
+
+        // Without an in-sync follower, silence is normal. But if this broker has lost its lease, the
+        // controller may have fenced it, and elected a replica from the ELR.
         let may_be_fenced =
             replica_count >= ISOLATION_REPLICAS_MIN && !cx.may(Action::ConfirmAssignment, now);
+
         let epoch = Self::leader_epoch_of(replicas, id);
         let state = self.confirmations.epoch_state(id, epoch);
         let is_unknown =
             !state.is_replaced && !state.is_unreachable && state.responded < Some(held.arrived_at);
-        // A successor's session timers may be running, so that the member would rely on a longer session.
+
+        // A broker that may be fenced holds the heartbeat until a round has a result. Otherwise a successor's
+        // session timer may already be running, and the member would take the response as the start of a new
+        // session, which ends later than the successor's.
         if may_be_fenced && is_unknown && !electable.is_empty() {
             if !self.confirmations.rounds.contains_key(&id) {
                 self.confirm_leadership(cx, replicas, id, electable, now);
             }
             return self.confirmations.heartbeats.push_back((now.mono + HEARTBEAT_WAIT_MAX, held));
         }
+
+        let is_isolated =
+            may_be_isolated && state.unconfirmed_since.is_some_and(|since| now.mono.since(since) > session);
         let error = if state.is_replaced {
             Some(ErrorCode::NOT_COORDINATOR)
-        } else {
+        } else if is_isolated || (may_be_fenced && state.is_unreachable) {
             // The Java client treats COORDINATOR_LOAD_IN_PROGRESS in a heartbeat as fatal; this error makes
             // it look for the coordinator again.
-            let is_isolated = may_be_isolated
-                && state.unconfirmed_since.is_some_and(|since| now.mono.since(since) > session);
-            (is_isolated || (may_be_fenced && state.is_unreachable))
-                .then_some(ErrorCode::COORDINATOR_NOT_AVAILABLE)
+            Some(ErrorCode::COORDINATOR_NOT_AVAILABLE)
+        } else {
+            None
         };
+
         self.release(cx, replicas, held.request, error, now);
     }
 
@@ -407,6 +475,8 @@ fn is_heartbeat(request: &GroupRequest) -> bool {
     )
 }
 
+/// Returns the error code of the only partition in a replica's response, or `None` if the response is
+/// invalid.
 fn error_code_of(body: &PeerResponseBody) -> Option<ErrorCode> {
     let response = body.decode::<OffsetForLeaderEpochRequest>().ok()?;
     let partition = response.topics.first()?.partitions.first()?;

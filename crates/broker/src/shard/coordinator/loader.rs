@@ -132,15 +132,20 @@ impl Loader {
         log: &mut Log,
     ) -> Result<Step, LoadError> {
         assert_eq!(self.awaited, None, "a loader has at most one job in flight");
+
         let end = log.log_end_offset();
         // Retention may have deleted the next records.
         let next = self.next.unwrap_or(Offset::ZERO).max(log.log_start_offset());
         if next >= end {
             return Ok(Step::Loaded);
         }
+
         if let Some(bytes) = self.read.take() {
             return self.replay(coordinator, next, &bytes);
         }
+
+        // Find the next slice in the index, and then read it. Either step becomes a job if it would wait for
+        // the disk.
         let request =
             ReadRequest { offset: next, upper_bound: end, max_bytes: SLICE_BYTES, min_one_batch: true };
         let region = match log.read_cached(&request) {
@@ -150,6 +155,7 @@ impl Loader {
             Err(ReadError::Storage(error)) if error.is_would_block() => return Ok(Step::Deferred(error)),
             Err(error) => return Err(error.into()),
         };
+
         let mut bytes = vec![0; region.size as usize];
         match region.file.read_cached_at(&mut bytes, region.position)? {
             Some(size) if size == bytes.len() => self.replay(coordinator, next, &bytes),
@@ -167,7 +173,8 @@ impl Loader {
         Step::Read(read)
     }
 
-    /// Replays the complete batches of `bytes`. A partial batch at the end begins the next slice.
+    /// Replays the records of `bytes` from the offset `from` on. A partial batch at the end is left for the
+    /// next slice.
     fn replay<C: Coordinator>(
         &mut self,
         coordinator: &mut C,
@@ -181,21 +188,28 @@ impl Loader {
                 let incomplete = BatchError::Incomplete { needed, available: bytes.len() };
                 bytes.split_at_checked(needed).map(|parts| (header, parts)).ok_or(incomplete)
             });
+
+            // A slice may end within a batch, but its first batch is always complete.
             let (header, (batch, rest)) = match whole {
                 Ok(whole) => whole,
                 Err(BatchError::Incomplete { .. }) if next > from => break,
                 Err(source) => return Err(LoadError::Batch { offset: next, source }),
             };
+
             match header {
                 AnyHeader::Current(_) => self.replay_batch(coordinator, from, BatchView::first_of(batch))?,
                 AnyHeader::Legacy(_) => self.replay_legacy(coordinator, from, LegacyView::first_of(batch))?,
             }
+
             next = next.max(header.next_offset());
             bytes = rest;
         }
+
+        // Without progress, the loader would read the same slice forever.
         if next == from {
             return Err(LoadError::IndexMismatch(from));
         }
+
         self.next = Some(next);
         Ok(Step::More)
     }
@@ -208,9 +222,11 @@ impl Loader {
     ) -> Result<(), LoadError> {
         let batch = batch.map_err(|source| LoadError::Batch { offset: from, source })?;
         batch.verify_crc()?;
+
         let header = *batch.header();
         let is_transactional = header.attributes.is_transactional();
         let plain = batch.uncompressed_records(DECOMPRESSED_BYTES_MAX)?;
+
         for record in records(&plain, header.record_count) {
             let record = record?;
             let offset = header.base_offset.plus(record.offset_delta.into());
@@ -239,6 +255,7 @@ impl Loader {
     ) -> Result<(), LoadError> {
         let message = message.map_err(|source| LoadError::Batch { offset: from, source })?;
         message.verify_crc()?;
+
         for record in message.records(DECOMPRESSED_BYTES_MAX)?.iter().filter(|record| record.offset >= from) {
             let key = record.key.unwrap_or_default();
             self.check(coordinator.load(record.offset, ProducerId::NONE, key, record.value))?;
@@ -246,6 +263,8 @@ impl Loader {
         Ok(())
     }
 
+    /// Counts a record that could not be replayed as skipped, if an operator has allowed that.
+    ///
     /// Errors: the record could not be replayed, and must not be skipped.
     fn check(&mut self, replayed: Result<(), ReplayError>) -> Result<(), ReplayError> {
         match (replayed, &mut self.skipped_count) {

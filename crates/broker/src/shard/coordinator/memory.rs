@@ -35,6 +35,7 @@ impl CoordinatorRuntime {
         let Some(partition) = ids.iter().find_map(|id| replicas.partition(*id)) else { return };
         let batch_size_max = partition.topic_config().rules.batch_bytes_max as usize;
         let memory_size_max = cx.coordinator_memory_max();
+
         for slot in C::table(self).0.slots.values_mut() {
             slot.coordinator.set_limits(batch_size_max, memory_size_max);
         }
@@ -52,12 +53,14 @@ impl CoordinatorRuntime {
     pub(super) fn maybe_warn_of_memory(&mut self, cx: &ShardContext, now: Now) {
         let used = cx.budgets.coordinator_state.used();
         let limit = cx.coordinator_memory_max();
+
+        // The warning begins at 90% of the limit.
         if used > limit - limit / 10 && self.next_memory_warning <= now.mono {
             self.next_memory_warning = now.mono + WARNING_INTERVAL;
             tracing::warn!(
                 used,
                 limit,
-                largest_user = cx.budgets.coordinator_state.largest().map(|it| it.tenant().to_string()),
+                largest_user = cx.budgets.coordinator_state.largest().map(|usage| usage.tenant().to_string()),
                 "coordinator state is near or above ottla.coordinator.memory.max.bytes; at the limit, new groups, members \
                  and transactional ids of its largest users are rejected"
             );

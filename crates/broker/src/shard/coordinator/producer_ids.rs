@@ -13,7 +13,9 @@ use crate::recovery_gaps::outdated_producer_ids_end;
 /// The remaining ids of the current block, and the state of the request for the next one.
 #[derive(Debug, Default)]
 pub(crate) struct ProducerIds {
+    /// The next id to assign.
     next: i64,
+    /// The end of the block (exclusive).
     end: i64,
     is_request_in_flight: bool,
     /// Set if a coordinator needed an id while none was left.
@@ -42,10 +44,13 @@ impl ProducerIds {
 
     /// Takes the next id, if one is left.
     pub fn take(&mut self) -> Option<ProducerId> {
-        (self.next < self.end).then(|| {
-            self.next += 1;
-            ProducerId(self.next - 1)
-        })
+        if self.next >= self.end {
+            return None;
+        }
+
+        let id = ProducerId(self.next);
+        self.next += 1;
+        Some(id)
     }
 
     /// Returns `true` if a block must be requested now, and marks that request as in flight.

@@ -9,8 +9,9 @@ use ottla_protocol::time::Monotonic;
 
 /// The period of the limits.
 const WINDOW: Duration = Duration::from_secs(10);
-/// Maximum number of lines in one window, for the shard and for one group.
+/// Maximum number of lines of the shard in one window.
 const LINES_MAX: usize = 30;
+/// Maximum number of lines of one group in one window.
 const GROUP_LINES_MAX: usize = 10;
 /// Maximum size of a group id in a line, in bytes.
 const GROUP_ID_SIZE_MAX: usize = 255;
@@ -28,6 +29,7 @@ pub(super) struct RebalanceLog {
 impl RebalanceLog {
     pub fn log(&mut self, group: &Arc<str>, event: &RebalanceEvent, now: Monotonic) {
         let Some(suppressed) = self.allow(group, now) else { return };
+
         let member = event.member.as_ref();
         tracing::info!(
             group = &*shorten(group, GROUP_ID_SIZE_MAX),
@@ -50,11 +52,13 @@ impl RebalanceLog {
             self.window_ends_at = now + WINDOW;
             self.counts.clear();
         }
+
         let is_group_full = self.counts.get(group).is_some_and(|count| *count >= GROUP_LINES_MAX);
         if is_group_full || self.counts.values().sum::<usize>() >= LINES_MAX {
             self.suppressed += 1;
             return None;
         }
+
         *self.counts.entry(Arc::clone(group)).or_default() += 1;
         Some(std::mem::take(&mut self.suppressed))
     }

@@ -217,6 +217,7 @@ impl CoordinatorRuntime {
         markers: &Markers,
         now: Now,
     ) {
+        // Group the partitions by their leaders. Those that have none get their outcome at once.
         let mut outcomes = Vec::new();
         let mut by_leader = BTreeMap::<BrokerId, Vec<TopicPartition>>::new();
         for partition in &markers.partitions {
@@ -234,6 +235,7 @@ impl CoordinatorRuntime {
         if !outcomes.is_empty() {
             self.report_marker_outcomes(coordinator, token, outcomes, now);
         }
+
         for (leader, partitions) in by_leader {
             let request = markers_request(markers, &partitions);
             let part = MarkerPart { coordinator, token, partitions };
@@ -261,6 +263,8 @@ impl CoordinatorRuntime {
                 partitions.map(|partition| ((&*topic.name, partition.partition_index), partition.error_code)),
             );
         }
+
+        // A partition that the response omits counts as unanswered.
         let outcome = |partition: TopicPartition| {
             let error = errors.get(&(&*partition.topic, partition.partition));
             let outcome =
@@ -274,12 +278,12 @@ impl CoordinatorRuntime {
     /// Passes the outcomes of marker writes to the coordinator that requested them.
     fn report_marker_outcomes(
         &mut self,
-        coordinator: PartitionId,
+        partition: PartitionId,
         markers: MarkerToken,
         outcomes: Vec<(TopicPartition, MarkerOutcome)>,
         now: Now,
     ) {
-        if let Some(coordinator) = self.transactions.coordinator_of(coordinator) {
+        if let Some(coordinator) = self.transactions.coordinator_of(partition) {
             coordinator.handle(Input::MarkersWritten { markers, outcomes }, now, &mut self.producer_ids);
         }
     }
@@ -293,6 +297,7 @@ fn markers_request(markers: &Markers, partitions: &[TopicPartition]) -> WriteTxn
     let topics = topics
         .into_iter()
         .map(|(name, partition_indexes)| WritableTxnMarkerTopic { name: name.to_owned(), partition_indexes });
+
     let marker = WritableTxnMarker {
         producer_id: markers.producer_id.0,
         producer_epoch: markers.producer_epoch.0,
