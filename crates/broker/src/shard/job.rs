@@ -50,7 +50,7 @@ pub(crate) mod validation;
 pub enum Job {
     /// Flush a log up to the end offset that it had when the ticket was created.
     Flush {
-        /// The partition.
+        /// The partition whose log is flushed.
         partition: PartitionId,
         /// The files to sync.
         ticket: FlushTicket,
@@ -81,9 +81,9 @@ pub enum Job {
     },
     /// Open, truncate or repair a log.
     Log {
-        /// The partition.
+        /// The partition that owns the log, and gets it back with the result.
         partition: PartitionId,
-        /// The work.
+        /// The work, with the log that it needs.
         job: Box<LogJob>,
     },
     /// Close and flush logs of one log directory.
@@ -92,7 +92,7 @@ pub enum Job {
         disk: Arc<dyn Disk>,
         /// The log directory.
         path: PathBuf,
-        /// The logs.
+        /// The logs to close, which are all in that directory.
         logs: Vec<Log>,
     },
     /// Read the data that a Fetch needs into the page cache.
@@ -106,14 +106,14 @@ pub enum Job {
     WarmShare {
         /// The delayed read in the share partition manager.
         waiter: DelayedOperationId,
-        /// The records.
+        /// The part of the log that is not cached.
         read: ColdRead,
     },
     /// Read records of a share partition, and build their dead letters.
     CopyDeadLetters {
         /// The number of the write to the dead-letter topic.
         number: u64,
-        /// The records.
+        /// The location of the records, and the details for their dead letters.
         copy: Box<CopyRecords>,
     },
     /// Read the keys and expiry times of records of a share partition.
@@ -124,7 +124,7 @@ pub enum Job {
         waiter: DelayedOperationId,
         /// The position of the partition in the response.
         index: ResponseIndex,
-        /// The search.
+        /// The timestamp, and the local segments to search.
         lookup: TimestampLookup,
     },
     /// Search both tiers of a log for a timestamp.
@@ -133,7 +133,7 @@ pub enum Job {
         waiter: DelayedOperationId,
         /// The position of the partition in the response.
         index: ResponseIndex,
-        /// The search.
+        /// The timestamp, and the remote and local segments to search.
         search: Box<TieredSearch>,
     },
     /// Read records from remote storage.
@@ -157,9 +157,9 @@ pub enum Job {
     },
     /// Continue the compaction of a log.
     Clean {
-        /// The partition.
+        /// The partition whose log is compacted.
         partition: PartitionId,
-        /// The round.
+        /// The state of the compaction round, which passes from one job to the next.
         cleaning: Box<Cleaning>,
         /// The next step of the round.
         task: CleanTask,
@@ -168,7 +168,7 @@ pub enum Job {
     Scrub(Box<ScrubJob>),
     /// Continue copying a replica to another log directory.
     Copy {
-        /// The partition.
+        /// The partition whose replica moves.
         partition: PartitionId,
         /// The sequence number of the move.
         number: u64,
@@ -203,7 +203,7 @@ pub enum Job {
     VerifyLogin {
         /// The delayed login.
         waiter: DelayedOperationId,
-        /// The check.
+        /// The work that checks the credential.
         verification: Verification,
     },
     /// Measure the directories in the trash of a log directory.
@@ -238,7 +238,7 @@ pub enum CleanTask {
 pub enum JobDone {
     /// A flush ended. After an error the partition's log directory can no longer be trusted.
     Flushed {
-        /// The partition.
+        /// The partition whose log was flushed.
         partition: PartitionId,
         /// The flushed part of the log, or the error.
         result: Result<Flushed, StorageError>,
@@ -261,7 +261,7 @@ pub enum JobDone {
     },
     /// The work on a log ended.
     Log {
-        /// The partition.
+        /// The partition that owns the log.
         partition: PartitionId,
         /// The log, and the result of the work.
         done: Box<LogJobDone>,
@@ -324,7 +324,7 @@ pub enum JobDone {
     },
     /// A part of a log's compaction was done.
     Cleaned {
-        /// The partition.
+        /// The partition whose log is compacted.
         partition: PartitionId,
         /// Bytes read and written.
         bytes: u64,
@@ -335,11 +335,11 @@ pub enum JobDone {
     Scrubbed(Box<ScrubJobDone>),
     /// A part of a replica was copied.
     Copied {
-        /// The partition.
+        /// The partition whose replica moves.
         partition: PartitionId,
         /// The sequence number of the move.
         number: u64,
-        /// The copy.
+        /// The progress of the copy, or the error that has ended it.
         result: Result<Copied, CopyError>,
     },
     /// A log directory was synced after a move.
@@ -362,7 +362,7 @@ pub enum JobDone {
     Validated(Validated),
     /// A DescribeConfigs response was built.
     Described {
-        /// The request.
+        /// The request to which the response belongs.
         request: RequestId,
         /// The whole response frame.
         frame: Vec<u8>,
@@ -443,7 +443,7 @@ impl Job {
             }
             Self::Summarize(job) => JobDone::Summarized(Box::new(job.run())),
             Self::Search { waiter, index, lookup } => {
-                JobDone::Searched { waiter, index, result: lookup.run().map_err(|it| it.to_string()) }
+                JobDone::Searched { waiter, index, result: lookup.run().map_err(|error| error.to_string()) }
             }
             Self::SearchTiers { waiter, index, search } => search.run(waiter, index),
             Self::RemoteRead(job) => JobDone::RemoteRead(Box::new(job.run())),
@@ -476,7 +476,6 @@ impl Job {
             Self::SyncDir { partition, number, disk, path } => {
                 JobDone::DirSynced { partition, number, result: disk.sync_dir(&path) }
             }
-            // Without an authorizer, every topic is visible to every client.
             Self::ResolveRegexes { partition, regexes } => {
                 JobDone::RegexesResolved { partition, resolved: regexes.run() }
             }
@@ -506,8 +505,15 @@ impl Job {
 /// flushed.
 fn close_logs(disk: &dyn Disk, path: &Path, logs: Vec<Log>) -> Result<(), StorageError> {
     let mut failure = None;
-    let closed = logs.into_iter().filter_map(|log| log.close().map_err(|error| failure = Some(error)).ok());
-    FlushTicket::run_all(disk, path, closed.collect())?;
+    let mut closed = Vec::new();
+    for log in logs {
+        match log.close() {
+            Ok(ticket) => closed.push(ticket),
+            Err(error) => failure = Some(error),
+        }
+    }
+
+    FlushTicket::run_all(disk, path, closed)?;
     failure.map_or(Ok(()), Err)
 }
 

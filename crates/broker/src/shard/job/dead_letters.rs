@@ -56,8 +56,10 @@ pub(crate) struct DeadLetterBuilder {
     source: DeadLetterSource,
     /// The records without a dead letter yet. It is cleared when the batch is full.
     pending: VecDeque<DeadLetterRange>,
+    /// The source records that have a dead letter in the batch.
     covered: Vec<DeadLetterRange>,
     builder: BatchBuilder,
+    /// See [`DeadLetterBatch::uncopied_count`].
     uncopied_count: usize,
 }
 
@@ -101,8 +103,10 @@ impl DeadLetterBuilder {
         let Some(range) = self.pending.front_mut() else { return };
         let offset = range.first;
         let DeadLetterSource { timestamp, size_max, .. } = &self.source;
-        let numbers =
-            [self.source.partition.into(), offset.0, range.delivery_count.into()].map(|n| n.to_string());
+
+        // Begin with the headers that identify the source record.
+        let numbers = [self.source.partition.into(), offset.0, range.delivery_count.into()]
+            .map(|number| number.to_string());
         let checksum = record.map(dead_letter::checksum);
         let origin = [
             ("__dlq.errors.topic", self.source.topic.as_str()),
@@ -120,30 +124,34 @@ impl DeadLetterBuilder {
             .collect();
         let origin_count = headers.len();
 
+        // Add the copy of the record, without the headers that must not pass to a dead letter.
         let copied = if self.source.has_copies { record } else { None };
         let mut key = copied.and_then(|record| record.key);
         let mut value = copied.and_then(|record| record.value);
         let own_headers = copied.into_iter().flat_map(|record| record.headers);
         headers.extend(own_headers.filter(|header| is_copied(header.key)).take(HEADER_COUNT_MAX));
 
+        // The batch is complete if this dead letter would make it too large. The first one is always taken.
+        // Half of the topic's limit leaves space for the overhead of its codec.
         let margin = HEADER_MARGIN * (headers.len() - origin_count);
         let size = self.builder.uncompressed_size_with(*timestamp, key, value, &headers) + margin;
-        // Half of the limit leaves space for the overhead of the topic's codec.
         if !self.covered.is_empty() && size > BATCH_SIZE_MAX.min(size_max / 2) {
             return self.pending.clear();
         }
 
-        // A copy is complete or missing, because a redrive would take a part for the whole record.
+        // A copy is either complete or missing, because a redrive would mistake a part for the whole record.
         if copied.is_some() && (size > *size_max || headers.len() > HEADER_COUNT_MAX) {
             headers.truncate(origin_count);
             key = None;
             value = None;
             self.uncopied_count += 1;
         }
+
         if self.builder.append(*timestamp, key, value, &headers).is_err() {
             return self.pending.clear();
         }
 
+        // Move the offset from the pending ranges to the covered ones.
         match self.covered.last_mut() {
             Some(last) if last.last.next() == offset => last.last = offset,
             _ => self.covered.push(DeadLetterRange { last: offset, ..*range }),
@@ -170,6 +178,8 @@ impl DeadLetterBuilder {
                 Ok(size) => work_size += size,
                 Err(ReadError::Busy) if self.covered.is_empty() => return Err(ReadError::Busy),
                 Err(ReadError::Busy) => break,
+                // The batch cannot be decoded, so its offsets get dead letters without copies. The failed
+                // attempt counts as the largest work that the reader allows.
                 Err(_) => {
                     self.uncopied_count += usize::from(self.source.has_copies);
                     work_size += reader.size_max();
@@ -226,6 +236,8 @@ impl CopyRecords {
             SourceRead::Local(read) => read,
             SourceRead::Remote(PermittedRead { read, _permit }) => {
                 let next = read.request.offset.next();
+
+                // If remote storage has no record at this offset, its dead letter is empty.
                 let Some(region) = read.run().map_err(|error| error.to_string())?.0.region else {
                     self.builder.append_empty(next);
                     return Ok(Some(self.builder.build()));
@@ -233,6 +245,7 @@ impl CopyRecords {
                 LoadRead::Records { file: region.file, position: region.position, size: region.size }
             }
         };
+
         let Some(bytes) = read.run().map_err(|error| error.to_string())? else { return Ok(None) };
         self.builder.visit_batches(&bytes, &self.reader).map_err(|error| error.to_string())?;
         Ok(Some(self.builder.build()))

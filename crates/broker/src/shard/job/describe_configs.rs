@@ -57,6 +57,7 @@ impl DescribeConfigsJob {
             include_synonyms: request.include_synonyms,
             include_documentation: request.include_documentation,
         };
+
         // A resource that the request repeats gets one result.
         let mut seen = BTreeSet::new();
         let resources = request.resources.iter();
@@ -64,8 +65,10 @@ impl DescribeConfigsJob {
             .filter(|resource| seen.insert((resource.resource_type, &resource.resource_name)))
             .map(|resource| (resource, self.authorize(resource)))
             .collect();
+
         // Denied resources come last, as in Kafka.
         distinct.sort_by_key(|(_, allowed)| allowed.is_err());
+
         let mut frame = FrameWriter::begin(sink, &self.origin.context);
         let writer = &mut frame.writer;
         let end = writer.len() + bytes_max;
@@ -73,10 +76,13 @@ impl DescribeConfigsJob {
         let throttle_time_ms = 0;
         writer.i32(throttle_time_ms);
         writer.length(Some(distinct.len()));
-        // Only whole messages can be encoded, so each result is extracted from a response with just that
-        // result.
+
+        // Only whole messages can be encoded. So each result is encoded as a response of its own, and cut out
+        // of that. The head is the throttle time and the array's length, and the tail is the empty list of
+        // tagged fields in a flexible version.
         let tail_size = usize::from(writer.is_flexible());
         let head_size = DescribeConfigsResponse::default().to_vec(version).len() - tail_size;
+
         for (resource, allowed) in distinct {
             let result = if let Err(error) = allowed {
                 failed(resource, error, error.message())
@@ -91,6 +97,7 @@ impl DescribeConfigsJob {
             let single = DescribeConfigsResponse { throttle_time_ms, results: vec![result] }.to_vec(version);
             writer.raw(&single[head_size..single.len() - tail_size]);
         }
+
         writer.no_tagged_fields();
         frame.end();
     }
@@ -132,6 +139,7 @@ fn loggers(
         result.error_message = Some(reason);
         return result;
     }
+
     let requested = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
     let is_requested = |name: &str| requested.is_none_or(|keys| keys.iter().any(|key| key == name));
     let levels = source.log_levels().list().into_iter().filter(|(name, _)| is_requested(name));
@@ -150,6 +158,7 @@ fn check_broker(name: &str, expected: BrokerId) -> Result<(), String> {
     if name.is_empty() {
         return Err("Broker id must not be empty".to_owned());
     }
+
     match name.parse::<i32>() {
         Err(_) => Err(format!("Broker id must be an integer, but it is: {name}")),
         Ok(id) if id != expected.0 => {

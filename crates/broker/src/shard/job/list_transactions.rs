@@ -27,9 +27,11 @@ impl TransactionListing {
     }
 }
 
+/// Returns the transactions whose id matches, or `None` if the expression is invalid or too expensive.
 fn matching(expression: &str, listed: Vec<TransactionState>) -> Option<Vec<TransactionState>> {
     let pattern = Pattern::new(expression).ok()?;
     let mut matcher = pattern.matcher(JOB_STEPS_MAX);
+
     let mut matching = Vec::new();
     for transaction in listed {
         if matcher.matches(&transaction.transactional_id).ok()? {

@@ -116,20 +116,26 @@ impl LogJob {
     /// Runs the job. Blocks on disk I/O.
     pub(crate) fn run(self) -> LogJobDone {
         let Self { fence, task, syncs_truncation, now } = self;
+
         let finish = |log: &mut Log| if syncs_truncation { log.sync_truncation() } else { Ok(()) };
         let open = |task: OpenTask| {
             let mut opened = task.run(fence.disk())?;
             opened.log.as_deref_mut().map_or(Ok(()), finish)?;
             Ok(opened)
         };
+
         let outcome = match task {
             LogTask::Open(task) => LogOutcome::Opened(open(task)),
             LogTask::Patch(log, replacement, mut task) => {
+                // The log was open until now, so its own offsets replace those of the checkpoints. It is
+                // closed in an orderly way before the batches are written.
                 let context = &mut task.context;
                 context.recovery_point = log.log_end_offset();
                 context.log_start_offset = log.log_start_offset();
                 context.had_clean_shutdown = true;
-                LogOutcome::Opened(replacement.apply(*log).map_err(OpenError::from).and_then(|()| open(task)))
+
+                let applied = replacement.apply(*log).map_err(OpenError::from);
+                LogOutcome::Opened(applied.and_then(|()| open(task)))
             }
             LogTask::Mark(task) => LogOutcome::Marked(task.run(&fence.disk())),
             LogTask::Truncate(mut log, task) => {
@@ -180,17 +186,24 @@ impl OpenTask {
         } else {
             Log::open(disk, &self.partition_dir, self.config, &self.context)?
         };
+
         let end_offset = log.log_end_offset();
+
+        // An incomplete log is closed again if the task says so, so that the next start finds the same.
         if report.lacks_synced_records && self.closes_incomplete {
             log.close_incomplete()?;
             return Ok(Opened { log: None, end_offset, report });
         }
+
+        // A log that may lack records stays closed, with its loss marker, if another replica can lead
+        // instead. Otherwise it is used as it is.
         if report.may_lack_records {
             if self.end_min.is_some() {
                 return Ok(Opened { log: None, end_offset, report });
             }
             log.remove_loss_marker()?;
         }
+
         Ok(Opened { log: Some(Box::new(log)), end_offset, report })
     }
 

@@ -22,6 +22,7 @@ impl RegexResolution {
     /// Resolves the expressions with the rights of the member whose request has started the job.
     pub(crate) fn run(self) -> ResolvedRegexes {
         let Some(requester) = self.job.requester() else { return self.job.run(|_| true) };
+
         let context = RequestContext {
             principal: Principal::User(requester.user.as_str().into()),
             client_address: requester.address,

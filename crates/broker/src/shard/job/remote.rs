@@ -177,19 +177,7 @@ impl RemoteJob {
                 RemoteOutcome::DeletedTopicsLoaded(deleted_topics::read(&*disk, &dir).unwrap_or_default())
             }
             RemoteWork::Start { storage, segment, is_leader } => {
-                let found = if is_leader {
-                    Cleanup::List.run(&storage, &segment.partition)
-                } else {
-                    Ok(Found::default())
-                };
-                let result =
-                    found.and_then(|Found { start: marked, .. }| match storage.start_after(&segment) {
-                        // The segment has expired, and the record of that was lost.
-                        Err(error) if error.is_data_loss() && marked.offset >= segment.end_offset => {
-                            Ok((LocalStart::empty_at(marked.offset), marked))
-                        }
-                        start => Ok((start?, marked)),
-                    });
+                let result = download_start(&storage, &segment, is_leader);
                 RemoteOutcome::Start(segment, result)
             }
             RemoteWork::Claim(storage, owner, step) => {
@@ -209,6 +197,29 @@ impl RemoteJob {
     }
 }
 
+/// Downloads the state with which a replica continues after `segment`. For a leader, it also reads the log
+/// start offset that is recorded in the store.
+fn download_start(
+    storage: &RemoteStorage,
+    segment: &RemoteSegment,
+    is_leader: bool,
+) -> Result<(LocalStart, MarkedStart), RemoteError> {
+    let marked = if is_leader {
+        Cleanup::List.run(storage, &segment.partition)?.start
+    } else {
+        MarkedStart::default()
+    };
+
+    match storage.start_after(segment) {
+        // The segment is gone because it has expired: the store's log start offset is past it. Only the
+        // metadata record of its deletion was lost.
+        Err(error) if error.is_data_loss() && marked.offset >= segment.end_offset => {
+            Ok((LocalStart::empty_at(marked.offset), marked))
+        }
+        start => Ok((start?, marked)),
+    }
+}
+
 impl ClaimStep {
     fn run(self, storage: &RemoteStorage, owner: &Owner) -> Result<Renewal, RemoteError> {
         let writer = match self {
@@ -216,10 +227,18 @@ impl ClaimStep {
                 if storage.has_probe(owner)? {
                     storage.delete_probe(owner)?;
                 }
-                if awaits_restore { storage.check_restored(owner) } else { storage.claim(owner) }?;
+
+                if awaits_restore {
+                    storage.check_restored(owner)?;
+                } else {
+                    storage.claim(owner)?;
+                }
                 writer
             }
-            Self::Renew(writer) => storage.check_claimed(owner).map(|()| writer)?,
+            Self::Renew(writer) => {
+                storage.check_claimed(owner)?;
+                writer
+            }
             Self::Check if has_bug(Bug::SweepUnknownSegments) => return Ok(Renewal::Confirmed),
             Self::Check => return storage.check_may_write(owner).map(|()| Renewal::Confirmed),
             Self::Contest => {
@@ -227,6 +246,7 @@ impl ClaimStep {
                 return Ok(Renewal::Unconfirmed("another process writes to it with this broker's id"));
             }
         };
+
         if has_bug(Bug::SweepUnknownSegments) {
             return Ok(Renewal::Confirmed);
         }
@@ -236,17 +256,26 @@ impl ClaimStep {
 
 impl Write {
     fn run(self, storage: &RemoteStorage, owner: &Owner) -> RemoteOutcome {
-        // A restore may take the prefix over while this cluster still runs.
-        let check = || match has_bug(Bug::SweepUnknownSegments) {
-            true => storage.check_claimed(owner),
-            false => storage.check_may_write(owner),
+        // Every write checks the owner first, because a restore may take the prefix over while this cluster
+        // still runs.
+        let check = || {
+            if has_bug(Bug::SweepUnknownSegments) {
+                storage.check_claimed(owner)
+            } else {
+                storage.check_may_write(owner)
+            }
         };
+
         match self {
             Self::Rescue { source, copy } => {
-                // A missing owner must not pass for a missing segment.
-                let unavailable = |error: RemoteError| match error.is_data_loss() {
-                    true => RemoteError { kind: RemoteErrorKind::Unavailable, ..error },
-                    false => error,
+                // If the object that names the owner is missing, the caller must not conclude that the source
+                // segment is lost.
+                let unavailable = |error: RemoteError| {
+                    if error.is_data_loss() {
+                        RemoteError { kind: RemoteErrorKind::Unavailable, ..error }
+                    } else {
+                        error
+                    }
                 };
                 let result = check().map_err(unavailable).and_then(|()| storage.copy_segment(&source, &copy));
                 RemoteOutcome::Uploaded((copy.partition.id, copy.id), result.map_err(UploadError::from))
@@ -261,6 +290,7 @@ impl Write {
                 RemoteOutcome::Cleaned(partition.id, step, result)
             }
             Self::ClusterBackup { image, defaults, previous, now } => {
+                // An unchanged backup is not written again. Backups are compared without their timestamps.
                 let backup = cluster_backup::of(&image, &defaults);
                 let result = if previous.is_some_and(|previous| *previous == backup) {
                     Ok(())
@@ -364,15 +394,17 @@ impl TieredSearch {
     pub(super) fn run(self, waiter: DelayedOperationId, index: ResponseIndex) -> JobDone {
         let Self { mut remote, local, finds_maximum, _permit } = self;
         let result = local.run().map_err(|error| error.to_string()).and_then(|local| {
-            // Of two records that match equally, the remote one has the lower offset.
+            // If a remote and a local record match equally, the remote one wins, because it has the lower
+            // offset.
             let found = if finds_maximum {
-                remote.target = local.as_ref().map_or(Timestamp(0), |it| it.timestamp);
+                remote.target = local.as_ref().map_or(Timestamp(0), |largest| largest.timestamp);
                 remote.find_largest()
             } else {
                 remote.run()
             };
             found.map(|found| found.or(local)).map_err(|error| error.to_string())
         });
+
         JobDone::Searched { waiter, index, result }
     }
 }

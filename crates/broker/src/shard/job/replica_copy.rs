@@ -99,21 +99,27 @@ impl CopyTask {
                 Box::new(open_or_recreate(&disk, &partition_dir, config, &context)?)
             }
         };
+
+        // Make the copy a prefix of the original, before anything is appended.
         if let Some(divergence) = step.divergence {
             log.truncate(divergence, now.wall)?.run(&*disk)?;
-            // `finish` rolls the copy on the shard.
+            // `finish` rolls the copy on the shard, which must not sync. So the truncation is synced here.
             log.sync_truncation()?;
         }
         if let Some(superseded) = &step.restart {
             log.restart(superseded, now.wall)?.run(&*disk)?;
             log.sync_truncation()?;
         }
+
+        // Follow the original's log start offset. If the original has deleted all that the copy has, the copy
+        // restarts there.
         if let Some(deleted) = deleted {
             if let Some(superseded) = Superseded::by_deletion(&log, deleted) {
                 log.restart(&superseded, now.wall)?.run(&*disk)?;
             }
             log.delete_prefix(deleted);
         }
+
         if let Some(warm) = step.warm {
             warm.run().map_err(CopyError::Original)?;
         }
@@ -121,6 +127,7 @@ impl CopyTask {
             Some(region) => append(&mut log, region, now)?,
             None => 0,
         };
+
         if step.flushes
             && let Some(ticket) = log.flush_ticket()?
         {
@@ -163,7 +170,7 @@ pub(crate) fn open(
     context: &OpenContext,
 ) -> Result<Log, OpenError> {
     let (mut log, _) = Log::open(Arc::clone(disk), partition_dir, config, context)?;
-    // `finish` rolls the copy on the shard.
+    // `finish` rolls the copy on the shard, which must not sync. So a truncation is synced here.
     log.sync_truncation()?;
     Ok(log)
 }
@@ -191,6 +198,7 @@ pub(crate) fn open_or_recreate(
 /// on the shard, and leaves the copy nonblocking.
 pub(crate) fn finish(copy: &mut Log, original: &mut Log, now: Now) -> Result<(), CopyError> {
     copy.set_nonblocking(true);
+
     let end = original.log_end_offset();
     while copy.log_end_offset() < end {
         let request = ReadRequest {
@@ -203,12 +211,14 @@ pub(crate) fn finish(copy: &mut Log, original: &mut Log, now: Now) -> Result<(),
             ReadError::Storage(error) => CopyError::Original(error),
             ReadError::OffsetOutOfRange { .. } => unreachable!("the offset was clamped to the log"),
         })?;
+
         // The original's log end offset may be after its last batch.
         let Some(region) = region else { break };
         if append(copy, &region, now)? == 0 {
             return Err(CopyError::Stuck(copy.log_end_offset()));
         }
     }
+
     copy.inherit_from(original, now.wall)?;
     Ok(())
 }
@@ -217,6 +227,7 @@ pub(crate) fn finish(copy: &mut Log, original: &mut Log, now: Now) -> Result<(),
 fn append(log: &mut Log, region: &Region, now: Now) -> Result<u64, CopyError> {
     let mut bytes = vec![0; region.size as usize];
     read_exact_at(&*region.file, &mut bytes, region.position).map_err(CopyError::Original)?;
+
     // The copy accepts the original's batches of any leader epoch.
     let context = FollowerContext { leader_epoch: LeaderEpoch(i32::MAX), now };
     match log.append_as_follower(&bytes, &context) {

@@ -25,6 +25,7 @@ const WORK_SIZE_MAX: usize = 32 << 20;
 pub struct SummaryJob {
     /// Identifies the job among those of its shard.
     pub(crate) number: u64,
+    /// The first offset to summarize.
     pub(crate) from: Offset,
     /// Maximum number of summaries.
     pub(crate) count_max: usize,
@@ -43,9 +44,11 @@ pub struct Summarized {
     /// The offsets that `records` cover. It is empty if only an index was read.
     pub(crate) range: std::ops::Range<Offset>,
     pub(crate) records: Vec<RecordSummary>,
+    /// `true` if the records of aborted transactions are left out.
     pub(crate) is_committed: bool,
     /// The job stopped at a batch that needs a reservation.
     pub(crate) is_next_large: bool,
+    /// The description of the error, if the read has failed.
     pub(crate) error: Option<String>,
 }
 
@@ -54,7 +57,7 @@ impl SummaryJob {
         self.read.queue()
     }
 
-    /// Blocks on I/O.
+    /// Reads the records, and summarizes them. Blocks on I/O.
     pub(super) fn run(self) -> Summarized {
         let Self { number, from, count_max, read, mut aborted, reservation } = self;
         let is_committed = aborted.is_some();
@@ -66,11 +69,16 @@ impl SummaryJob {
             is_next_large: false,
             error: None,
         };
+
+        // A remote read only locates the records, which are then read like local ones. It also returns the
+        // aborted transactions in its range.
         let read = match read {
             SourceRead::Local(read) => Ok(Some(read)),
             SourceRead::Remote(PermittedRead { read, _permit }) => {
                 read.run().map_err(|error| error.to_string()).map(|(records, ..)| {
-                    aborted = aborted.take().map(|_| records.aborted);
+                    if aborted.is_some() {
+                        aborted = Some(records.aborted);
+                    }
                     let region = records.region?;
                     Some(LoadRead::Records {
                         file: region.file,
@@ -80,11 +88,13 @@ impl SummaryJob {
                 })
             }
         };
+
         let decompressed_max = reservation.as_ref().map(|(_, size_max)| *size_max);
         match read.and_then(|read| read.map(LoadRead::run).transpose().map_err(|error| error.to_string())) {
             Ok(Some(Some(bytes))) => {
                 done.add(&bytes, &aborted.unwrap_or_default(), count_max, decompressed_max)
             }
+            // Only the index was read, so the range stays empty and the lookup is repeated.
             Ok(Some(None)) => {}
             // Remote storage has no record at this offset.
             Ok(None) => done.range.end = from.next(),
@@ -95,7 +105,8 @@ impl SummaryJob {
 }
 
 impl Summarized {
-    /// Summarizes the batches in `bytes`. `decompressed_max` is set if memory is reserved.
+    /// Summarizes the batches in `bytes`, and extends `range` over them. `decompressed_max` is set if memory
+    /// is reserved.
     fn add(
         &mut self,
         bytes: &[u8],
@@ -108,6 +119,8 @@ impl Summarized {
         for (header, batch) in complete_batches(bytes) {
             let from = self.range.end;
             let before = self.records.len();
+
+            // One summary more than `count_max` is collected, because its offset is the end of the range.
             let mut add = |summary: RecordSummary| {
                 // Offsets that do not ascend, which a producer can cause, get no summary of their own.
                 let is_next = self.records.last().is_none_or(|last| last.offset < summary.offset);
@@ -124,13 +137,19 @@ impl Summarized {
                 reader.visit(batch, &mut |record| add(summary_of(&record)))
             };
             work_size += visited.unwrap_or(reader.size_max());
+
+            // A batch that cannot be read may only be too large for a job without a reservation, so the
+            // caller tries again with one.
             if visited.is_err() {
                 self.records.truncate(before);
                 if decompressed_max.is_none() {
                     self.is_next_large = true;
                     return;
                 }
-                // The members get the batch and its error, rather than lose it.
+
+                // The batch cannot be read even so. Its offsets get summaries without a key or an expiry, so
+                // that the members receive the batch and report the error. Without summaries, its records
+                // would be skipped.
                 let first = header.base_offset().map_or(from, |first| first.max(from));
                 let offsets = (first.0..header.next_offset().0).take(count_max + 1 - before).map(Offset);
                 self.records.extend(offsets.map(|offset| RecordSummary {
@@ -139,11 +158,13 @@ impl Summarized {
                     expires_at: NEVER,
                 }));
             }
+
             self.range.end = header.next_offset().max(from);
             if self.records.len() > count_max {
                 self.range.end = self.records.pop().map_or(self.range.end, |next| next.offset);
                 return;
             }
+
             if work_size >= WORK_SIZE_MAX && !self.range.is_empty() {
                 return;
             }
@@ -151,9 +172,11 @@ impl Summarized {
     }
 }
 
+/// The expiry time of a record that does not expire.
 const NEVER: Timestamp = Timestamp(i64::MAX);
 
-/// Returns the summary of a record. A malformed expiry is none, because no record may be dropped by mistake.
+/// Returns the summary of a record. A malformed expiry time counts as none, because no record may be dropped
+/// by mistake. The key 0 stands for a record without a key.
 fn summary_of(record: &StoredRecord<'_>) -> RecordSummary {
     let expires_at =
         queue_headers::number(record.headers, EXPIRES_AT).ok().flatten().map_or(NEVER, Timestamp);
@@ -167,9 +190,9 @@ fn summary_of(record: &StoredRecord<'_>) -> RecordSummary {
 /// Returns `true` if the batch has records of one of the `aborted` transactions.
 pub(crate) fn is_aborted(header: &AnyHeader, aborted: &[AbortedTransaction]) -> bool {
     let AnyHeader::Current(header) = header else { return false };
-    let contains = |it: &AbortedTransaction| {
-        it.producer_id == header.producer_id
-            && (it.first_offset..=it.last_offset).contains(&header.base_offset)
+    let contains = |transaction: &AbortedTransaction| {
+        transaction.producer_id == header.producer_id
+            && (transaction.first_offset..=transaction.last_offset).contains(&header.base_offset)
     };
     header.attributes.is_transactional() && !header.attributes.is_control() && aborted.iter().any(contains)
 }

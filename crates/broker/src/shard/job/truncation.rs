@@ -49,6 +49,8 @@ impl TruncateTask {
         let copy = self.copy(disk, log, at_risk)?;
         let truncated = self.truncate(log, now);
 
+        // Report the removed records if the log has shrunk. After a failure that will not be retried, the
+        // copy is kept and reported too.
         let is_repeated = truncated.as_ref().is_err_and(StorageError::is_transient);
         if log.size() < size_before || (copy.is_some() && !is_repeated) {
             report(log, offsets, copy);
@@ -66,6 +68,8 @@ impl TruncateTask {
         }
     }
 
+    /// Copies the records at risk to a stray directory. Unless the copy is required, it is limited by the
+    /// free space and by [`UNCONFIRMED_SIZE_MAX`], and a full disk gives `None` instead of an error.
     fn copy(
         &self,
         disk: &dyn Disk,

@@ -96,19 +96,23 @@ impl ValidationJob {
         }
     }
 
+    /// Validates the batches in order, up to the first obstacle.
     pub(crate) fn run(mut self) -> Validated {
         let mut results = Vec::new();
         let mut obstacle = None;
         for (records, topic_config) in &std::mem::take(&mut self.batches) {
             match self.validate(records, topic_config) {
                 Ok(result) => results.push(result.map(LeaderBatch::into_owned)),
-                Err(found) => obstacle = Some(found),
+                Err(found) => {
+                    obstacle = Some(found);
+                    break;
+                }
             }
+
+            // The later batches may have arrived after the schemas were refreshed.
             self.freshness = Freshness::Stale;
-            if obstacle.is_some() {
-                break;
-            }
         }
+
         Validated { connection: self.connection, lane: self.lane, results, obstacle }
     }
 
@@ -164,9 +168,10 @@ pub(crate) fn check_schemas<'a>(
     reserve: &mut dyn FnMut(usize) -> bool,
 ) -> Option<Validation<'a>> {
     let (Ok(batch), Some(rules)) = (&result, &config.schemas) else { return Some(result) };
+
     let plain = BatchView::first_of(bytes)
         .ok()
-        .and_then(|it| it.uncompressed_records(config.rules.decompressed_bytes_max).ok());
+        .and_then(|view| view.uncompressed_records(config.rules.decompressed_bytes_max).ok());
     let Some((schemas, plain)) = schemas.zip(plain) else {
         return Some(Err(BatchRejection::SchemasUnavailable));
     };
@@ -198,7 +203,8 @@ pub(crate) fn validate_within<'a>(
 ) -> Option<Validation<'a>> {
     let decompressed_bytes_max = bytes_max.min(rules.decompressed_bytes_max);
     match validation::validate(records, &BatchRules { decompressed_bytes_max, ..rules.clone() }, now) {
-        // Zstd shrinks its window to the limit, so a large block can also appear corrupt.
+        // Zstd shrinks its window to the limit, so a batch that is only too large can also appear corrupt.
+        // Any error of decompression therefore needs another attempt with the topic's own limit.
         Err(BatchRejection::Batch(ValidationError::Compression(_)))
             if bytes_max < rules.decompressed_bytes_max =>
         {

@@ -58,6 +58,7 @@ impl MetadataSnapshot {
             header.i64(offset.0);
             header.i32(epoch.0);
         }
+
         let events = self.events.iter().map(|event| event.encode(BrokerId(-1), Timestamp(0)));
         let mut batch = BatchBuilder::new(BatchOptions::default());
         for value in [header.into_vec()].into_iter().chain(events) {
@@ -70,7 +71,9 @@ impl MetadataSnapshot {
         let batch = BatchView::first_of(bytes)?;
         batch.verify_crc()?;
         let plain = batch.uncompressed_records(SIZE_MAX)?;
-        let mut values = records(&plain, batch.header().record_count).map(|it| it.map(|it| it.value));
+        let mut values =
+            records(&plain, batch.header().record_count).map(|record| record.map(|record| record.value));
+
         let mut header = Reader::new(values.next().transpose()?.flatten().unwrap_or_default());
         if header.i16()? != VERSION {
             return Err("unknown version".into());
@@ -78,9 +81,15 @@ impl MetadataSnapshot {
         let topic_id = TopicId(header.uuid()?);
         let shard_count = header.u16()?;
         let is_incomplete = header.bool()?;
-        let positions =
-            std::iter::from_fn(|| Some((Offset(header.i64().ok()?), LeaderEpoch(header.i32().ok()?))))
-                .collect();
+
+        // The positions fill the rest of the header.
+        let mut positions = Vec::new();
+        while let Ok(offset) = header.i64()
+            && let Ok(epoch) = header.i32()
+        {
+            positions.push((Offset(offset), LeaderEpoch(epoch)));
+        }
+
         let mut events = Vec::new();
         for value in values {
             events.extend(SegmentEvent::decode(value?.unwrap_or_default())?);
