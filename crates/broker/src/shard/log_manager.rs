@@ -25,7 +25,7 @@ use dirs::LogDirs;
 use flush::Flushes;
 use free_space::FreeSpace;
 pub(crate) use logs::{Cursor, Logs};
-use retention::Removals;
+use retention::{DueRetention, Removals};
 
 mod cleaner;
 pub(crate) mod dirs;
@@ -34,9 +34,10 @@ mod free_space;
 mod logs;
 mod retention;
 
-/// A shard closes its logs in at most this many jobs per directory, each with at least this many logs. The
-/// jobs run in parallel, and each may sync the whole file system.
+/// Maximum number of jobs in which a shard closes its logs of one directory. The jobs run in parallel, and
+/// each may sync the whole file system.
 const CLOSE_JOBS_MAX: usize = 4;
+/// Minimum number of logs that such a job takes, if that many are left.
 const CLOSE_JOB_LOGS_MIN: usize = 1000;
 
 /// A replica's log, as the [`LogManager`] sees it.
@@ -91,13 +92,14 @@ pub(crate) struct LogManager {
     cleaner: LogCleaner,
     /// Files that are removed once their readers have had time to close them.
     removals: Removals,
+    /// The time of the next periodic retention check.
     next_retention: Monotonic,
     /// The time of the next attempt to free space; never while no directory is full.
     next_reclaim: Monotonic,
     /// Indexed like `log_dirs`: `true` if the last attempt to free space found the directory full.
     is_reclaimed: Vec<bool>,
-    /// Logs whose retention check is due, or has more segments to delete; with `true` in a full directory.
-    due_retention: VecDeque<(PartitionId, bool)>,
+    /// Logs whose retention check is due, or has more segments to delete.
+    due_retention: VecDeque<DueRetention>,
     /// Logs whose retention check is repeated when their job ends.
     postponed_retention: BTreeSet<PartitionId>,
     /// Number of jobs in flight that close logs.

@@ -46,8 +46,9 @@ pub(crate) struct LogCleaner {
     next_scan: Monotonic,
     /// Time of the last scan, or of the start.
     last_scan: Monotonic,
-    /// The scan in progress: its position, and the dirty ratio and the id of the dirtiest log so far.
-    scan: Option<(Cursor, Option<(f64, PartitionId)>)>,
+    /// The scan in progress, if it takes more than one step.
+    scan: Option<Scan>,
+    /// The rounds in progress, by log.
     rounds: BTreeMap<PartitionId, Round>,
     /// Cancelled rounds whose slice is still running. Its result must not touch a new log of the partition.
     cancelled: BTreeSet<PartitionId>,
@@ -58,6 +59,14 @@ pub(crate) struct LogCleaner {
     recovered: BTreeSet<(PartitionId, Offset)>,
     /// One for each round that is not cancelled.
     permits: BTreeMap<PartitionId, CleanerPermit>,
+}
+
+/// A search for the dirtiest log.
+#[derive(Debug)]
+struct Scan {
+    cursor: Cursor,
+    /// The dirty ratio and the id of the dirtiest log so far.
+    dirtiest: Option<(f64, PartitionId)>,
 }
 
 /// A compaction round in progress.
@@ -147,41 +156,60 @@ impl LogManager {
                 self.continue_cleaning(cx, logs, id, step, now);
             }
         }
+
+        // Each iteration finishes one scan, and begins at most one round.
         while self.cleaner.scan.is_some() || self.cleaner.next_scan <= now.mono {
-            let (mut cursor, mut dirtiest) = self.cleaner.scan.take().unwrap_or_else(|| {
-                self.cleaner.last_scan = now.mono;
-                self.cleaner.next_scan = now.mono + backoff(&cx.config.log_manager);
-                self.forget_uncleanable(logs);
-                (logs.cursor(), None)
-            });
+            let mut scan = self.cleaner.scan.take().unwrap_or_else(|| self.begin_scan(cx, logs, now));
+
             let time = cx.identity.clock.check(now);
             let is_enabled = cx.config.log_manager.cleaner_enable && !cx.is_stopping;
-            for id in
-                logs.advance(&mut cursor, cx.step_size).into_iter().filter(|id| is_enabled && !is_moving(*id))
-            {
-                let Some(ratio) = self.cleanable(logs, id, time, now.mono).map(|it| it.ratio()) else {
+            let may_clean = |id: PartitionId| is_enabled && !is_moving(id);
+            for id in logs.advance(&mut scan.cursor, cx.step_size) {
+                if !may_clean(id) {
                     continue;
-                };
+                }
+                let Some(cleanable) = self.cleanable(logs, id, time, now.mono) else { continue };
+
                 // Break ties by the lower id, so that the same inputs have the same effects.
-                if dirtiest.is_none_or(|(highest, other)| (ratio, other) > (highest, id)) {
-                    dirtiest = Some((ratio, id));
+                let ratio = cleanable.ratio();
+                if scan.dirtiest.is_none_or(|(highest, other)| (ratio, other) > (highest, id)) {
+                    scan.dirtiest = Some((ratio, id));
                 }
             }
-            if is_enabled && !cursor.is_at_end() {
-                self.cleaner.scan = Some((cursor, dirtiest));
+
+            // A scan of many logs continues at the next tick.
+            if is_enabled && !scan.cursor.is_at_end() {
+                self.cleaner.scan = Some(scan);
                 break;
             }
-            let id = dirtiest.map(|(_, id)| id).filter(|id| is_enabled && !is_moving(*id));
-            let chosen = id.and_then(|id| Some((id, self.cleanable(logs, id, time, now.mono)?)));
-            if dirtiest.is_some() && chosen.is_none() {
+
+            // The dirtiest log may have been visited in an earlier step, so it is checked again.
+            let chosen = match scan.dirtiest {
+                Some((_, id)) if may_clean(id) => {
+                    self.cleanable(logs, id, time, now.mono).map(|cleanable| (id, cleanable))
+                }
+                _ => None,
+            };
+            if scan.dirtiest.is_some() && chosen.is_none() {
                 // The log has changed during the scan, and others may be dirty too.
                 self.cleaner.next_scan = self.cleaner.next_scan.min(now.mono + BACKOFF_MIN);
             }
-            if !self.clean(cx, logs, chosen, now) || self.cleaner.rounds.len() >= Self::cleaner_threads(cx) {
+
+            // If a round has begun and the broker may have another thread, scan again at once.
+            let has_begun = self.clean(cx, logs, chosen, now);
+            if !has_begun || self.cleaner.rounds.len() >= Self::cleaner_threads(cx) {
                 break;
             }
             self.cleaner.next_scan = now.mono;
         }
+    }
+
+    /// Begins a scan, and schedules the next one.
+    fn begin_scan(&mut self, cx: &ShardContext, logs: &Logs<impl ManagedLog>, now: Now) -> Scan {
+        self.cleaner.last_scan = now.mono;
+        self.cleaner.next_scan = now.mono + backoff(&cx.config.log_manager);
+        self.forget_uncleanable(logs);
+        Scan { cursor: logs.cursor(), dirtiest: None }
     }
 
     /// Number of logs that the broker may compact at once.
@@ -219,16 +247,20 @@ impl LogManager {
         now: Now,
     ) -> bool {
         let Some((id, cleanable)) = chosen else {
+            // This shard has nothing to compact, so it gives its place in the queue for a permit to the next
+            // one.
             if cx.budgets.cleaner_threads.withdraw(cx.id) {
                 self.wake_cleaners(cx);
             }
             return false;
         };
+
         self.release_cleaner_threads(cx);
         let Some(permit) = cx.budgets.cleaner_threads.acquire(cx.id, Self::cleaner_threads(cx)) else {
             return false;
         };
         self.cleaner.permits.insert(id, permit);
+
         tracing::debug!(partition = name_of(logs, id), ?cleanable, "compaction started");
         self.begin_cleaning(cx, logs, id, &cleanable, now)
     }
@@ -241,7 +273,8 @@ impl LogManager {
         now: CheckedTime,
         now_mono: Monotonic,
     ) -> Option<CleanableStats> {
-        let partition = logs.get_mut(&id).filter(|it| it.topic_config().log.cleanup_policy.compact)?;
+        let partition =
+            logs.get_mut(&id).filter(|partition| partition.topic_config().log.cleanup_policy.compact)?;
         let is_stalled = self.log_dirs.get(partition.log_dir()).is_stalled;
         if is_stalled || self.cleaner.is_cleaning(id) || self.cleaner.uncleanable.contains(&id) {
             return None;
@@ -253,15 +286,23 @@ impl LogManager {
         let ratio_min = partition.topic_config().log.compaction.min_cleanable_dirty_ratio;
         let high_watermark = partition.high_watermark();
         let log = partition.log_if_open()?;
+
+        // An active segment that is older than `max.compaction.lag.ms` is rolled first, because only closed
+        // segments are compacted.
         let cleanable = log.roll_if_overdue(now.unchecked()).and_then(|has_rolled| {
-            self.events.extend(has_rolled.then(|| LogEvent::Rolled { id, end: log.log_end_offset() }));
+            if has_rolled {
+                self.events.push_back(LogEvent::Rolled { id, end: log.log_end_offset() });
+            }
+
             // Unflushed records may be lost, so they must not supersede flushed ones.
             log.cleanable_stats(high_watermark.min(log.recovery_point()), now)
         });
+
         let cleanable = cleanable.map_err(|error| self.cleaning_failed(logs, id, error.into())).ok()?;
         cleanable.filter(|cleanable| cleanable.needs_cleaning(ratio_min))
     }
 
+    /// Plans a round, and starts its first slice. Returns `false` if that has failed.
     fn begin_cleaning(
         &mut self,
         cx: &mut ShardContext,
@@ -271,9 +312,11 @@ impl LogManager {
         now: Now,
     ) -> bool {
         let mut options = Self::cleaner_options(cx, id);
-        // A recopy may already have a value, and not yet its tombstone.
+        // A replica that is copying this whole log may already have a value, but not yet its tombstone. If
+        // the round removed the tombstone, that replica would keep the value forever.
         options.keeps_deletions |=
             logs.get(&id).is_some_and(|partition| partition.is_recopy_source(now.mono));
+
         let Some(log) = logs.get_mut(&id).and_then(|partition| partition.log_if_open()) else {
             return false;
         };
@@ -290,10 +333,16 @@ impl LogManager {
     }
 
     fn cleaner_options(cx: &mut ShardContext, id: PartitionId) -> CleanerOptions {
+        // A replica outside the ISR may lack a tombstone too, so deletions are kept until all replicas are in
+        // sync.
         let registration = cx.image.topics.partition(id);
-        let is_complete = registration
-            .is_some_and(|registration| registration.replicas.iter().all(|id| registration.isr.contains(id)));
+        let is_isr_complete = registration.is_some_and(|registration| {
+            registration.replicas.iter().all(|replica| registration.isr.contains(replica))
+        });
+
         let hash_secret = HashSecret([(); 2].map(|()| u64::from_le_bytes(cx.secrets.bytes())));
+
+        // The broker's buffers are divided among the rounds that may run at once.
         let config = &cx.config.log_manager;
         let rounds = Self::cleaner_threads(cx).max(1);
         CleanerOptions {
@@ -302,7 +351,7 @@ impl LogManager {
             load_factor: config.cleaner_load_factor,
             io_buffer_size: usize::try_from(config.cleaner_io_buffer_bytes).unwrap_or(0) / rounds / 2,
             hash_secret,
-            keeps_deletions: !is_complete,
+            keeps_deletions: !is_isr_complete,
         }
     }
 
@@ -327,6 +376,7 @@ impl LogManager {
                     let step = CleaningStep::More(cleaning);
                     self.cleaner.rounds.insert(id, Round::Paused { until, step });
                 } else {
+                    // A slice is a tenth of a second at the throttle's rate.
                     let slice = (Self::cleaner_rate(cx) / 10.0) as u64;
                     let slice = slice.clamp(SLICE_BYTES_MIN, SLICE_BYTES_MAX);
                     self.run_cleaning(cx, id, cleaning, CleanTask::Slice(slice));
@@ -358,6 +408,7 @@ impl LogManager {
         cx.rpc.push(ShardEffect::Run(Job::Clean { partition, cleaning, task }));
     }
 
+    /// Replaces a group of the log's segments by the compacted ones, and continues the round.
     fn swap_in(
         &mut self,
         cx: &mut ShardContext,
@@ -369,6 +420,7 @@ impl LogManager {
         let Some(partition) = logs.get_mut(&id) else { return };
         let delay = partition.topic_config().log.file_delete_delay;
         let Some(log) = partition.log_if_open() else { return };
+
         match log.swap_in(&mut cleaning) {
             Ok(unlink) => {
                 self.remove_later(unlink, now.mono + delay);
@@ -402,8 +454,13 @@ impl LogManager {
     ) {
         let round = self.cleaner.rounds.remove(&id);
         cx.budgets.cleaner_io.record(bytes, Self::cleaner_rate(cx) as i64, now.mono);
-        let is_cancelled = self.cleaner.cancelled.remove(&id);
-        match result.filter(|_| !is_cancelled) {
+
+        // The result of a cancelled round must not touch a new log of the partition.
+        if self.cleaner.cancelled.remove(&id) {
+            return;
+        }
+
+        match result {
             Some(Ok(step)) => self.continue_cleaning(cx, logs, id, step, now),
             Some(Err(error)) if Self::was_truncated_since(logs, id, round.as_ref()) => {
                 tracing::info!(partition = name_of(logs, id), %error, "compaction aborted; will restart later");
@@ -426,6 +483,7 @@ impl LogManager {
             return;
         };
         log.mark_cleaned(cleaned);
+
         let Cleaned { first_dirty, end_offset, stats, .. } = cleaned;
         tracing::info!(partition = name, %first_dirty, %end_offset, ?stats, "log compacted");
         if stats.records_without_key > 0 {
@@ -435,20 +493,23 @@ impl LogManager {
                 "compaction removed records without a key"
             );
         }
+
         // Other logs may be dirty too, so scan again at once.
         self.cleaner.next_scan = now.mono;
     }
 
-    /// Handles a failed round. A transient error is retried; any other is logged, and makes the log
-    /// uncleanable.
+    /// Handles a failed round. A transient error is retried, and one that concerns the log or its directory
+    /// is reported to the log's owner. Any other is logged, and makes the log uncleanable.
     fn cleaning_failed(&mut self, logs: &mut Logs<impl ManagedLog>, id: PartitionId, error: CleanError) {
         let partition = name_of(logs, id);
         let Some(log) = logs.get_mut(&id).and_then(|partition| partition.log_if_open()) else {
             // The failure is expected: the log was deleted or went offline meanwhile.
             return;
         };
+
         match error {
             CleanError::TransactionIndex { ref base_offset } => {
+                // An index is rebuilt only once. If it is still incomplete then, the log is uncleanable.
                 if self.cleaner.recovered.insert((id, *base_offset)) {
                     tracing::warn!(partition, %error, "compaction needs a transaction index; rebuilding it");
                     if let Err(error) = log.recover_transaction_index(*base_offset) {
@@ -470,6 +531,7 @@ impl LogManager {
             CleanError::Corrupt { ref path, .. } => log.suspect_segment(path),
             CleanError::Storage(_) | CleanError::TooLarge { .. } => {}
         }
+
         tracing::error!(partition, %error, "compaction failed; the log is uncleanable until it is repaired, or the broker restarts");
         self.cleaner.uncleanable.insert(id);
     }

@@ -101,6 +101,7 @@ impl LogDirs {
     pub fn new(booted: &[BootedLogDir]) -> Self {
         let was_used = booted.iter().any(|dir| dir.clean_shutdown || !dir.replicas.is_empty());
         let mut dirs = Self { was_used, ..Self::default() };
+
         for (dir_index, dir) in booted.iter().enumerate() {
             dirs.dirs.push(LogDirState {
                 index: dir.index,
@@ -117,6 +118,7 @@ impl LogDirs {
                 background_flushes: dir.background_flushes.clone(),
                 replica_count: 0,
             });
+
             let found = |replica: &ReplicaDir| FoundReplica {
                 log_dir: dir_index,
                 recovery_point: replica.recovery_point,
@@ -230,11 +232,16 @@ impl LogDirs {
         if let Some((dir_index, _)) = named {
             return Placement::Online(dir_index);
         }
+
         let offline = self.dirs.iter().position(|dir| dir.is_offline);
         let is_named = assigned.is_some_and(|id| id != DirectoryId::UNASSIGNED);
-        if let Some(dir_index) = offline.filter(|_| is_named || online().next().is_none()) {
+        if let Some(dir_index) = offline
+            && (is_named || online().next().is_none())
+        {
             return Placement::Offline(dir_index);
         }
+
+        // The distance counts the directories from the one at which this shard begins, and wraps around.
         let distance = |dir_index: usize| {
             (dir_index + self.dirs.len() - usize::from(shard.0) % self.dirs.len()) % self.dirs.len()
         };
@@ -242,6 +249,8 @@ impl LogDirs {
         let best = open.min_by_key(|(dir_index, dir)| {
             (dir.is_stalled, dir.is_nearly_full, dir.replica_count, distance(*dir_index))
         });
+
+        // If all online directories are cordoned, the first of them is used.
         Placement::Online(best.or_else(|| online().next()).map_or(0, |(dir_index, _)| dir_index))
     }
 
@@ -258,7 +267,8 @@ impl LogDirs {
         });
         let rooms: Vec<_> = rooms.collect();
 
-        // Many replicas may be added before any has copied a byte, so similar disks take turns.
+        // Many replicas may be added before any has copied a byte, so the free space does not reflect them
+        // yet. Therefore the disks with at least three quarters of the largest room take turns.
         let room_max = rooms.iter().map(|(room, ..)| *room).max()?;
         let similar = rooms.into_iter().filter(|(room, ..)| *room >= room_max / 4 * 3);
         similar.min_by_key(|(_, replica_count, _)| *replica_count).map(|(.., dir_index)| dir_index)

@@ -67,9 +67,12 @@ impl Flushes {
 impl LogManager {
     /// Starts the flush that a partition needs, or queues it for the next commit to the journal.
     pub(crate) fn flush(&mut self, cx: &mut ShardContext, logs: &mut Logs<impl ManagedLog>, id: PartitionId) {
-        let Some(partition) = logs.get_mut(&id).filter(|_| !self.flushes.orphaned.contains(&id)) else {
+        // The flush of a deleted log must end first; see `orphan_flush`.
+        if self.flushes.orphaned.contains(&id) {
             return;
-        };
+        }
+        let Some(partition) = logs.get_mut(&id) else { return };
+
         let dir_index = partition.log_dir();
         let has_journal = self.log_dirs.get(dir_index).journal.is_some();
         if has_journal && partition.log_if_open().is_some_and(|log| log.fits_journal()) {
@@ -79,6 +82,7 @@ impl LogManager {
             }
             return;
         }
+
         self.start_flush(cx, partition, id, None);
     }
 
@@ -124,8 +128,11 @@ impl LogManager {
         }
     }
 
+    /// Starts a commit of the logs that wait in a directory, in order, until it has [`COMMIT_SIZE_MAX`]
+    /// bytes.
     fn start_commit(&mut self, cx: &mut ShardContext, logs: &mut Logs<impl ManagedLog>, dir_index: usize) {
         let Some(journal) = self.log_dirs.get(dir_index).journal.clone() else { return };
+
         let mut partitions = Vec::new();
         let mut tickets = Vec::new();
         let mut size = 0;
@@ -133,12 +140,17 @@ impl LogManager {
             && let Some(id) = self.flushes.queues[dir_index].waiting.pop_front()
         {
             self.flushes.queues[dir_index].members.remove(&id);
+
             // The partition may have been deleted meanwhile, or flushed for another reason.
             let Some(partition) = logs.get_mut(&id).filter(|partition| partition.needs_flush()) else {
                 continue;
             };
+
+            // Since it was queued, the log may have moved to another directory, or grown too large for the
+            // journal. `flush` then chooses again how to flush it.
             let may_commit = partition.log_dir() == dir_index && !self.flushes.orphaned.contains(&id);
-            match may_commit.then(|| partition.start_commit()).flatten() {
+            let ticket = if may_commit { partition.start_commit() } else { None };
+            match ticket {
                 Some(ticket) => {
                     size += ticket.encoded_size();
                     partitions.push(id);
@@ -147,6 +159,7 @@ impl LogManager {
                 None => self.flush(cx, logs, id),
             }
         }
+
         if !tickets.is_empty() {
             self.flushes.queues[dir_index].is_commit_in_flight = true;
             let salt = u64::from_be_bytes(cx.secrets.bytes());
@@ -201,15 +214,22 @@ impl LogManager {
             }
             is_needed
         });
-        (0..self.flushes.queues.len()).for_each(|dir_index| self.maybe_trim(cx, dir_index));
+
+        for dir_index in 0..self.flushes.queues.len() {
+            self.maybe_trim(cx, dir_index);
+        }
     }
 
+    /// Starts a trim of a directory's journal, if one is due and no other shard has claimed it.
     fn maybe_trim(&mut self, cx: &mut ShardContext, dir_index: usize) {
         let dir = self.log_dirs.get(dir_index);
+
         // After a failure, the journal may have the only copy of records that the page cache has dropped.
-        let Some(journal) = dir.journal.as_ref().filter(|_| !dir.is_offline && !cx.is_stopping) else {
+        if dir.is_offline || cx.is_stopping {
             return;
-        };
+        }
+        let Some(journal) = &dir.journal else { return };
+
         if journal.claim_trim() {
             self.flushes.trims_in_flight += 1;
             let journal = Arc::clone(journal);

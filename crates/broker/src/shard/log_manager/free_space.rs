@@ -44,16 +44,22 @@ impl LogManager {
             // A write, and even `statvfs`, could hang the shard.
             return false;
         }
+
+        // Measure again if the last measurement is too old, or if this write exceeds the bytes that it has
+        // left.
         let size = size as u64;
         let cached = self.free_space.get(dir_index).copied().unwrap_or_default();
         let is_fresh = cached.left >= size && now < cached.due;
         let current =
             if is_fresh { cached } else { self.measure_free_space(cx, dir_index, cached, size, now) };
+
         let left = current.left.saturating_sub(size);
         if self.free_space.len() <= dir_index {
             self.free_space.resize(dir_index + 1, FreeSpace::default());
         }
         self.free_space[dir_index] = FreeSpace { left, ..current };
+
+        // A directory that has just become full starts to free space at once.
         if current.is_full && !cached.is_full {
             self.next_reclaim = now;
         }
@@ -76,11 +82,16 @@ impl LogManager {
     /// Returns `true` if the log directory at `dir_index` works, and rejects produced records.
     pub(super) fn is_full(&mut self, cx: &ShardContext, dir_index: usize, now: Monotonic) -> bool {
         let dir = self.log_dirs.get(dir_index);
-        // The producer of a rejected batch tries it again.
-        let size = self.free_space.get(dir_index).filter(|it| it.is_full).map_or(0, |it| it.size as usize);
+        // The producer of a rejected batch tries it again, so the directory stays full until that batch fits.
+        let size = match self.free_space.get(dir_index) {
+            Some(cached) if cached.is_full => cached.size as usize,
+            _ => 0,
+        };
         !dir.is_offline && !dir.is_stalled && !self.has_free_space(cx, dir_index, size, now)
     }
 
+    /// Measures a directory's free space for a write of `size` bytes, and logs if the directory has become
+    /// full or has space again. `before` is the previous measurement.
     fn measure_free_space(
         &mut self,
         cx: &ShardContext,
@@ -93,11 +104,13 @@ impl LogManager {
         let unknown = DiskSpace { total: 0, usable: u64::MAX };
         let space = self.log_dirs.space(&cx.disk, dir_index).unwrap_or(unknown);
         self.log_dirs.set_space(dir_index, space);
+
         let reserve = disk_space::reserve(cx.config.log_manager.disk_reserve_bytes, space.total);
         // Hysteresis: a little more than the reserve must be free again, so that the state does not flap with
         // every file.
         let needed = if before.is_full { reserve + reserve / 8 } else { reserve };
         let is_full = space.usable < needed.saturating_add(size.max(1));
+
         if is_full != before.is_full {
             let path = self.log_dirs.get(dir_index).path.display();
             let usable = space.usable;
@@ -107,7 +120,9 @@ impl LogManager {
                 tracing::info!(%path, usable, "disk has free space again; accepting produced records");
             }
         }
-        // Every shard, and other processes, may write this much before the next measurement.
+
+        // All shards together may use half of the space above the reserve before they measure again. The
+        // other half is a margin for other processes.
         let left = space.usable.saturating_sub(reserve) / 2 / u64::from(cx.shard_count);
         FreeSpace { left: if is_full { 0 } else { left }, due: now + CACHE_TTL, is_full, size }
     }

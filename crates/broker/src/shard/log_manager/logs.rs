@@ -18,7 +18,8 @@ pub(crate) struct Logs<L> {
 /// from its creation to its end. It may pass one twice, and may miss a new one.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cursor {
-    /// Number of logs before the position. A removal moves the last log forward, so it goes backward.
+    /// Number of logs before the position. The cursor goes from the last log to the first. A removal moves
+    /// the last log into the gap, so a cursor in the other direction could miss that log.
     remaining: usize,
 }
 

@@ -22,6 +22,15 @@ const RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of logs that a step could check in the time that it takes to delete one segment.
 const LOGS_PER_DELETED_SEGMENT: usize = 8;
 
+/// A log that waits for a retention check.
+#[derive(Clone, Copy)]
+pub(super) struct DueRetention {
+    id: PartitionId,
+    /// `true` if the log's directory is full, so that the log also gives up the segments that it keeps only
+    /// while there is space.
+    is_reclaimed: bool,
+}
+
 /// Files to remove at a given time.
 pub(crate) struct Removal {
     pub due_at: Monotonic,
@@ -54,6 +63,7 @@ impl LogManager {
         if self.next_retention > now.mono {
             return false;
         }
+
         self.next_retention = now.mono + millis(cx.config.log_manager.retention_check_interval_ms);
         self.postponed_retention.clear();
         true
@@ -61,7 +71,7 @@ impl LogManager {
 
     /// Makes [`Self::run_retention`] check these logs.
     pub(crate) fn schedule_retention(&mut self, ids: &[PartitionId]) {
-        self.due_retention.extend(ids.iter().map(|id| (*id, false)));
+        self.due_retention.extend(ids.iter().map(|&id| DueRetention { id, is_reclaimed: false }));
     }
 
     /// Applies retention to the next logs for which it is due, as far as one step allows.
@@ -69,16 +79,20 @@ impl LogManager {
         let mut deleted = 0;
         let count_max = cx.step_size.div_ceil(LOGS_PER_DELETED_SEGMENT);
         for _ in 0..cx.step_size {
-            let Some((id, is_reclaimed)) = self.due_retention.pop_front_if(|_| deleted < count_max) else {
-                return;
-            };
-            let count = self.retain_log(cx, logs, id, count_max, now);
+            if deleted >= count_max {
+                break;
+            }
+            let Some(due) = self.due_retention.pop_front() else { break };
+
+            let count = self.retain_log(cx, logs, due.id, count_max, now);
             deleted += count;
+
             if count > 0 {
                 // It may have more to delete. Other logs must not wait for one that has many segments.
-                self.due_retention.push_back((id, is_reclaimed));
-            } else if is_reclaimed && self.release_segments(logs, id, now) {
-                self.due_retention.push_front((id, false));
+                self.due_retention.push_back(due);
+            } else if due.is_reclaimed && self.release_segments(logs, due.id, now) {
+                // Delete the released segments next.
+                self.due_retention.push_front(DueRetention { id: due.id, is_reclaimed: false });
             }
         }
     }
@@ -89,9 +103,11 @@ impl LogManager {
         if self.next_reclaim > now.mono && !is_forced {
             return false;
         }
+
         let dir_count = self.log_dirs.iter().count();
         let is_full = |dir_index| self.is_full(cx, dir_index, now.mono) && !cx.is_stopping;
         self.is_reclaimed = (0..dir_count).map(is_full).collect();
+
         let is_needed = self.is_reclaimed.contains(&true);
         self.next_reclaim = if is_needed { now.mono + RECLAIM_INTERVAL } else { Monotonic::NEVER };
         self.expedite_removals(now);
@@ -103,9 +119,10 @@ impl LogManager {
     pub(crate) fn reclaim_space(&mut self, logs: &mut Logs<impl ManagedLog>, ids: &[PartitionId]) {
         for id in ids {
             let Some(partition) = logs.get_mut(id) else { continue };
-            match self.is_reclaimed[partition.log_dir()] {
-                true => self.due_retention.push_back((*id, true)),
-                false => *partition.has_lowered_retention() = false,
+            if self.is_reclaimed[partition.log_dir()] {
+                self.due_retention.push_back(DueRetention { id: *id, is_reclaimed: true });
+            } else {
+                *partition.has_lowered_retention() = false;
             }
         }
     }
@@ -116,9 +133,10 @@ impl LogManager {
             .log_dirs
             .iter()
             .zip(&self.is_reclaimed)
-            .filter(|(_, it)| **it)
-            .map(|(it, _)| &it.path)
+            .filter(|(_, is_full)| **is_full)
+            .map(|(dir, _)| &dir.path)
             .collect();
+
         if !full.is_empty() {
             for removal in &mut self.removals.0 {
                 if removal.unlink.path().is_some_and(|path| full.iter().any(|dir| path.starts_with(dir))) {
@@ -129,20 +147,27 @@ impl LogManager {
         }
     }
 
-    /// Gives up the segments that retention keeps only while there is space. Returns `true` if it has more to
-    /// delete then.
+    /// Gives up the segments that retention keeps only while there is space. Returns `true` if that has
+    /// changed the log, so that retention has more to delete.
     fn release_segments(&mut self, logs: &mut Logs<impl ManagedLog>, id: PartitionId, now: Now) -> bool {
-        let Some(partition) = logs.get_mut(&id).filter(|_| !self.cleaner.is_cleaning(id)) else {
+        if self.cleaner.is_cleaning(id) {
             return false;
-        };
+        }
+        let Some(partition) = logs.get_mut(&id) else { return false };
+
         let deletable_end = deletable_end(partition, now.mono);
         let is_lowered = *partition.has_lowered_retention();
         let Some(log) = partition.log_if_open() else { return false };
+
         let before = (log.log_start_offset(), log.segment_count());
+
+        // An operator who has just lowered `retention.bytes` far below the log's size wants to empty the log,
+        // so its oldest segment is given up. The flag stays set while that segment is not committed yet.
         let is_pending = is_lowered && !log.enforce_retention_bytes(deletable_end);
         if let Err(error) = log.release_active_segment(now.wall) {
             self.events.push_back(LogEvent::Failed { id, error });
         }
+
         let is_changed = before != (log.log_start_offset(), log.segment_count());
         *partition.has_lowered_retention() = is_pending;
         is_changed
@@ -157,7 +182,7 @@ impl LogManager {
         now: Now,
     ) {
         if self.postponed_retention.remove(&id) {
-            self.due_retention.push_front((id, false));
+            self.due_retention.push_front(DueRetention { id, is_reclaimed: false });
             self.run_retention(cx, logs, now);
         }
     }
@@ -176,20 +201,29 @@ impl LogManager {
         if self.cleaner.is_cleaning(id) || is_stalled {
             return 0;
         }
+
         let Some(partition) = logs.get_mut(&id) else { return 0 };
+
+        // Find the offsets below which segments may be deleted. A tiered log deletes a local segment only
+        // once its remote copy is confirmed, and also verified if the config requires that.
         let deletable_end = deletable_end(partition, now.mono);
         let confirmed_end = partition.confirmed_copied_end();
-        let copied_end = match cx.config.remote_storage.verifies_before_delete {
-            true => confirmed_end.min(partition.verified_copy_end()),
-            false => confirmed_end,
+        let copied_end = if cx.config.remote_storage.verifies_before_delete {
+            confirmed_end.min(partition.verified_copy_end())
+        } else {
+            confirmed_end
         };
         let copied_end = if has_bug(Bug::DeleteBeforeCopied) { deletable_end } else { copied_end };
+
         let is_full = self.is_reclaimed.get(partition.log_dir()) == Some(&true);
         let delay = if is_full { Duration::ZERO } else { partition.topic_config().log.file_delete_delay };
+
+        // While a job has the log, the check is skipped. `resume_retention` repeats it when the job ends.
         if partition.has_log_job() {
             self.postponed_retention.insert(id);
         }
         let Some(log) = partition.log_if_open() else { return 0 };
+
         let time = cx.identity.clock.check(now);
         log.expire_producers(time);
 
@@ -200,15 +234,21 @@ impl LogManager {
 
         let checked = log.check_transaction_indexes();
         let retained = checked.and_then(|()| log.apply_retention(deletable_end, copied_end, count_max, time));
-        // The flush makes the log start offset durable.
-        if log.has_unsynced_segment() || retained.as_ref().is_ok_and(|it| !it.dropped.is_empty()) {
+
+        // Request a flush, which makes a new segment and the new log start offset durable.
+        if log.has_unsynced_segment() || retained.as_ref().is_ok_and(|retained| !retained.dropped.is_empty())
+        {
             self.events.push_back(LogEvent::Rolled { id, end: log.active_segment_base_offset() });
         }
+
+        // If local retention has stopped at copies that are confirmed but not verified, request their
+        // verification.
         if let Ok(Retained { awaited_copy_end: Some(end), .. }) = &retained
             && copied_end.max(log.local_log_start_offset()) < confirmed_end
         {
             self.events.push_back(LogEvent::AwaitsVerification { id, end: confirmed_end.min(*end) });
         }
+
         let count = retained.as_ref().map_or(0, |retained| retained.dropped.len());
         match retained {
             Ok(retained) if retained.dropped.is_empty() => {}
@@ -226,12 +266,14 @@ impl LogManager {
         count
     }
 
+    /// Schedules the removal of files for `due_at`.
     pub(crate) fn remove_later(&mut self, unlink: Unlink, due_at: Monotonic) {
         if !unlink.is_empty() {
             self.removals.push(Removal { due_at, unlink });
         }
     }
 
+    /// Starts a job for each removal that is due.
     pub(crate) fn run_removals(&mut self, cx: &mut ShardContext, now: Monotonic) {
         while self.removals.first_due().is_some_and(|due_at| due_at <= now) {
             if let Some(removal) = self.removals.pop() {
@@ -244,9 +286,10 @@ impl LogManager {
 
 /// Returns the offset below which retention may delete a replica's segments.
 ///
-/// Only the leader raises the log start offset. A follower that deleted by its own clock or config would
-/// stay in the ISR, and as the next leader make all replicas delete the same records. Local retention of a
-/// tiered log keeps that offset, and deletes only what the bucket has.
+/// Only the leader raises the log start offset. A follower that deleted by its own clock or config would stay
+/// in the ISR, and as the next leader it would make all replicas delete the same records. Any replica may
+/// apply the local retention of a tiered log, which does not change that offset and deletes only what the
+/// bucket has.
 ///
 /// The leader of a mirror topic raises it only under a cleanup lease.
 fn deletable_end(partition: &mut impl ManagedLog, now: Monotonic) -> Offset {
