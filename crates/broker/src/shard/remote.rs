@@ -82,7 +82,9 @@ pub(crate) struct RemoteLogManager {
     consumer: MetadataConsumer,
     writer: MetadataWriter,
     lost_records: LostRecords,
+    /// The tasks of the partitions that this broker leads.
     tasks: BTreeMap<PartitionId, LeaderTask>,
+    /// The restarts of logs after a remote segment that are in progress.
     restarts: BTreeMap<PartitionId, Restart>,
     /// Partitions with a cleanup job in flight, which may outlive its task.
     cleaning: BTreeSet<PartitionId>,
@@ -99,6 +101,7 @@ pub(crate) struct RemoteLogManager {
     claim: Claim,
     /// The barriers that followers have yet to pass in these leader epochs.
     follower_barriers: BTreeMap<PartitionId, (LeaderEpoch, Barrier)>,
+    /// The time at which idle blocks next leave the cache. Only shard 0 evicts, because all shards share it.
     next_eviction: Monotonic,
     failure_log: LogThrottle,
 }
@@ -128,6 +131,7 @@ struct LeaderTask {
     is_tiered: bool,
     /// Passed once everything that earlier leaders have committed is read (KAFKA-20732).
     barrier: Barrier,
+    /// The time of this task's entry in `timers`.
     next_run: Monotonic,
     copy: CopyTask,
     expiration: ExpirationTask,
@@ -142,10 +146,13 @@ struct Backoff {
 }
 
 impl Backoff {
+    /// Counts a failure, and sets the time of the next attempt.
     fn fail(&mut self, cx: &mut ShardContext, now: Now) {
         let config = &cx.config.remote_storage;
         let delay_max = config.task_backoff_max.min(Duration::from_secs(3600));
         let delay = ExponentialBackoff::new(config.task_backoff, delay_max).delay(self.failure_count);
+
+        // The jitter is a fraction between `-task_jitter` and `task_jitter`.
         let jitter = config.task_jitter * (cx.random.below(2001) as f64 / 1000.0 - 1.0);
         self.until = now.mono + delay.mul_f64(1.0 + jitter);
         self.failure_count += 1;
@@ -157,6 +164,7 @@ impl RemoteLogManager {
         // The shard of the controller listeners owns no partitions.
         let is_enabled = cx.remote_storage.is_some() && cx.id.0 < cx.shard_count;
         let start = if is_enabled { now.mono } else { Monotonic::NEVER };
+
         Self {
             segments: Segments::default(),
             consumer: MetadataConsumer::default(),
@@ -195,6 +203,7 @@ impl RemoteLogManager {
         if cx.is_stopping || cx.remote_storage.is_none() {
             return Monotonic::NEVER;
         }
+
         let timer = self.timers.first().map_or(Monotonic::NEVER, |(time, _)| *time);
         let metadata = self.consumer.deadline().min(self.writer.deadline());
         let periodic = self.deleted_topics.deadline().min(self.backups.deadline()).min(self.next_eviction);
@@ -215,83 +224,131 @@ impl RemoteLogManager {
         if cx.remote_storage.is_none() || cx.id.0 >= cx.shard_count {
             return;
         }
+
+        // If the metadata topic was created or deleted, everything that was read from it is void.
         let is_replaced = self.consumer.on_metadata(cx, replicas);
         if is_replaced {
-            (self.segments, self.writer, self.lost_records) = Default::default();
+            self.segments = Segments::default();
+            self.writer = MetadataWriter::default();
+            self.lost_records = LostRecords::default();
             self.tasks.clear();
             self.follower_barriers.clear();
             self.timers.extend(self.restarts.keys().map(|id| (Monotonic(0), *id)));
         }
+
         claim::maybe_hold_services(cx);
         self.update_owner(cx, now);
         if changes.is_some_and(|changes| !changes.brokers.is_empty() || changes.has_broker_configs()) {
             self.claim.on_brokers_changed(cx, now);
         }
+
+        // Events may have waited for a leader of their metadata partition.
         self.writer.wake(now.mono);
+
+        // Reconcile the partitions that have changed, or all that may have objects if the changes are
+        // unknown.
         let ids: BTreeSet<PartitionId> = match changes {
             Some(changes) if !is_replaced => {
                 let id = |topic_id| move |index: &i32| PartitionId { topic_id, partition: *index };
-                let changed =
-                    changes.topics.iter().flat_map(|(topic, it)| it.partitions.iter().map(id(*topic)));
-                let deleted =
-                    changes.deleted_topics.values().flat_map(|it| it.partitions.keys().map(id(it.id)));
+                let changed = changes
+                    .topics
+                    .iter()
+                    .flat_map(|(topic, changed)| changed.partitions.iter().map(id(*topic)));
+                let deleted = changes
+                    .deleted_topics
+                    .values()
+                    .flat_map(|topic| topic.partitions.keys().map(id(topic.id)));
                 changed.chain(deleted).chain(replicas.take_reconfigured()).collect_set()
             }
             _ => {
-                let tiered = replicas.partitions().filter(|it| may_have_objects(it)).map(|it| it.id());
+                let tiered = replicas
+                    .partitions()
+                    .filter(|partition| may_have_objects(partition))
+                    .map(|partition| partition.id());
                 tiered.chain(self.tasks.keys().copied()).collect_set()
             }
         };
-        ids.into_iter().for_each(|id| self.reconcile(replicas, id));
-        changes.into_iter().for_each(|changes| self.deleted_topics.on_metadata(changes, &cx.image, now));
-        if changes.is_some_and(|it| it.acls || !it.configs.is_empty() || !it.deleted_topics.is_empty()) {
-            self.backups.on_metadata_changed(now);
+        for id in ids {
+            self.reconcile(replicas, id);
+        }
+
+        if let Some(changes) = changes {
+            self.deleted_topics.on_metadata(changes, &cx.image, now);
+            if changes.acls || !changes.configs.is_empty() || !changes.deleted_topics.is_empty() {
+                self.backups.on_metadata_changed(now);
+            }
         }
     }
 
     /// Applies the configs that have reached replicas after their image.
     pub fn apply_late_configs(&mut self, replicas: &mut ReplicaManager) {
-        replicas.take_reconfigured().into_iter().for_each(|id| self.reconcile(replicas, id));
+        for id in replicas.take_reconfigured() {
+            self.reconcile(replicas, id);
+        }
     }
 
     /// Passes a partition's segments to its replica, and starts, ends or wakes its leader's task.
     fn reconcile(&mut self, replicas: &mut ReplicaManager, id: PartitionId) {
         let replica = replicas.partition_mut(id);
-        let led =
-            replica.as_ref().filter(|it| it.is_leader()).map(|it| (it.leader_epoch(), it.remote().is_some()));
-        if self.tasks.get(&id).is_some_and(|task| Some((task.leader_epoch, task.is_tiered)) != led) {
+        let leader = replica.as_ref().filter(|replica| replica.is_leader());
+        let is_leader = leader.is_some();
+
+        // A task ends with its leader epoch, and when tiered storage is enabled or disabled.
+        let is_current = |task: &LeaderTask| {
+            leader.is_some_and(|leader| {
+                leader.leader_epoch() == task.leader_epoch && leader.remote().is_some() == task.is_tiered
+            })
+        };
+        if self.tasks.get(&id).is_some_and(|task| !is_current(task)) {
             self.tasks.remove(&id);
-            // Replicas may rely on these segments, if tiered storage is enabled again.
-            self.segments.of(id).for_each(|(segment, _)| self.writer.cancel_deletion(segment.id));
+
+            // Stop announcing the task's deletions. Replicas may rely on these segments, if tiered storage is
+            // enabled again.
+            for (segment, _) in self.segments.of(id) {
+                self.writer.cancel_deletion(segment.id);
+            }
         }
+
         let barrier = self.follower_barriers.remove(&id);
         let Some(replica) = replica else { return };
         let partition = RemotePartition { topic: Arc::clone(replica.topic()), id };
         let leader_epoch = replica.leader_epoch();
         let is_tiered = replica.remote().is_some();
+
+        // A follower relies on the segments only once it has passed a barrier in this leader epoch. It keeps
+        // the barrier for which it already waits.
         if let Some(remote) = replica.remote_mut() {
             remote.set_finished(self.segments.finished(&partition));
-            if led.is_none() && remote.loaded_in != Some(leader_epoch) {
+            if !is_leader && remote.loaded_in != Some(leader_epoch) {
                 let barrier = barrier.filter(|(epoch, _)| *epoch == leader_epoch);
                 let barrier = barrier.unwrap_or_else(|| (leader_epoch, self.consumer.barrier(id)));
                 self.follower_barriers.insert(id, barrier);
-            } else if led.is_none() {
+            } else if !is_leader {
                 expiration::complete_epochs(replica);
             }
         }
-        if led.is_none() || !(may_have_objects(replica) || self.segments.of(id).next().is_some()) {
+
+        // Only a leader has a task, and only while the partition may have objects.
+        if !is_leader || !(may_have_objects(replica) || self.segments.of(id).next().is_some()) {
             self.tasks.remove(&id);
         } else if !self.tasks.contains_key(&id) {
             if let Some(remote) = replica.remote_mut() {
-                (remote.loaded_in, remote.copy_status) = Default::default();
+                remote.loaded_in = None;
+                remote.copy_status = Default::default();
             }
-            let barrier = self.consumer.barrier(id);
-            let next_run = Monotonic::NEVER;
-            let (copy, expiration, sweep) = Default::default();
-            let task =
-                LeaderTask { partition, leader_epoch, is_tiered, barrier, next_run, copy, expiration, sweep };
+            let task = LeaderTask {
+                partition,
+                leader_epoch,
+                is_tiered,
+                barrier: self.consumer.barrier(id),
+                next_run: Monotonic::NEVER,
+                copy: CopyTask::default(),
+                expiration: ExpirationTask::default(),
+                sweep: Sweep::default(),
+            };
             self.tasks.insert(id, task);
         }
+
         self.wake(id);
     }
 
@@ -303,7 +360,9 @@ impl RemoteLogManager {
         {
             self.follower_barriers.remove(&id);
             let Some(partition) = replicas.partition_mut(id) else { return };
-            partition.remote_mut().into_iter().for_each(|remote| remote.loaded_in = Some(epoch));
+            if let Some(remote) = partition.remote_mut() {
+                remote.loaded_in = Some(epoch);
+            }
             expiration::complete_epochs(partition);
         }
     }
@@ -323,22 +382,35 @@ impl RemoteLogManager {
         if self.next_deadline(cx) > now.mono {
             return;
         }
+
         self.run_claim(cx, now);
+
         if self.next_eviction <= now.mono {
             self.next_eviction = now.mono + CACHE_IDLE_TIME;
-            cx.remote_storage.iter().for_each(|storage| storage.evict_idle());
+            if let Some(storage) = &cx.remote_storage {
+                storage.evict_idle();
+            }
         }
-        JobKind::ALL.into_iter().for_each(|kind| self.run_queue(cx, replicas, kind, now));
+
+        // Run the partitions that wait to start a job, and then those whose timers are due.
+        for kind in JobKind::ALL {
+            self.run_queue(cx, replicas, kind, now);
+        }
         let mut due = BTreeSet::new();
         while due.len() < RUN_PARTITIONS_MAX && self.timers.first().is_some_and(|(time, _)| *time <= now.mono)
         {
             due.extend(self.timers.pop_first().map(|(_, id)| id));
         }
-        due.into_iter().for_each(|id| self.run_partition(cx, replicas, id, now));
+        for id in due {
+            self.run_partition(cx, replicas, id, now);
+        }
+
         self.run_deleted_topics(cx, now);
         self.run_discards(cx, now);
         self.run_cluster_backup(cx, now);
         self.run_audit(cx, now);
+
+        // The consumer and the writer come last, so that they send the barriers and events of this run.
         self.consumer.run(cx, now);
         self.writer.run(cx, now);
     }
@@ -349,7 +421,9 @@ impl RemoteLogManager {
         for _ in 0..RUN_PARTITIONS_MAX {
             let Some(id) = self.slots(kind).next(limit, now.mono) else { return };
             self.run_partition(cx, replicas, id, now);
-            // A partition that is still the first has no need for a job any more.
+
+            // A partition that starts a job leaves the queue. If it is still the first, it needs no job any
+            // more, and must not block the others.
             if self.slots(kind).next(limit, now.mono) == Some(id) {
                 self.slots(kind).dequeue(id);
             }
@@ -374,6 +448,7 @@ impl RemoteLogManager {
         is_passed
     }
 
+    /// Advances all work of a partition, and schedules the next run of its task.
     fn run_partition(
         &mut self,
         cx: &mut ShardContext,
@@ -384,8 +459,11 @@ impl RemoteLogManager {
         self.run_restart(cx, replicas, id, now);
         self.run_follower(replicas, id);
         self.run_verification(cx, replicas, id, now);
+
+        // The task is taken out of the map while it runs, because it needs the whole manager.
         let Some(mut task) = self.tasks.remove(&id) else { return };
         self.timers.remove(&(task.next_run, id));
+
         let periodic = now.mono + cx.config.remote_storage.task_interval;
         task.next_run = periodic.min(self.run_task(cx, replicas, &mut task, now));
         self.timers.insert((task.next_run, id));
@@ -401,21 +479,31 @@ impl RemoteLogManager {
         now: Now,
     ) -> Monotonic {
         let id = task.partition.id;
-        let reason = match self.consumer.is_passed(task.barrier, id) {
-            true => self.claim.failure(),
-            false => Some("__remote_log_metadata is not loaded".into()),
-        };
         let Some(partition) = replicas.partition_mut(id) else { return Monotonic::NEVER };
-        // The first run after the barrier clears the reason of the earlier ones.
-        if let Some(remote) = partition.remote_mut().filter(|it| reason.is_some() || it.loaded_in.is_none()) {
+
+        // Report why nothing can be copied yet. The first run after the barrier clears the reason of the
+        // earlier runs. Later runs keep the status, which may have the error of an upload.
+        let reason = if self.consumer.is_passed(task.barrier, id) {
+            self.claim.failure()
+        } else {
+            Some("__remote_log_metadata is not loaded".into())
+        };
+        if let Some(remote) = partition.remote_mut()
+            && (reason.is_some() || remote.loaded_in.is_none())
+        {
             remote.copy_status.failure = reason;
         }
+
+        // A new leader copies and deletes nothing until it knows all that its predecessors have committed.
         if !self.has_passed(task.barrier, id) {
             return Monotonic::NEVER;
         }
+
+        // If remote segments continue the log, as after a restore, the log restarts after them.
         if self.begin_leader_restart(partition) && partition.awaits_remote_start() {
             return now.mono + SETUP_INTERVAL;
         }
+
         // Logs are opened in the background, a few at a time. The end of a log's job wakes its task.
         if partition.awaits_first_open() || partition.has_log_job() {
             return Monotonic::NEVER;
@@ -423,11 +511,13 @@ impl RemoteLogManager {
         if partition.log_if_open().is_none() {
             return now.mono + if partition.is_online() { RETRY_BACKOFF } else { SETUP_INTERVAL };
         }
+
         let leader_epoch = partition.leader_epoch();
         if let Some(remote) = partition.remote_mut() {
             remote.loaded_in = Some(leader_epoch);
         }
         expiration::complete_epochs(partition);
+
         let copy = self.run_copy(cx, replicas, task, now);
         copy.min(self.run_expiration(cx, replicas, task, now))
     }
@@ -451,10 +541,9 @@ impl RemoteLogManager {
                 self.on_consumed(cx, replicas, now);
             }
             RemoteRequest::ListOffsets(leader) => {
-                self.consumer
-                    .on_listed(leader, response, now)
-                    .into_iter()
-                    .for_each(|index| self.on_records_lost(index));
+                for index in self.consumer.on_listed(leader, response, now) {
+                    self.on_records_lost(index);
+                }
                 self.on_consumed(cx, replicas, now);
             }
             RemoteRequest::Produce(index) => self.writer.on_response(index, response, now),
@@ -473,11 +562,16 @@ impl RemoteLogManager {
                 self.deleted_topics.wake(now.mono + RETRY_BACKOFF);
             }
         }
+
         for index in self.consumer.take_passed() {
-            self.barrier_waiters.remove(&index).into_iter().flatten().for_each(|id| self.wake(id));
+            for id in self.barrier_waiters.remove(&index).unwrap_or_default() {
+                self.wake(id);
+            }
         }
+
+        // No snapshot is written during a repair. If the broker restarts, the old snapshot makes it notice
+        // the lost records again, and repeat the repair.
         self.rewrite_lost_records();
-        // With the old snapshot, a restart begins the repair again.
         if self.lost_records.is_empty() {
             self.consumer.maybe_write_snapshot(cx, &self.segments);
         }
@@ -493,8 +587,9 @@ impl RemoteLogManager {
     ) {
         match done.0 {
             RemoteOutcome::SnapshotLoaded(snapshot) => {
-                let events = self.consumer.on_snapshot_loaded(cx, snapshot);
-                events.into_iter().for_each(|event| self.segments.apply(event));
+                for event in self.consumer.on_snapshot_loaded(cx, snapshot) {
+                    self.segments.apply(event);
+                }
                 self.on_consumed(cx, replicas, now);
             }
             RemoteOutcome::SnapshotWritten => self.consumer.on_snapshot_written(),
@@ -547,6 +642,7 @@ where
         RemoteRequest::Produce(_) => PeerChannel::RemoteMetadataWriter,
         _ => PeerChannel::Coordination,
     };
+
     let kind = OutboundRequestKind::Remote(purpose);
     if broker == cx.identity.node_id {
         cx.rpc.send_internal(&request, kind);

@@ -29,7 +29,8 @@ pub(super) struct Audit {
 enum Step {
     Idle,
     InFlight,
-    /// The object is missing. The barrier reveals whether its deletion was announced.
+    /// The object is missing. That is no error if the segment has just expired, and the barrier reveals
+    /// whether its deletion was announced.
     Confirming(Arc<RemoteSegment>, RemoteError, Barrier),
 }
 
@@ -44,11 +45,14 @@ impl Audit {
 }
 
 impl RemoteLogManager {
+    /// Concludes the previous check, and starts the next one, if that is due.
     pub(super) fn run_audit(&mut self, cx: &mut ShardContext, now: Now) {
         if self.audit.next_run > now.mono {
             return;
         }
         self.audit.next_run = now.mono + cx.config.remote_storage.task_interval;
+
+        // Report a missing segment if it is still finished after the barrier, and its topic still exists.
         match &self.audit.step {
             Step::Idle => {}
             Step::Confirming(segment, error, barrier)
@@ -78,10 +82,14 @@ impl RemoteLogManager {
             }
             Step::InFlight | Step::Confirming(..) => return,
         }
-        // Another owner may delete any object.
-        let Some(storage) = cx.remote_storage.clone().filter(|_| self.owner(cx, now).is_some()) else {
+
+        // Without the right to write, a missing object proves nothing: another owner may delete any object.
+        let Some(storage) = cx.remote_storage.clone() else { return };
+        if self.owner(cx, now).is_none() {
             return;
-        };
+        }
+
+        // Check the next partition that has a finished segment. After the last one, begin with the first.
         let newest = |id: PartitionId| {
             let finished = self.segments.of(id).filter(|(_, state)| *state == SegmentState::CopyFinished);
             finished.map(|(segment, _)| segment).max_by_key(|segment| segment.end_offset)

@@ -30,24 +30,24 @@ pub(super) struct Backups {
     are_offsets_due: bool,
     /// The end of the last backup of each partition of `__consumer_offsets`.
     offsets: BTreeMap<i32, Offset>,
+    /// The owner under which each partition's backup is being written.
     offsets_in_flight: BTreeMap<i32, Owner>,
 }
 
 impl Backups {
     pub fn new(next_run: Monotonic) -> Self {
-        let (offsets, offsets_in_flight) = Default::default();
         Self {
             next_run,
             cluster: None,
             cluster_in_flight: None,
             are_offsets_due: false,
-            offsets,
-            offsets_in_flight,
+            offsets: BTreeMap::new(),
+            offsets_in_flight: BTreeMap::new(),
         }
     }
 
-    /// Advances the next backup. Until it is written, a restore omits a new tiered topic, and expects the
-    /// objects of a deleted one.
+    /// Brings the next backup forward. Until it is written, a restore omits a new tiered topic, and expects
+    /// the objects of a deleted one.
     pub fn on_metadata_changed(&mut self, now: Now) {
         self.next_run = self.next_run.min(now.mono + CHANGE_DELAY);
     }
@@ -65,16 +65,22 @@ impl Backups {
 }
 
 impl RemoteLogManager {
+    /// Starts the backup of the cluster, and makes those of the offsets due, if the interval has passed.
     pub(super) fn run_cluster_backup(&mut self, cx: &mut ShardContext, now: Now) {
         if self.backups.next_run > now.mono {
             return;
         }
+
+        // Without the right to write, try again soon.
         let owner = self.owner(cx, now);
         let interval = cx.config.remote_storage.backup_interval;
         let backups = &mut self.backups;
         backups.next_run = now.mono + if owner.is_some() { interval } else { interval.min(SETUP_INTERVAL) };
         let Some(owner) = owner else { return };
         backups.are_offsets_due = true;
+
+        // Only shard 0 of the broker that leads the first metadata partition writes the cluster's backup. The
+        // others forget their last one, which may not be the newest when they lead again.
         if cx.id.0 != 0 || !cx.led_partitions(REMOTE_LOG_METADATA).contains(&0) {
             backups.cluster = None;
         } else if backups.cluster_in_flight.is_none() {
@@ -89,8 +95,8 @@ impl RemoteLogManager {
     pub(super) fn on_cluster_backed_up(&mut self, result: Result<Arc<ClusterBackup>, RemoteError>, now: Now) {
         // A backup under the previous owner is not in the directory of the current one.
         let is_current = self.backups.cluster_in_flight.take().is_some_and(|owner| self.claim.is_of(&owner));
-        let written = result.inspect_err(|it| self.on_write_failed("back up the metadata", it, now));
-        self.backups.cluster = written.ok().filter(|_| is_current);
+        let written = result.inspect_err(|error| self.on_write_failed("back up the metadata", error, now));
+        self.backups.cluster = if is_current { written.ok() } else { None };
     }
 
     /// Returns the partitions of `__consumer_offsets` whose backup is due.
@@ -100,19 +106,22 @@ impl RemoteLogManager {
             return Vec::new();
         }
         let Some(topic) = cx.image.topics.by_name(CONSUMER_OFFSETS) else { return Vec::new() };
-        let local = topic
-            .partitions
-            .keys()
-            .filter_map(|it| replicas.partition(PartitionId { topic_id: topic.id, partition: *it }));
-        let led = local.filter(|it| it.is_leader() && it.is_high_watermark_current());
-        let is_due = |(index, end): &(i32, Offset)| {
-            *end > backups.offsets.get(index).copied().unwrap_or(Offset::ZERO)
-                && !backups.offsets_in_flight.contains_key(index)
-        };
-        led.map(|partition| (partition.id().partition, partition.high_watermark()))
-            .filter(is_due)
-            .map(|it| it.0)
-            .collect()
+
+        let mut due = Vec::new();
+        for &index in topic.partitions.keys() {
+            let id = PartitionId { topic_id: topic.id, partition: index };
+            let Some(partition) = replicas.partition(id) else { continue };
+            if !partition.is_leader() || !partition.is_high_watermark_current() {
+                continue;
+            }
+
+            // A partition needs a backup only if it has committed records since its last one.
+            let written_end = backups.offsets.get(&index).copied().unwrap_or(Offset::ZERO);
+            if partition.high_watermark() > written_end && !backups.offsets_in_flight.contains_key(&index) {
+                due.push(index);
+            }
+        }
+        due
     }
 
     /// Writes the offsets of the coordinator of `partition`, which include all records below `end`.
@@ -137,10 +146,14 @@ impl RemoteLogManager {
         result: Result<(), RemoteError>,
         now: Now,
     ) {
+        // A backup under the previous owner is not in the directory of the current one.
         let is_current =
-            self.backups.offsets_in_flight.remove(&partition).is_some_and(|it| self.claim.is_of(&it));
+            self.backups.offsets_in_flight.remove(&partition).is_some_and(|owner| self.claim.is_of(&owner));
         match result {
-            Ok(()) => self.backups.offsets.extend(is_current.then_some((partition, end))),
+            Ok(()) if is_current => {
+                self.backups.offsets.insert(partition, end);
+            }
+            Ok(()) => {}
             Err(error) => self.on_write_failed("back up group offsets", &error, now),
         }
     }

@@ -42,17 +42,14 @@ pub(super) struct Claim {
 
 #[derive(Clone, Copy)]
 enum State {
-    Missing {
-        since: Monotonic,
-    },
-    Held {
-        deletes_from: Monotonic,
-    },
-    /// Another process has written with this broker's id. It is a second copy if this one's session outlasts
-    /// the expiry that it had then, and otherwise the successor.
-    Overtaken {
-        session_expires_at: Monotonic,
-    },
+    /// The broker has lacked the right to write since this time.
+    Missing { since: Monotonic },
+    /// The broker may write, and from this time on it may also delete.
+    Held { deletes_from: Monotonic },
+    /// Another process has written with this broker's id. If the controller still extends this process's
+    /// session beyond `session_expires_at`, the other one runs in a copy of the cluster. Otherwise it is this
+    /// process's successor.
+    Overtaken { session_expires_at: Monotonic },
 }
 
 impl Claim {
@@ -84,7 +81,7 @@ impl Claim {
         self.conflict.clone()
     }
 
-    /// Advances the next renewal, which confirms the brokers that have registered since the last one, and
+    /// Brings the next renewal forward. It confirms the brokers that have registered since the last one, and
     /// writes a new probe.
     pub fn on_brokers_changed(&mut self, cx: &ShardContext, now: Now) {
         if cx.id.0 == 0 {
@@ -113,10 +110,13 @@ impl RemoteLogManager {
         if self.claim.owner != owner {
             let previous = std::mem::replace(&mut self.claim, Claim { owner, ..Claim::new(now.mono) });
             self.claim.is_in_flight = previous.is_in_flight;
+
             if previous.owner.is_some() {
-                // `ottla remote claim` changes the store a moment after the metadata.
+                // `ottla remote claim` changes the store a moment after the metadata, so the first conflict
+                // is expected. Using up the rate limit keeps it out of the log.
                 self.claim.conflict_log.allow(now.mono);
             }
+
             self.backups.forget_written(now);
         }
     }
@@ -128,6 +128,8 @@ impl RemoteLogManager {
             return;
         }
         claim.next_run = now.mono + SETUP_INTERVAL;
+
+        // The owner includes the id of the metadata topic, so that topic must exist first.
         let image = Arc::clone(&cx.image);
         let Some(own) = image.cluster.broker(cx.identity.node_id) else { return };
         let (Some(owner), Some(storage)) = (claim.owner.clone(), cx.remote_storage.clone()) else {
@@ -136,10 +138,16 @@ impl RemoteLogManager {
             }
             return;
         };
+
         let writer = |cx: &mut ShardContext| Writer {
             broker: own.id,
             incarnation: own.incarnation_id,
-            registered: image.cluster.brokers.values().map(|it| (it.id, it.incarnation_id)).collect_map(),
+            registered: image
+                .cluster
+                .brokers
+                .values()
+                .map(|broker| (broker.id, broker.incarnation_id))
+                .collect_map(),
             probe: cx.config.remote_storage.probe_id.clone(),
             token: cx.random.uuid(),
             disk: Arc::clone(&cx.disk),
@@ -151,6 +159,7 @@ impl RemoteLogManager {
             _ if cx.id.0 != 0 => ClaimStep::Check,
             // This process may have been replaced.
             _ if !cx.may(Action::ClaimBucket, now) => return,
+            // Wait until the session has been extended, which shows that this process was not replaced.
             State::Overtaken { session_expires_at: at }
                 if at == cx.session.expires_at && at != Monotonic::NEVER =>
             {
@@ -163,11 +172,14 @@ impl RemoteLogManager {
                 awaits_restore: cx.config.remote_storage.is_restore_enabled,
             },
         };
+
         claim.is_in_flight = true;
         claim.next_run = Monotonic::NEVER;
         start_job(cx, RemoteWork::Claim(storage, owner, step));
     }
 
+    /// Handles the result of a step of the claim. It is ignored if the cluster has become another owner
+    /// since.
     pub(super) fn on_claimed(
         &mut self,
         cx: &ShardContext,
@@ -180,6 +192,8 @@ impl RemoteLogManager {
         if !claim.is_of(owner) {
             return;
         }
+
+        // The arms that do not return have found a conflict, which only an operator can resolve.
         let interval = cx.config.remote_storage.task_interval.clamp(SETUP_INTERVAL, RENEWAL_INTERVAL_MAX);
         let conflict = match (result, claim.state) {
             (Ok(Renewal::Confirmed), state) => {
@@ -187,6 +201,8 @@ impl RemoteLogManager {
                 if cx.id.0 == 0 {
                     claim.next_run = claim.next_run.min(now.mono + interval);
                 }
+
+                // A claim that was just acquired wakes all tasks, which have waited for it.
                 if !matches!(state, State::Held { .. }) {
                     claim.state =
                         State::Held { deletes_from: now.mono + interval * DELETION_DELAY_INTERVALS };
@@ -203,14 +219,18 @@ impl RemoteLogManager {
             }
             (Ok(Renewal::Unconfirmed(reason)), state) => {
                 let is_new = reason == NEVER_WRITTEN;
-                // An image of a whole disk shows no sign of a copy. Only the store reveals that it is old.
+                // A broker that runs on an image of a whole disk finds no sign of a copy there. Only the
+                // store reveals that it is old, so the services are held from now on.
                 if !is_new {
                     cx.budgets.service_hold.begin(HoldReason::Backup);
                 }
 
                 let reason = format!("the broker only reads the prefix, because {reason}");
                 claim.give_up(&reason, now);
-                let has_peer = cx.image.cluster.brokers.values().any(|it| it.id != cx.identity.node_id);
+
+                // A new broker waits for another one to confirm it. That is no conflict at first.
+                let has_peer =
+                    cx.image.cluster.brokers.values().any(|broker| broker.id != cx.identity.node_id);
                 if is_new
                     && has_peer
                     && matches!(state, State::Missing { since } if now.mono.since(since) < CONFIRMATION_TIME)
@@ -224,6 +244,7 @@ impl RemoteLogManager {
                 error.reason
             }
             (Err(error), state) => {
+                // Any other error may be an outage of the store, which does not end a claim that is held.
                 claim.next_run = now.mono + SETUP_INTERVAL;
                 if matches!(state, State::Missing { .. }) {
                     claim.give_up(&error, now);
@@ -234,6 +255,8 @@ impl RemoteLogManager {
                 return;
             }
         };
+
+        // A new cluster that awaits its restore is expected to lack the right.
         if cx.id.0 == 0
             && !cx.config.remote_storage.is_restore_enabled
             && claim.conflict_log.allow(now.mono).is_some()

@@ -72,15 +72,21 @@ pub(super) struct MetadataConsumer {
 /// The state of one partition of the topic.
 #[derive(Clone, Default)]
 struct Cursor {
+    /// The next offset to fetch.
     position: Offset,
     /// The leader epoch of the record before `position`.
     epoch: Option<LeaderEpoch>,
+    /// `true` if the leader's log lacks `position`, or has diverged before it.
     is_out_of_range: bool,
+    /// The latest barrier that was requested.
     wanted: Barrier,
     /// A barrier, and the high watermark after it.
     target: Option<(Barrier, Offset)>,
+    /// The latest barrier that was passed.
     passed: Barrier,
+    /// The end of the backoff after a failed Fetch.
     next_fetch: Monotonic,
+    /// The end of the backoff after a failed ListOffsets.
     next_listing: Monotonic,
 }
 
@@ -96,26 +102,35 @@ impl MetadataConsumer {
     /// Applies a new image. Returns `true` if the topic was created or deleted, so that all state is void.
     pub fn on_metadata(&mut self, cx: &mut ShardContext, replicas: &ReplicaManager) -> bool {
         let topic = cx.image.topics.by_name(REMOTE_LOG_METADATA);
-        let topic_id = topic.map(|it| it.id);
-        let count = topic.map_or(0, |it| it.partitions.len());
+        let topic_id = topic.map(|topic| topic.id);
+        let count = topic.map_or(0, |topic| topic.partitions.len());
+
         let is_replaced = topic_id != self.topic_id;
         if is_replaced {
             self.topic_id = topic_id;
             self.is_incomplete = false;
             self.partitions.clear();
-            let dir = replicas.log_dirs().iter().find(|dir| !dir.is_offline).filter(|_| topic_id.is_some());
-            if let Some(dir) = dir.filter(|_| !self.is_loading_snapshot) {
+
+            // Load the snapshot of the new topic, from the first log directory that is online.
+            if topic_id.is_some()
+                && !self.is_loading_snapshot
+                && let Some(dir) = replicas.log_dirs().iter().find(|dir| !dir.is_offline)
+            {
                 self.snapshot_path = dir.path.join(format!("remote-log-metadata-{}.snapshot", cx.id.0));
                 self.is_loading_snapshot = true;
                 start_job(cx, RemoteWork::LoadSnapshot(Arc::clone(&cx.disk), self.snapshot_path.clone()));
             }
         }
+
+        // The partition count decides where a partition's events are written. After a change, the earlier
+        // ones are in another partition of the topic, which its barriers do not cover.
         if !self.partitions.is_empty() && self.partitions.len() != count {
             tracing::error!(
                 "the partition count of __remote_log_metadata has changed; orphaned objects are kept"
             );
             self.is_incomplete = true;
         }
+
         self.partitions.resize(count, Cursor { wanted: self.last_barrier, ..Cursor::default() });
         self.wake();
         is_replaced
@@ -129,14 +144,18 @@ impl MetadataConsumer {
     ) -> Vec<SegmentEvent> {
         self.is_loading_snapshot = false;
         self.wake();
-        let fits =
-            |it: &MetadataSnapshot| Some(it.topic_id) == self.topic_id && it.shard_count == cx.shard_count;
+
+        // Another number of shards would give this shard other partitions, whose segments the snapshot lacks.
+        let fits = |snapshot: &MetadataSnapshot| {
+            Some(snapshot.topic_id) == self.topic_id && snapshot.shard_count == cx.shard_count
+        };
         let Some(snapshot) = snapshot.filter(fits) else { return Vec::new() };
+
         self.is_incomplete |= snapshot.is_incomplete || snapshot.positions.len() != self.partitions.len();
-        self.partitions.iter_mut().zip(snapshot.positions).for_each(|(cursor, (offset, epoch))| {
+        for (cursor, (offset, epoch)) in self.partitions.iter_mut().zip(snapshot.positions) {
             cursor.position = offset;
             cursor.epoch = Some(epoch);
-        });
+        }
         snapshot.events
     }
 
@@ -144,7 +163,11 @@ impl MetadataConsumer {
     pub fn maybe_write_snapshot(&mut self, cx: &mut ShardContext, segments: &Segments) {
         let is_due = self.records_since_snapshot >= SNAPSHOT_RECORDS_MIN.max(segments.count() / 10);
         let is_idle = !self.is_writing_snapshot && !cx.is_stopping;
-        let Some(topic_id) = self.topic_id.filter(|_| is_due && is_idle) else { return };
+        if !is_due || !is_idle {
+            return;
+        }
+        let Some(topic_id) = self.topic_id else { return };
+
         self.is_writing_snapshot = true;
         self.records_since_snapshot = 0;
         let snapshot = MetadataSnapshot {
@@ -186,10 +209,12 @@ impl MetadataConsumer {
         self.last_barrier
     }
 
+    /// Returns `true` if all events of `id` that were committed before `barrier` have been read.
     pub fn is_passed(&self, barrier: Barrier, id: PartitionId) -> bool {
         self.partition_of(id).is_some_and(|index| self.partitions[index as usize].passed >= barrier)
     }
 
+    /// Returns the partitions of the topic that have passed a barrier since the last call.
     pub fn take_passed(&mut self) -> BTreeSet<i32> {
         std::mem::take(&mut self.passed)
     }
@@ -200,23 +225,35 @@ impl MetadataConsumer {
             return;
         }
         self.next_run = None;
+
+        // The snapshot decides the positions from which to fetch.
+        if self.is_loading_snapshot {
+            return;
+        }
         let image = Arc::clone(&cx.image);
-        let topic = image.topics.by_name(REMOTE_LOG_METADATA);
-        let Some(topic) = topic.filter(|_| !self.is_loading_snapshot) else { return };
+        let Some(topic) = image.topics.by_name(REMOTE_LOG_METADATA) else { return };
+
+        // Group the partitions by leader. Each leader has at most one request of each kind in flight. For a
+        // partition whose backoff has not ended, `is_due` schedules another run.
         let mut fetches = BTreeMap::<_, Vec<_>>::new();
         let mut listings = BTreeMap::<_, Vec<_>>::new();
         let mut next_run = Monotonic::NEVER;
         let mut is_due = |time: Monotonic| {
-            next_run = if time > now.mono { next_run.min(time) } else { next_run };
+            if time > now.mono {
+                next_run = next_run.min(time);
+            }
             time <= now.mono
         };
         for (index, cursor) in (0..).zip(&self.partitions) {
-            let Some(registration) = topic.partition(index).filter(|it| it.has_leader()) else { continue };
+            let Some(registration) = topic.partition(index).filter(|partition| partition.has_leader()) else {
+                continue;
+            };
             let leader = registration.leader;
             let current_leader_epoch = registration.leader_epoch.0;
             if leader != cx.identity.node_id && cx.broker_address(leader).is_none() {
                 continue;
             }
+
             if !cursor.is_out_of_range && !self.fetches.contains_key(&leader) && is_due(cursor.next_fetch) {
                 fetches.entry(leader).or_default().push(FetchPartition {
                     partition: index,
@@ -227,6 +264,9 @@ impl MetadataConsumer {
                     ..FetchPartition::default()
                 });
             }
+
+            // A cursor that is out of range needs the log start offset, and a barrier needs the high
+            // watermark.
             let needs_offset =
                 cursor.is_out_of_range || (cursor.wanted > cursor.passed && cursor.target.is_none());
             if needs_offset && !self.listings.contains_key(&leader) && is_due(cursor.next_listing) {
@@ -237,10 +277,12 @@ impl MetadataConsumer {
             }
         }
         self.next_run = Some(next_run);
+
         for (leader, mut partitions) in fetches {
-            // The first partitions would otherwise fill every response.
+            // Without a shuffle, the first partitions could fill every response.
             cx.random.shuffle(&mut partitions);
-            let positions = partitions.iter().map(|it| (it.partition, Offset(it.fetch_offset))).collect_map();
+            let positions =
+                partitions.iter().map(|fetch| (fetch.partition, Offset(fetch.fetch_offset))).collect_map();
             self.fetches.insert(leader, (topic.id, positions));
             let request = FetchRequest {
                 max_wait_ms: POLL_WAIT.as_millis() as i32,
@@ -252,9 +294,14 @@ impl MetadataConsumer {
             };
             send(cx, leader, request, RemoteRequest::Fetch(leader));
         }
+
+        // The high watermark in the response is read after all barriers so far, so it stands for the latest
+        // one.
         for (leader, partitions) in listings {
-            let barrier = |it: &ListOffsetsPartition| (it.timestamp == LATEST).then_some(self.last_barrier);
-            let barriers = partitions.iter().map(|it| (it.partition_index, barrier(it))).collect_map();
+            let barrier =
+                |listing: &ListOffsetsPartition| (listing.timestamp == LATEST).then_some(self.last_barrier);
+            let barriers =
+                partitions.iter().map(|listing| (listing.partition_index, barrier(listing))).collect_map();
             self.listings.insert(leader, (topic.id, barriers));
             let topics = vec![ListOffsetsTopic { name: topic.name.to_string(), partitions }];
             let request = ListOffsetsRequest { replica_id: -1, topics, ..ListOffsetsRequest::default() };
@@ -271,19 +318,26 @@ impl MetadataConsumer {
         now: Now,
     ) -> Vec<SegmentEvent> {
         self.wake();
+
+        // Ignore the response to a request for a topic that has since been replaced.
         let mut events = Vec::new();
         let fetch = self.fetches.remove(&leader).filter(|(topic_id, _)| Some(*topic_id) == self.topic_id);
         let Some((_, mut positions)) = fetch else { return events };
-        let topics = decode_response::<FetchRequest>(response).map(|it| it.responses).unwrap_or_default();
+
+        let topics =
+            decode_response::<FetchRequest>(response).map(|response| response.responses).unwrap_or_default();
         for data in topics.into_iter().flat_map(|topic| topic.partitions) {
             let index = data.partition_index;
             let error = ErrorCode::from(data.error_code);
             let Some(position) = positions.remove(&index) else { continue };
-            // The partition's previous leader may have responded meanwhile.
+
+            // The partition may have been fetched from two leaders at once, and the other one may have
+            // responded first.
             let cursor = &mut self.partitions[index as usize];
             if cursor.position != position {
                 continue;
             }
+
             cursor.is_out_of_range =
                 error == ErrorCode::OFFSET_OUT_OF_RANGE || data.diverging_epoch != EpochEndOffset::default();
             let result = match error {
@@ -298,6 +352,7 @@ impl MetadataConsumer {
                     continue;
                 }
             };
+
             if let Err(error) = result {
                 self.partitions[index as usize].next_fetch = now.mono + POLL_WAIT;
                 if let Some(suppressed) = self.failure_log.allow(now.mono) {
@@ -306,9 +361,12 @@ impl MetadataConsumer {
             }
             self.maybe_pass(index);
         }
+
+        // Retry the partitions that the response lacks, which are all if the request has failed.
         for index in positions.into_keys() {
             self.partitions[index as usize].next_fetch = now.mono + RETRY_BACKOFF;
         }
+
         events.retain(|event| {
             let partition = event.target().0;
             owner_of(&partition.topic, partition.id.partition, cx.shard_count) == cx.id
@@ -326,11 +384,14 @@ impl MetadataConsumer {
         for batch in batches(bytes).map_while(Result::ok) {
             batch.verify_crc()?;
             let position = self.partitions[index as usize].position;
+
+            // Invalid records with a valid checksum would be the same in every attempt, so they are skipped.
             if let Err(error) = decode_batch(&batch, position, events) {
                 let offset = batch.header().base_offset;
                 tracing::error!(partition = index, %offset, %error, "skipping invalid records of __remote_log_metadata");
                 self.is_incomplete = true;
             }
+
             self.records_since_snapshot += batch.header().record_count.max(0) as usize;
             let cursor = &mut self.partitions[index as usize];
             cursor.position = position.max(batch.header().next_offset());
@@ -342,23 +403,31 @@ impl MetadataConsumer {
     /// Handles a ListOffsets response. Returns the partitions that have lost records, and are read again.
     pub fn on_listed(&mut self, leader: BrokerId, response: Option<&PeerResponseBody>, now: Now) -> Vec<i32> {
         self.wake();
+
         let mut rewound = Vec::new();
         let listing = self.listings.remove(&leader).filter(|(topic_id, _)| Some(*topic_id) == self.topic_id);
         let Some((_, mut barriers)) = listing else { return rewound };
-        let topics = decode_response::<ListOffsetsRequest>(response).map(|it| it.topics).unwrap_or_default();
+
+        let topics = decode_response::<ListOffsetsRequest>(response)
+            .map(|response| response.topics)
+            .unwrap_or_default();
         let found = topics.into_iter().flat_map(|topic| topic.partitions);
-        for found in found.filter(|it| it.error_code == 0 && it.offset >= 0) {
+        for found in found.filter(|partition| partition.error_code == 0 && partition.offset >= 0) {
             let index = found.partition_index;
             let offset = Offset(found.offset);
             let Some(barrier) = barriers.remove(&index) else { continue };
+
             let cursor = &mut self.partitions[index as usize];
             match barrier {
                 Some(barrier) => cursor.target = Some((barrier, offset)),
+                // The log start offset. If it is above the position, records were deleted unread. Otherwise
+                // the log has lost records that this shard has read, and has diverged or become shorter.
                 None if cursor.is_out_of_range => {
                     let position = cursor.position;
                     tracing::error!(partition = index, %position, %offset, "__remote_log_metadata has lost records; reading it from its start");
                     self.is_incomplete |= offset > position;
                     rewound.push(index);
+
                     let wanted = self.last_barrier;
                     let next_fetch = now.mono + RETRY_BACKOFF;
                     *cursor = Cursor { position: offset, wanted, next_fetch, ..Cursor::default() };
@@ -367,12 +436,15 @@ impl MetadataConsumer {
             }
             self.maybe_pass(index);
         }
+
+        // Retry the partitions without an offset.
         for index in barriers.into_keys() {
             self.partitions[index as usize].next_listing = now.mono + RETRY_BACKOFF;
         }
         rewound
     }
 
+    /// Passes the partition's barrier, if its records are read up to the high watermark of that barrier.
     fn maybe_pass(&mut self, index: i32) {
         let cursor = &mut self.partitions[index as usize];
         let position = cursor.position;

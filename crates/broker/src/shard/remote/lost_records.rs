@@ -28,6 +28,8 @@ impl LostRecords {
         self.0.is_empty()
     }
 
+    /// Notes a record that was read again. After its start, a segment needs the record that finishes it, and
+    /// after any later record it needs nothing.
     pub fn on_consumed(&mut self, event: &SegmentEvent) {
         let (partition, id, state) = event.target();
         let Some(Unconfirmed { needed, .. }) = self.0.get_mut(&partition.id) else { return };
@@ -54,8 +56,13 @@ impl RemoteLogManager {
     /// Writes the records that are still missing.
     pub(super) fn rewrite_lost_records(&mut self) {
         self.lost_records.0.retain(|_, unconfirmed| !unconfirmed.needed.is_empty());
+
         for (id, Unconfirmed { barrier, needed }) in &self.lost_records.0 {
-            for (segment, _) in self.segments.of(*id).filter(|_| self.consumer.is_passed(*barrier, *id)) {
+            // Before the barrier, a record may only be unread and not lost.
+            if !self.consumer.is_passed(*barrier, *id) {
+                continue;
+            }
+            for (segment, _) in self.segments.of(*id) {
                 if let Some(state) = needed.get(&segment.id) {
                     self.writer.write(SegmentEvent::new(segment, *state));
                 }

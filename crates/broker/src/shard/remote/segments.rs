@@ -15,7 +15,8 @@ pub(super) struct Segments {
     count: usize,
 }
 
-/// The entry outlives its segments, so that the deletion of the topic also removes the log start marker.
+/// The segments of one partition. The entry outlives them, so that the deletion of the topic also removes the
+/// log start marker.
 struct PartitionSegments {
     partition: RemotePartition,
     by_id: BTreeMap<Uuid, (Arc<RemoteSegment>, SegmentState)>,
@@ -43,13 +44,18 @@ impl Segments {
                 else {
                     return;
                 };
-                let Some((segment, current)) = by_id.get_mut(&segment_id).filter(|it| it.1 < state) else {
+                let Some((segment, current)) =
+                    by_id.get_mut(&segment_id).filter(|(_, current)| *current < state)
+                else {
                     return;
                 };
+
+                // The list of the finished segments is outdated if this one enters or leaves it.
                 if [*current, state].contains(&SegmentState::CopyFinished) {
                     *finished = None;
                 }
                 *current = state;
+
                 if state >= SegmentState::DeleteStarted {
                     *deleted_end = segment.end_offset.max(*deleted_end);
                 }
@@ -62,6 +68,7 @@ impl Segments {
                 }
             }
         }
+
         self.changed.insert(id);
     }
 
@@ -86,7 +93,7 @@ impl Segments {
     }
 
     pub fn partitions(&self) -> impl Iterator<Item = &RemotePartition> {
-        self.partitions.values().map(|it| &it.partition)
+        self.partitions.values().map(|entry| &entry.partition)
     }
 
     /// Forgets a partition of a deleted topic, unless it still has segments.
@@ -96,8 +103,9 @@ impl Segments {
         }
     }
 
+    /// Returns the segments of a partition in all states, in the order of their ids.
     pub fn of(&self, id: PartitionId) -> impl Iterator<Item = (&Arc<RemoteSegment>, SegmentState)> {
-        let segments = self.partitions.get(&id).into_iter().flat_map(|it| it.by_id.values());
+        let segments = self.partitions.get(&id).into_iter().flat_map(|entry| entry.by_id.values());
         segments.map(|(segment, state)| (segment, *state))
     }
 
@@ -105,24 +113,26 @@ impl Segments {
         Some(self.partitions.get(&id)?.by_id.get(&segment)?.1)
     }
 
-    /// Returns the offset up to which records are known to have deleted the partition's segments.
+    /// Returns the highest end offset of the partition's segments whose deletion this process has read.
     pub fn deleted_end(&self, id: PartitionId) -> Offset {
-        self.partitions.get(&id).map_or(Offset::ZERO, |it| it.deleted_end)
+        self.partitions.get(&id).map_or(Offset::ZERO, |entry| entry.deleted_end)
     }
 
     /// Returns the readable segments of a tiered partition.
     pub fn finished(&mut self, partition: &RemotePartition) -> Arc<[Arc<RemoteSegment>]> {
         let PartitionSegments { by_id, finished, .. } = self.entry(partition);
-        let readable = by_id.values().filter(|it| it.1 == SegmentState::CopyFinished);
+        let readable = by_id.values().filter(|(_, state)| *state == SegmentState::CopyFinished);
         Arc::clone(finished.get_or_insert_with(|| readable.map(|(segment, _)| Arc::clone(segment)).collect()))
     }
 
     /// Returns events that rebuild the state.
     pub fn events(&self) -> Vec<SegmentEvent> {
         let mut events = Vec::with_capacity(self.count * 2);
-        for (segment, state) in self.partitions.values().flat_map(|it| it.by_id.values()) {
+        for (segment, state) in self.partitions.values().flat_map(|entry| entry.by_id.values()) {
             events.push(SegmentEvent::Add(Arc::clone(segment)));
-            events.extend((*state > SegmentState::CopyStarted).then(|| SegmentEvent::new(segment, *state)));
+            if *state > SegmentState::CopyStarted {
+                events.push(SegmentEvent::new(segment, *state));
+            }
         }
         events
     }

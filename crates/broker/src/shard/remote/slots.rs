@@ -67,7 +67,7 @@ impl Slots {
 
     /// Returns the first partition of the queue, if it may start a job now.
     pub fn next(&self, limit: usize, now: Monotonic) -> Option<PartitionId> {
-        self.queue.front().copied().filter(|_| self.is_free(limit, now))
+        if self.is_free(limit, now) { self.queue.front().copied() } else { None }
     }
 
     /// Removes the partition if it is the first of the queue.

@@ -25,7 +25,8 @@ const PRODUCE_TIMEOUT_MS: i32 = 10_000;
 /// it.
 const READ_BACK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A segment, and the state in its event. It is outdated unless that event is pending.
+/// A segment's id, and the state in its event. The queues may have ids whose events are not pending any more,
+/// and [`pending_event`] skips those.
 type EventId = (Uuid, SegmentState);
 
 /// The events that are not read back yet. Each is sent until it is acknowledged, or until its segment is seen
@@ -91,6 +92,7 @@ impl MetadataWriter {
         }
     }
 
+    /// Forgets a pending event once its segment is read back in that state or a later one.
     pub fn on_consumed(&mut self, event: &SegmentEvent) {
         let (_, id, state) = event.target();
         if self.pending_state(id).is_some_and(|pending| pending <= state) {
@@ -103,6 +105,9 @@ impl MetadataWriter {
         if self.deadline() > now.mono {
             return;
         }
+
+        // Forget the acknowledged events that were not read back in time, so that their tasks can repeat
+        // them.
         while let Some(&(id, due)) = self.acknowledged.front() {
             match pending_event(&self.pending, id) {
                 Some(_) if due > now.mono => break,
@@ -111,8 +116,11 @@ impl MetadataWriter {
             }
             self.acknowledged.pop_front();
         }
+
         let mut next_run = self.acknowledged.front().map_or(Monotonic::NEVER, |(_, due)| *due);
         self.next_run = Some(next_run);
+
+        // Sort the new events into the outboxes of their metadata partitions.
         let image = Arc::clone(&cx.image);
         let Some(topic) = image.topics.by_name(REMOTE_LOG_METADATA) else { return };
         let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX).max(1);
@@ -121,26 +129,34 @@ impl MetadataWriter {
             let index = metadata_partition(event.target().0.id, count);
             self.outboxes.entry(index).or_default().queued.push_back(id);
         }
+
         for (&index, outbox) in self.outboxes.iter_mut().filter(|(_, outbox)| outbox.in_flight.is_empty()) {
-            let Some(leader) = topic.partition(index).filter(|it| it.has_leader()).map(|it| it.leader) else {
+            let Some(leader) = topic
+                .partition(index)
+                .filter(|partition| partition.has_leader())
+                .map(|partition| partition.leader)
+            else {
                 continue;
             };
             if outbox.not_before > now.mono {
                 next_run = next_run.min(outbox.not_before);
                 continue;
             }
+
             let queued = std::iter::from_fn(|| outbox.queued.pop_front());
             let events: Vec<_> =
                 queued.filter_map(|id| pending_event(&self.pending, id)).take(BATCH_EVENTS_MAX).collect();
             if events.is_empty() {
                 continue;
             }
+
             let mut batch = BatchBuilder::new(BatchOptions::default());
             for event in &events {
                 let value = event.encode(cx.identity.node_id, now.wall);
                 batch.append(now.wall, None, Some(&value), &[]).expect("a batch has few and small events");
             }
-            outbox.in_flight = events.iter().map(|it| (it.target().1, it.target().2)).collect();
+            outbox.in_flight = events.iter().map(|event| (event.target().1, event.target().2)).collect();
+
             let partition_data = vec![PartitionProduceData { index, records: Some(batch.build().into()) }];
             let data =
                 TopicProduceData { name: topic.name.to_string(), topic_id: topic.id.0, partition_data };
@@ -149,14 +165,15 @@ impl MetadataWriter {
             let request = ProduceRequest { transactional_id: None, acks, timeout_ms, topic_data: vec![data] };
             send(cx, leader, request, RemoteRequest::Produce(index));
         }
+
         self.next_run = Some(next_run);
     }
 
     /// Handles the response of the partition at `index`; `None` if the request failed.
     pub fn on_response(&mut self, index: i32, response: Option<&PeerResponseBody>, now: Now) {
         let response = decode_response::<ProduceRequest>(response);
-        let code =
-            response.and_then(|it| Some(it.responses.first()?.partition_responses.first()?.error_code));
+        let code = response
+            .and_then(|response| Some(response.responses.first()?.partition_responses.first()?.error_code));
         let error = code.map_or(ErrorCode::NETWORK_EXCEPTION, ErrorCode::from);
         let is_acknowledged = error == ErrorCode::NONE;
         let is_transient = matches!(error, ErrorCode::NETWORK_EXCEPTION | ErrorCode::NOT_LEADER_OR_FOLLOWER);
@@ -166,6 +183,8 @@ impl MetadataWriter {
         {
             tracing::warn!(partition = index, %error, suppressed, "cannot write to __remote_log_metadata; retrying");
         }
+
+        // A failed batch is sent again after a backoff.
         let Some(outbox) = self.outboxes.get_mut(&index) else { return };
         let sent = std::mem::take(&mut outbox.in_flight);
         if is_acknowledged {
@@ -178,6 +197,7 @@ impl MetadataWriter {
     }
 }
 
+/// Returns the segment's pending event, if it still has this state.
 fn pending_event(pending: &BTreeMap<Uuid, SegmentEvent>, (id, state): EventId) -> Option<&SegmentEvent> {
     pending.get(&id).filter(|event| event.target().2 == state)
 }
