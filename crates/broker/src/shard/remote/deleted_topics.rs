@@ -75,16 +75,20 @@ impl DeletedTopics {
         &self.unknown
     }
 
+    /// Notes the topics that a new image has erased.
     pub fn on_metadata(&mut self, changes: &MetadataChanges, image: &MetadataImage, now: Now) {
+        // A topic that a snapshot merely lacks is not known to be deleted.
         if !changes.is_reloaded {
             self.confirmed.extend(changes.erased_topics(image).map(|topic| topic.id));
         }
+
         let has_erased = changes.erased_topics(image).next().is_some();
         if has_erased || changes.topics.keys().any(|id| self.missing.contains_key(id)) {
             self.wake(now.mono);
         }
     }
 
+    /// Handles the node's list of the topics whose deletion it has read.
     pub fn on_loaded(&mut self, deleted: Vec<TopicId>, now: Now) {
         let count = self.confirmed.len();
         self.confirmed.extend(deleted.into_iter().filter(|id| self.missing.contains_key(id)));
@@ -99,19 +103,23 @@ impl DeletedTopics {
 }
 
 impl RemoteLogManager {
+    /// Starts the next purges of the partitions of deleted topics, if that is due.
     pub(super) fn run_deleted_topics(&mut self, cx: &mut ShardContext, now: Now) {
         if self.deleted_topics.next_run > now.mono {
             return;
         }
         let interval = cx.config.remote_storage.task_interval;
         self.deleted_topics.next_run = now.mono + interval;
+
         let final_delay =
             interval.saturating_mul(FINAL_PURGE_INTERVALS).max(cx.config.remote_storage.call_timeout);
         let own = self.partitions_to_purge(cx, final_delay + interval + TAKEOVER_DELAY, now);
+
         let Some(owner) = self.owner(cx, now) else { return };
         if self.deletes_from() > now.mono {
             return self.deleted_topics.wake(self.deletes_from());
         }
+
         let mut busy_count = 0;
         for (partition, topic) in own {
             let id = partition.id;
@@ -122,14 +130,26 @@ impl RemoteLogManager {
             if self.cleaning.contains(&id) {
                 continue;
             }
-            let mut segments: Vec<_> =
-                self.segments.of(id).map(|(it, _)| Arc::clone(it)).take(DELETE_BATCH_MAX + 1).collect();
-            // The record of one segment stays until the final purge, so that a new leader knows of that too.
+
+            let mut segments: Vec<_> = self
+                .segments
+                .of(id)
+                .map(|(segment, _)| Arc::clone(segment))
+                .take(DELETE_BATCH_MAX + 1)
+                .collect();
+
+            // Hold one segment back. Its record stays until the final purge, so that a new leader of the
+            // metadata partition knows that the partition still needs one.
             let last = segments.pop();
             busy_count += usize::from(!segments.is_empty());
+
+            // Choose the segments of the next purge, or `None` for no purge. The order is: all segments but
+            // the last, a wait for uploads in flight, and the final purge with the last segment.
             let segments = match (state.purged.get(&id), last) {
                 _ if !segments.is_empty() => self.begin_deletion(id, segments),
+                // Nothing is left but the last segment, and the directory has not been emptied yet.
                 (None, _) => Some(Vec::new()),
+                // The final purge has succeeded, and its record is read back.
                 (Some((_, true)), None) => {
                     self.segments.remove_if_empty(id);
                     None
@@ -141,6 +161,7 @@ impl RemoteLogManager {
                     last.map_or(Some(Vec::new()), |last| self.begin_deletion(id, vec![last]))
                 }
             };
+
             if let Some(segments) = segments {
                 self.cleaning.insert(id);
                 self.deleted_topics.purge_count += 1;
@@ -157,25 +178,34 @@ impl RemoteLogManager {
         now: Now,
     ) -> Vec<(RemotePartition, DeletedTopic)> {
         let led = cx.led_partitions(REMOTE_LOG_METADATA);
-        let missing = self.segments.partitions().filter(|it| !cx.image.keeps_topic(it.id.topic_id));
+        let missing =
+            self.segments.partitions().filter(|partition| !cx.image.keeps_topic(partition.id.topic_id));
         let missing: Vec<_> = missing.cloned().collect();
+
+        // Update the topics that are missing. Each keeps the time at which that was first noticed.
         let state = &mut self.deleted_topics;
         let since = |id| (id, state.missing.get(&id).copied().unwrap_or(now.mono));
         state.missing = missing.iter().map(|partition| since(partition.id.topic_id)).collect_map();
         state.confirmed.retain(|id| state.missing.contains_key(id));
         state.purged.retain(|id, _| state.missing.contains_key(&id.topic_id));
+
+        // The node may have read the deletion of the others before this shard started, so its list is loaded.
         if state.confirmed.len() < state.missing.len() && state.next_load <= now.mono {
             state.next_load = now.mono + SETUP_INTERVAL;
             let dir = cx.config.node.metadata_log_dir.clone().into();
             start_job(cx, RemoteWork::LoadDeletedTopics(Arc::clone(&cx.disk), dir));
         }
+
         state.unknown.clear();
         let mut own = Vec::new();
         for partition in missing {
             let id = partition.id;
-            let is_leader = self.consumer.partition_of(id).is_some_and(|it| led.contains(&it));
+            let is_leader = self.consumer.partition_of(id).is_some_and(|index| led.contains(&index));
             let age = now.mono.since(state.missing[&id.topic_id]);
             let count = self.segments.of(id).count();
+
+            // The leader of the metadata partition purges a deleted topic, and any broker does after the
+            // delay. A topic without a record of its deletion is only reported.
             match DeletedTopic::check(&partition, &state.confirmed) {
                 Some(topic) if is_leader || (count > 0 && age >= takeover_delay) => {
                     own.push((partition, topic))

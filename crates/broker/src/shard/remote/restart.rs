@@ -47,9 +47,12 @@ pub(super) struct Restart {
     follower: Option<PausedFollower>,
     /// Distinguishes the responses of this restart from those of earlier ones.
     number: u64,
+    /// The time at which the restart is given up.
     deadline: Monotonic,
-    /// The leader's local log start offset and log start offset.
-    leader_starts: (Offset, Offset),
+    /// The leader's local log start offset, once it is listed.
+    leader_local_start: Offset,
+    /// The leader's log start offset, once it is listed.
+    leader_log_start: Offset,
     step: Step,
 }
 
@@ -67,12 +70,21 @@ impl RemoteLogManager {
     /// Begins the restart of a paused follower.
     pub fn on_follower_paused(&mut self, cx: &mut ShardContext, follower: PausedFollower, now: Now) {
         let id = follower.partition;
-        let leader_starts = (Offset::ZERO, Offset::ZERO);
         let deadline = if follower.is_optional { now.mono + OPTIONAL_TIMEOUT } else { Monotonic::NEVER };
         let number = cx.random.next_u64();
-        let step = Step::ListingLocalStart;
-        self.restarts.insert(id, Restart { follower: Some(follower), number, deadline, leader_starts, step });
-        self.timers.extend(follower.is_optional.then_some((deadline, id)));
+        let restart = Restart {
+            follower: Some(follower),
+            number,
+            deadline,
+            leader_local_start: Offset::ZERO,
+            leader_log_start: Offset::ZERO,
+            step: Step::ListingLocalStart,
+        };
+        self.restarts.insert(id, restart);
+        if follower.is_optional {
+            self.timers.insert((deadline, id));
+        }
+
         list_offset(cx, &follower, number, EARLIEST_LOCAL);
     }
 
@@ -83,22 +95,26 @@ impl RemoteLogManager {
         let Some(log) = partition.log_if_open() else {
             return false;
         };
+
+        // A leader that has appended in its own epoch has a history of its own.
         let end = log.log_end_offset();
         if epoch_before(log.leader_epochs(), end) == Some(leader_epoch) {
             return false;
         }
+
+        // Take the last segment of the latest earlier leader.
         let finished = partition.remote().into_iter().flat_map(|remote| remote.finished());
         let earlier = finished.filter(|segment| segment.last_epoch() < partition.leader_epoch());
-        let last = earlier.max_by_key(|it| (it.last_epoch(), it.end_offset));
+        let last = earlier.max_by_key(|segment| (segment.last_epoch(), segment.end_offset));
         let Some(last) = last.filter(|last| last.end_offset > end) else { return false };
+
         if self.restarts.get(&partition.id()).is_none_or(|restart| restart.follower.is_some()) {
-            let deadline = Monotonic::NEVER;
-            let leader_starts = (Offset::ZERO, Offset::ZERO);
             let restart = Restart {
                 follower: None,
                 number: 0,
-                deadline,
-                leader_starts,
+                deadline: Monotonic::NEVER,
+                leader_local_start: Offset::ZERO,
+                leader_log_start: Offset::ZERO,
                 step: Step::Chosen(Arc::clone(last)),
             };
             self.restarts.insert(partition.id(), restart);
@@ -116,15 +132,19 @@ impl RemoteLogManager {
         now: Now,
     ) {
         let Some(mut restart) = self.restarts.remove(&id) else { return };
-        if restart.deadline <= now.mono || restart.follower.is_some_and(|it| !replicas.is_paused(&it)) {
+        if restart.deadline <= now.mono
+            || restart.follower.is_some_and(|follower| !replicas.is_paused(&follower))
+        {
             return give_up(cx, replicas, &restart, now);
         }
+
         match (&restart.step, cx.remote_storage.clone()) {
             (Step::AwaitingBarrier(barrier), _) if self.has_passed(*barrier, id) => {
                 let skips = cx.config.remote_storage.skips_tiered_records;
                 let partition = replicas.partition_mut(id);
-                let candidates =
-                    partition.map(|it| candidates(it, restart.leader_starts.0, skips)).unwrap_or_default();
+                let candidates = partition
+                    .map(|partition| candidates(partition, restart.leader_local_start, skips))
+                    .unwrap_or_default();
                 if !verify(cx, &mut restart, candidates) {
                     return give_up(cx, replicas, &restart, now);
                 }
@@ -146,6 +166,7 @@ impl RemoteLogManager {
         self.restarts.insert(id, restart);
     }
 
+    /// Handles the leader's response to a follower's restart. Any error ends the restart.
     pub(super) fn on_restart_response(
         &mut self,
         cx: &mut ShardContext,
@@ -158,18 +179,20 @@ impl RemoteLogManager {
             return;
         };
         let Some(follower) = restart.follower else { return };
+
         let offset = || {
             let found = decode_response::<ListOffsetsRequest>(response)?.topics.pop()?.partitions.pop()?;
             (found.error_code == 0 && found.offset >= 0).then_some(Offset(found.offset))
         };
+
         let advanced = match &mut restart.step {
             Step::ListingLocalStart => offset().map(|offset| {
-                restart.leader_starts.0 = offset;
+                restart.leader_local_start = offset;
                 restart.step = Step::ListingLogStart;
                 list_offset(cx, &follower, number, EARLIEST);
             }),
             Step::ListingLogStart => offset().map(|offset| {
-                restart.leader_starts.1 = offset;
+                restart.leader_log_start = offset;
                 restart.step = Step::AwaitingBarrier(self.consumer.barrier(id));
             }),
             Step::Verifying(candidates) => {
@@ -178,6 +201,7 @@ impl RemoteLogManager {
             }
             _ => return,
         };
+
         if advanced.is_some() {
             self.wake(id);
         } else if let Some(restart) = self.restarts.remove(&id) {
@@ -185,6 +209,7 @@ impl RemoteLogManager {
         }
     }
 
+    /// Restarts the log after `segment`, with the downloaded state, unless that would lose records.
     pub(super) fn on_start_downloaded(
         &mut self,
         cx: &mut ShardContext,
@@ -194,14 +219,14 @@ impl RemoteLogManager {
         now: Now,
     ) {
         self.slots(JobKind::Download).in_flight -= 1;
+
+        // Ignore the download of a restart that has ended or been replaced.
         let id = segment.partition.id;
-        if !self
-            .restarts
-            .get(&id)
-            .is_some_and(|it| matches!(&it.step, Step::Downloading(it) if it.id == segment.id))
-        {
+        let step = self.restarts.get(&id).map(|restart| &restart.step);
+        if !matches!(step, Some(Step::Downloading(chosen)) if chosen.id == segment.id) {
             return;
         }
+
         let (Some(restart), Some(partition)) = (self.restarts.remove(&id), replicas.partition_mut(id)) else {
             return;
         };
@@ -210,13 +235,16 @@ impl RemoteLogManager {
         let (Ok((mut start, marked)), Some(remote)) = (result, partition.remote()) else {
             return give_up(cx, replicas, &restart, now);
         };
+
+        // `log` is the remote log that the replica would have after the restart.
         let log = RemoteLog::new(remote.finished(), &start.epochs, start.offset);
         let expired_end = self.segments.deleted_end(id);
         if let Some(follower) = restart.follower {
-            let (local_start, log_start) = restart.leader_starts;
-            start.log_start_offset = log_start;
+            start.log_start_offset = restart.leader_log_start;
+
+            // The follower may skip the leader's local records only if remote segments have all of them.
             // Records that only the leader's disk has must be replicated.
-            let is_complete = log.first_gap(local_start..start.offset).is_none();
+            let is_complete = log.first_gap(restart.leader_local_start..start.offset).is_none();
             let superseded = match partition.log_if_open() {
                 Some(own) if is_complete => Superseded::by_remote(own, start, &log, expired_end),
                 _ => None,
@@ -226,18 +254,22 @@ impl RemoteLogManager {
             && segment.last_epoch() < partition.leader_epoch()
             && let Some(own) = partition.log_if_open()
         {
+            // An empty log continues the remote segments that reach the chosen one without a gap. Any other
+            // log keeps its start, but only if the segments have its history, and all the local records that
+            // the restart deletes.
             let own_start = own.log_start_offset();
             let end = own.log_end_offset();
             let first = if own_start == end {
                 log.contiguous_start(start.offset).max(own_start)
             } else if epoch_before(own.leader_epochs(), end) == epoch_before(&start.epochs, end)
-                // The restart deletes the local segments.
                 && log.first_gap(own.local_log_start_offset()..start.offset).is_none()
             {
                 own_start
             } else {
                 return;
             };
+
+            // An earlier leader may have recorded a higher log start offset in the store.
             start.log_start_offset = first.max(marked.applied_to(&start.epochs).min(start.offset));
             if let Some(superseded) = Superseded::by_remote(own, start, &log, expired_end) {
                 replicas.restart_log(cx, id, superseded, now);
@@ -259,10 +291,13 @@ fn candidates(
     local_start: Offset,
     skips_tiered_records: bool,
 ) -> Vec<Arc<RemoteSegment>> {
+    // A segment must reach the leader's local log, and end after the follower's own log.
     let end_min =
         local_start.max(partition.log_if_open().map_or(Offset(i64::MAX), |log| log.log_end_offset().next()));
     let finished = partition.remote().into_iter().flat_map(|remote| remote.finished());
     let mut candidates: Vec<_> = finished.filter(|segment| segment.end_offset >= end_min).cloned().collect();
+
+    // Skipping prefers the segment that ends last. Otherwise the follower replicates as much as it can.
     if skips_tiered_records {
         candidates.sort_by_key(|segment| segment.end_offset);
     } else {
@@ -294,10 +329,17 @@ fn on_epoch_end(
     response: Option<&PeerResponseBody>,
 ) -> Option<()> {
     let end = decode_response::<OffsetForLeaderEpochRequest>(response)?.topics.pop()?.partitions.pop()?;
-    let (epoch, best) =
-        candidates.last().filter(|_| end.error_code == 0).map(|it| (it.last_epoch(), it.id))?;
-    let is_shared = |it: &RemoteSegment| end.leader_epoch == epoch.0 && it.end_offset.0 <= end.end_offset;
+    if end.error_code != 0 {
+        return None;
+    }
+    let (epoch, best) = candidates.last().map(|segment| (segment.last_epoch(), segment.id))?;
+
+    // The response decides all candidates that end in this epoch. The leader must have the epoch, and must
+    // have it at least up to the segment's end.
+    let is_shared =
+        |segment: &RemoteSegment| end.leader_epoch == epoch.0 && segment.end_offset.0 <= end.end_offset;
     candidates.retain(|segment| segment.last_epoch() != epoch || is_shared(segment));
+
     if let Some(segment) = candidates.pop_if(|segment| segment.id == best) {
         restart.step = Step::Chosen(segment);
         return Some(());
@@ -305,6 +347,7 @@ fn on_epoch_end(
     verify(cx, restart, candidates).then_some(())
 }
 
+/// Requests the leader's offset for one of the special timestamps.
 fn list_offset(cx: &mut ShardContext, follower: &PausedFollower, number: u64, timestamp: i64) {
     let PartitionId { topic_id, partition: partition_index } = follower.partition;
     let name = cx.image.topics.by_id(topic_id).map(|topic| topic.name.to_string()).unwrap_or_default();

@@ -52,6 +52,7 @@ pub(super) struct Listing {
 enum Step {
     #[default]
     Idle,
+    /// The listing has unknown objects, which are checked again at this time.
     Listed(ListedPartition, Monotonic),
     /// An object is written only after its record is committed, so the barrier reveals all that have one.
     Checking(ListedPartition, Barrier),
@@ -96,6 +97,8 @@ impl RemoteLogManager {
             Step::Listed(listed, _) => {
                 let barrier = self.consumer.barrier(id);
                 sweep.step = Step::Checking(std::mem::take(listed), barrier);
+
+                // The barrier is new, so this only registers the partition to be run once it is passed.
                 self.has_passed(barrier, id);
                 None
             }
@@ -119,25 +122,34 @@ impl RemoteLogManager {
     ) -> Option<Cleanup> {
         let id = task.partition.id;
         let sweep = &mut task.sweep;
+
+        // After the barrier, a segment that is still unknown has no record.
         listed.segments.retain(|segment| self.segments.state(id, segment.id).is_none());
-        let complete = listed.segments.iter().filter(|it| !it.is_leftover());
+        let complete = listed.segments.iter().filter(|segment| !segment.is_leftover());
         let complete = complete.map(|segment| segment.id).collect_set();
+
         let remote = partition.remote_log();
         let copied_end = partition.copied_end();
         let log = partition.log_if_open()?;
-        let gap =
-            remote.as_ref().and_then(|it| it.first_gap(log.log_start_offset()..log.local_log_start_offset()));
-        // A marker beyond the log start is from another history, and would hide records from a restore.
-        let marked = sweep.listing.map(|it| it.start).unwrap_or_default();
+        let gap = remote
+            .as_ref()
+            .and_then(|remote| remote.first_gap(log.log_start_offset()..log.local_log_start_offset()));
+
+        // A marker of an earlier leader is from another history if it applies to this log only in part. If it
+        // is also beyond the log start offset, it would hide records from a restore, so it is deleted.
+        let marked = sweep.listing.map(|listing| listing.start).unwrap_or_default();
         if marked.applied_to(log.leader_epochs()) < marked.offset.min(log.log_end_offset())
             && marked.offset > log.log_start_offset()
             && marked.epoch < Some(task.leader_epoch)
         {
             listed.log_start_offsets = vec![marked.offset];
         }
+
+        // List again soon while segments are missing or unknown, because an operator is expected to act.
         let intervals =
             if gap.is_some() || !complete.is_empty() { CONFLICT_SWEEP_INTERVALS } else { SWEEP_INTERVALS };
         sweep.due = now.mono + cx.config.remote_storage.task_interval.saturating_mul(intervals);
+
         if let Some(offset) = gap
             && let Some(suppressed) = self.failure_log.allow(now.mono)
         {
@@ -149,13 +161,23 @@ impl RemoteLogManager {
                  into the partition with `ottla remote adopt`, or give them up with `ottla topic delete-records`"
             );
         }
-        // An upload that a lost disk has interrupted may hold records that the log lacks.
+
+        // If the metadata may lack segments, no segment is deleted. Otherwise the job gets the leftovers of
+        // uploads, and the complete segments that it has not compared with the log yet. A leftover stays
+        // until its offsets are copied: an upload that a lost disk has interrupted may hold records that the
+        // log lacks.
+        if gap.is_some() || self.consumer.is_incomplete() {
+            listed.segments.clear();
+        }
         let needed_from = if task.is_tiered { copied_end } else { Offset(i64::MAX) };
-        listed.segments.retain(|segment| match segment.is_leftover() {
-            _ if gap.is_some() || self.consumer.is_incomplete() => false,
-            true => segment.start_offset < needed_from || has_bug(Bug::SweepUnknownSegments),
-            false => !sweep.kept.contains(&segment.id),
+        listed.segments.retain(|segment| {
+            if segment.is_leftover() {
+                segment.start_offset < needed_from || has_bug(Bug::SweepUnknownSegments)
+            } else {
+                !sweep.kept.contains(&segment.id)
+            }
         });
+
         sweep.step = Step::Deleting(complete);
         Some(Cleanup::Sweep(listed, remote))
     }
@@ -164,25 +186,30 @@ impl RemoteLogManager {
     pub(super) fn on_listed(&self, cx: &ShardContext, task: &mut LeaderTask, found: Found, now: Now) {
         let Found { mut listed, start } = found;
         let sweep = &mut task.sweep;
+
+        // Only the segments without a record are of interest.
         listed.segments.retain(|segment| self.segments.state(task.partition.id, segment.id).is_none());
         let complete = listed.segments.iter().find(|segment| !segment.is_leftover());
         let first_unknown = complete.map_or(Offset(i64::MAX), |segment| segment.start_offset);
         sweep.listing = Some(Listing { start, first_unknown });
         sweep.kept.retain(|id| listed.segments.iter().any(|segment| segment.id == *id));
-        // The highest marker is the valid one.
+
+        // The highest marker is the valid one, and the others can be deleted.
         listed.log_start_offsets.pop();
+
+        // The sweep continues if there are objects to delete, or if the valid marker is above the one that
+        // this task has recorded, and may be from another history.
         let is_own_start = task.expiration.marked_start.unwrap_or(Offset::ZERO) >= start.offset;
         sweep.due = now.mono + cx.config.remote_storage.task_interval.saturating_mul(SWEEP_INTERVALS);
-        sweep.step = match listed.segments.is_empty() && listed.log_start_offsets.is_empty() && is_own_start {
-            true => Step::Idle,
-            false => Step::Listed(listed, now.mono + ORPHAN_DELAY),
-        };
+        let is_clean = listed.segments.is_empty() && listed.log_start_offsets.is_empty() && is_own_start;
+        sweep.step = if is_clean { Step::Idle } else { Step::Listed(listed, now.mono + ORPHAN_DELAY) };
     }
 }
 
 /// Handles the result of a [`Cleanup::Sweep`].
 pub(super) fn on_swept(task: &mut LeaderTask, deleted: &ListedPartition) {
     let Step::Deleting(mut kept) = std::mem::take(&mut task.sweep.step) else { return };
+
     let partition = format!("{}-{}", task.partition.topic, task.partition.id.partition);
     if !deleted.segments.is_empty() {
         tracing::info!(
@@ -191,9 +218,12 @@ pub(super) fn on_swept(task: &mut LeaderTask, deleted: &ListedPartition) {
             "deleted incomplete or redundant remote segments"
         );
     }
+
     for segment in &deleted.segments {
         kept.remove(&segment.id);
     }
+
+    // Warn only if a segment is kept for the first time.
     if !kept.is_subset(&task.sweep.kept) {
         tracing::warn!(
             partition,

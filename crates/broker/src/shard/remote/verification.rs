@@ -49,11 +49,14 @@ impl RemoteLogManager {
             return;
         }
 
+        // The replica starts no other verification until this one has ended.
         remote.verification.not_before = Monotonic::NEVER;
         self.slots(JobKind::Verification).in_flight += 1;
         start_job(cx, RemoteWork::Verify(storage, CopyToVerify { range, leader_epoch }));
     }
 
+    /// Handles the result of a verification. After a failure, local retention keeps waiting, and the copy is
+    /// verified again later.
     pub(super) fn on_verified(
         &mut self,
         cx: &ShardContext,
@@ -68,7 +71,7 @@ impl RemoteLogManager {
         let Some(partition) = replicas.partition_mut(id) else { return };
         let Some(state) = partition.remote_mut().map(|remote| &mut remote.verification) else { return };
 
-        // That run verifies the next copy, or lets a leader replace this one.
+        // Run the partition at once, to verify the next copy or to let a leader replace this one.
         self.timers.insert((Monotonic(0), id));
         let Err(error) = result else {
             state.not_before = now.mono;
