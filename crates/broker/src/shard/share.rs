@@ -51,13 +51,13 @@ pub use status::SharePartitionStatus;
 
 /// An operation of the [`SharePartitionManager`] that waits.
 enum Delayed {
-    /// A read, for the disk.
+    /// A read that waits for the disk.
     Read(RequestId, Box<ShareReadRequest>),
     /// A read that waits for remote storage.
     RemoteRead(RequestId, Box<ShareReadRequest>),
-    /// A call to share coordinators, for its next attempt.
+    /// A call to share coordinators that waits for its next attempt or its next slice.
     Call(Box<Call>),
-    /// A write of dead letters, for its next attempt, with the number of failed ones.
+    /// A write of dead letters that waits for its next attempt, with the failures so far.
     DeadLetters(SharePartitionId, dead_letters::Failures),
 }
 
@@ -110,9 +110,11 @@ impl SharePartitionManager {
         {
             self.apply_group_configs(cx);
         }
+
         if cx.has_dead_letter_queues() {
             self.recovery.schedule_scan(now);
         }
+
         self.warn_of_moved_keys(cx, changes);
     }
 
@@ -267,6 +269,7 @@ impl SharePartitionManager {
         while let Some(waiter) = self.delayed.first_due(now.mono) {
             self.resume(cx, replicas, waiter, false, now);
         }
+
         self.expire_locks(cx, now);
         recovery::scan(self, cx, replicas, now);
         dead_letters::start_writes(self, cx, replicas, now);

@@ -43,10 +43,12 @@ impl ShardContext {
             let own = self.share_group_config(group, key).and_then(|value| value.parse::<i32>().ok());
             bounds.with_override(own)
         };
+
         let lock_ms = bounded("share.record.lock.duration.ms", config.record_lock_duration_ms);
         let delivery_count_max = bounded("share.delivery.count.limit", config.delivery_count_limit);
         let renew = self.share_group_config(group, "share.renew.acknowledge.enable");
         let has_dead_letter_queue = self.dead_letter_topic(group).is_some();
+
         Limits {
             delivery_count_max: i16::try_from(delivery_count_max).unwrap_or(i16::MAX),
             lock_duration: Duration::from_millis(u64::try_from(lock_ms).unwrap_or(0)),
@@ -54,7 +56,9 @@ impl ShardContext {
             is_renew_enabled: renew.is_none_or(|value| !value.eq_ignore_ascii_case("false")),
             has_dead_letter_queue,
             backoff: self.share_backoff(group),
-            is_key_ordered: self.share_group_config(group, SHARE_ORDERING).is_some_and(|it| it == "key"),
+            is_key_ordered: self
+                .share_group_config(group, SHARE_ORDERING)
+                .is_some_and(|ordering| ordering == "key"),
             expiry: match self.share_group_config(group, SHARE_EXPIRED).as_deref() {
                 Some("drop") => Expiry::Drop,
                 Some("dead-letter") if has_dead_letter_queue => Expiry::DeadLetter,
@@ -63,8 +67,11 @@ impl ShardContext {
         }
     }
 
+    /// Returns the delays before a group's released records are delivered again, or `None` if it has none.
+    /// The broker's config limits the longest delay.
     fn share_backoff(&self, group: &str) -> Option<Backoff> {
         let mode = self.share_group_config(group, BACKOFF_MODE).filter(|mode| mode != "off")?;
+
         let own = |key| self.share_group_config(group, key).and_then(|value| value.parse::<i32>().ok());
         let limit_ms = self.config.share_groups.release_backoff_ms_max;
         let max_ms = own("share.release.backoff.max.ms").map_or(limit_ms, |ms| ms.min(limit_ms));
@@ -83,8 +90,10 @@ impl ShardContext {
 
     /// Returns the name of the group's dead-letter topic, if it has one and the cluster supports that.
     pub(crate) fn dead_letter_topic(&self, group: &str) -> Option<String> {
-        let topic = self.has_dead_letter_queues().then(|| self.share_group_config(group, DEAD_LETTER_TOPIC));
-        topic.flatten().filter(|topic| !topic.is_empty())
+        if !self.has_dead_letter_queues() {
+            return None;
+        }
+        self.share_group_config(group, DEAD_LETTER_TOPIC).filter(|topic| !topic.is_empty())
     }
 
     /// Returns the group's `errors.deadletterqueue.copy.record.enable`.
@@ -105,6 +114,7 @@ impl ShardContext {
         if reset.eq_ignore_ascii_case("earliest") {
             return OffsetReset::Earliest;
         }
+
         let duration = reset.split_once(':').filter(|(kind, _)| kind.eq_ignore_ascii_case("by_duration"));
         let duration = duration.and_then(|(_, duration)| iso_duration(duration));
         duration.map_or(OffsetReset::Latest, OffsetReset::ByDuration)
@@ -119,6 +129,8 @@ fn iso_duration(text: &str) -> Option<Duration> {
         "" => 0.0,
         days => days.strip_suffix('D')?.parse::<f64>().ok()? * 86_400.0,
     };
+
+    // The time is a sequence of numbers, each followed by its unit.
     let mut number = String::new();
     for character in time.chars() {
         let unit = match character {
@@ -133,6 +145,8 @@ fn iso_duration(text: &str) -> Option<Duration> {
         seconds += number.parse::<f64>().ok()? * unit;
         number.clear();
     }
+
+    // The last number lacks a unit.
     if !number.is_empty() {
         return None;
     }

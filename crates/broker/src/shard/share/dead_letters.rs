@@ -71,6 +71,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) struct DeadLetterWriter {
     /// The share partitions that wait for their turn.
     queue: VecDeque<(SharePartitionId, Failures)>,
+    /// The writes whose job or Produce request is in flight, by their number.
     in_flight: BTreeMap<u64, DeadLetterWrite>,
     next_number: u64,
     failure_warnings: WarningTimes,
@@ -81,6 +82,7 @@ pub(super) struct DeadLetterWriter {
 /// The consecutive failures of a share partition's writes.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Failures {
+    /// Number of failed attempts, which determines the backoff.
     count: u32,
     /// Number of reads of the source records that have begun since one has succeeded.
     read_count: u32,
@@ -159,6 +161,9 @@ pub(super) fn start_writes(
     }
 }
 
+/// Starts one attempt to write a share partition's next dead letters. Does nothing if the share partition is
+/// gone, or has none.
+///
 /// Errors: the reason why the dead letters cannot be written now, for the operator.
 fn start_write(
     share: &mut SharePartitionManager,
@@ -174,6 +179,8 @@ fn start_write(
         return Ok(());
     };
     let first = first.first;
+
+    // Without a dead-letter topic, the records would hold up the group forever, so they are dropped.
     let Some(topic) = cx.dead_letter_topic(&key.group) else {
         tracing::warn!(
             group = &*key.group,
@@ -190,6 +197,7 @@ fn start_write(
 
     check_link_scope(cx, &key.group, partition.topic())?;
 
+    // The write has the rights and the quota of the user who has named the dead-letter topic.
     let user = DeadLetterUser::of(cx, &key.group);
     let may_copy = user.may_copy(cx, partition.topic(), &topic)?;
     let wants_copy = cx.copies_dead_letters(&key.group);
@@ -214,15 +222,19 @@ fn start_write(
         timestamp: cx.identity.clock.for_timestamps(now).wall,
         size_max: if failures.was_too_large { destination.size_max / 2 } else { destination.size_max },
     };
+
     let mut builder = DeadLetterBuilder::new(source, pending);
     let mut read = None;
     let decompressed_max = partition.topic_config().rules.decompressed_bytes_max;
     let tenant = Tenant::Topic(Arc::clone(partition.topic()));
 
-    // A copy is worth waiting for, but a checksum must not stop the group while its records are unreadable.
+    // Read the source records, for their copies and checksums. A copy is worth waiting for. But a group that
+    // wants only checksums must not stop while its records are unreadable, so after some attempts its dead
+    // letters are written without them.
     if may_copy && (wants_copy || failures.read_count < READ_ATTEMPTS_MAX) {
         failures.read_count = failures.read_count.saturating_add(1);
         let log = partition.get_or_open_log(cx, now).map_err(|error| error.message().to_owned())?;
+
         // The records are committed, but the high watermark of a new leader may still be below them.
         let upper_bound = log.log_end_offset();
         let request =
@@ -247,6 +259,8 @@ fn start_write(
     } else {
         builder.append_empty(Offset(i64::MAX));
     }
+
+    // A job builds the batch if it needs records. Otherwise the batch is already complete.
     let writer = &mut share.dead_letters;
     let number = writer.next_number;
     writer.next_number += 1;
@@ -293,6 +307,7 @@ fn find_destination(
             "its name must start with `{prefix}` (errors.deadletterqueue.topic.name.prefix)"
         ));
     }
+
     let Some(topic) = cx.image.topics.by_name(&name) else { return Err(create_topic(cx, user, name)) };
     let config = EffectiveTopicConfig::of_topic(&name, &cx.image, &cx.config).topic;
     if !config.mirror_name.is_empty() {
@@ -303,6 +318,7 @@ fn find_destination(
     }
     cx.budgets.service_hold.check_append(&config).map_err(|reason| reason.to_string())?;
 
+    // All dead letters of a source partition go to the same partition.
     let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX).max(1);
     let partition = PartitionId { topic_id: topic.id, partition: source_partition % count };
     let leader = cx.image.topics.partition(partition).filter(|partition| partition.has_leader());
@@ -325,6 +341,7 @@ fn create_topic(cx: &mut ShardContext, user: &DeadLetterUser, name: String) -> S
     if let Some(failure) = cx.topic_creation.failure(&name) {
         return format!("the topic cannot be created: {failure}");
     }
+
     let configs = [(TOPIC_ENABLE, "true"), ("message.timestamp.type", "CreateTime")]
         .map(|(name, value)| CreatableTopicConfig { name: name.to_owned(), value: Some(value.to_owned()) });
     let topic = CreatableTopic {
@@ -334,6 +351,7 @@ fn create_topic(cx: &mut ShardContext, user: &DeadLetterUser, name: String) -> S
         configs: configs.into(),
         ..CreatableTopic::default()
     };
+
     cx.create_topic(user.as_creator().as_ref(), topic, Some(BACKOFF_MAX * 2));
     "the topic is being created".to_owned()
 }
@@ -347,7 +365,11 @@ pub(super) fn on_batch(
     now: Now,
 ) {
     let writer = &mut share.dead_letters;
-    let Some(mut write) = writer.in_flight.remove(&number).filter(|_| !cx.is_stopping) else { return };
+    let Some(mut write) = writer.in_flight.remove(&number) else { return };
+    if cx.is_stopping {
+        return;
+    }
+
     let batch = match result {
         Ok(Some(batch)) if !batch.ranges.is_empty() => batch,
         Ok(Some(_)) => return retry(share, cx, write.key, write.failures, "the records cannot be read", now),
@@ -369,6 +391,7 @@ pub(super) fn on_batch(
              headers, or cannot be decoded"
         );
     }
+
     let data = PartitionProduceData { index: partition.partition, records: Some(batch.bytes.into()) };
     let data =
         TopicProduceData { name: topic.clone(), topic_id: partition.topic_id.0, partition_data: vec![data] };
@@ -378,12 +401,14 @@ pub(super) fn on_batch(
         timeout_ms: PRODUCE_TIMEOUT_MS,
         topic_data: vec![data],
     };
+
     let kind = OutboundRequestKind::DeadLetters(number);
     if *leader == cx.identity.node_id {
         cx.rpc.send_internal(&request, kind);
     } else {
         cx.send_to_broker(*leader, PeerChannel::DeadLetters, PeerBody::new(request), kind);
     }
+
     write.ranges = batch.ranges;
     writer.in_flight.insert(number, write);
 }
@@ -397,6 +422,7 @@ pub(super) fn on_response(
     now: Now,
 ) {
     let Some(mut write) = share.dead_letters.in_flight.remove(&number) else { return };
+
     let reason = match response.and_then(|response| response.responses.first()?.partition_responses.first()) {
         Some(result) if result.error_code == ErrorCode::NONE.0 => {
             return partitions::archive_dead_letters(share, cx, &write.key, &write.ranges);
@@ -428,7 +454,10 @@ fn retry(
 ) {
     let backoff = ExponentialBackoff::new(BACKOFF, BACKOFF_MAX).delay(failures.count);
     let failures = Failures { count: failures.count.saturating_add(1), ..failures };
-    if let Some(entry) = share.share_partitions.entry(&key).filter(|_| failures.count >= FAILURES_LOGGED_FROM)
+
+    // Report only a failure that persists.
+    if failures.count >= FAILURES_LOGGED_FROM
+        && let Some(entry) = share.share_partitions.entry(&key)
     {
         entry.dead_letter_failure = Some(reason.to_owned());
     }
@@ -442,5 +471,6 @@ fn retry(
             "cannot write to the dead-letter topic; retrying, and the group's start offset waits"
         );
     }
+
     share.delayed.park(Delayed::DeadLetters(key, failures), now.mono + backoff, None);
 }

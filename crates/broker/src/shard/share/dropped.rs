@@ -16,13 +16,16 @@ const COUNTER_SIZE: usize = 256;
 #[derive(Default)]
 pub(super) struct DroppedRecords {
     counters: BTreeMap<(Arc<str>, TopicId), Counter>,
+    /// Estimated memory of all counters, in bytes.
     size: usize,
+    /// Number of changes so far, which orders the counters for eviction.
     change_count: u64,
 }
 
 #[derive(Default)]
 struct Counter {
     record_count: u64,
+    /// The `change_count` at the counter's last change.
     last_change: u64,
 }
 

@@ -43,6 +43,7 @@ pub(super) fn encode_request(requests: &[&ShareStateRequest]) -> PeerBody {
             PeerBody::new($kind::$request { group_id: first.key.group.to_string(), topics: topics.collect() })
         }};
     }
+
     match &first.operation {
         Operation::Initialize { .. } => build_request!(
             initialize::{InitializeShareGroupStateRequest, InitializeStateData},
@@ -107,6 +108,7 @@ pub(super) fn decode_responses(
 ) -> Vec<ShareStateResponse> {
     let mut results = body.and_then(|body| results(body).ok()).unwrap_or_default();
     let responses = requests.iter().map(|request| {
+        // A partition that the response lacks gets an error after which the persister retries it.
         let result = results.remove(&(request.key.topic_id, request.key.partition));
         result.unwrap_or_else(|| error_response(ErrorCode::COORDINATOR_NOT_AVAILABLE, None))
     });
@@ -135,6 +137,7 @@ fn results(body: &PeerResponseBody) -> Result<Results, DecodeError> {
             found
         }};
     }
+
     Ok(match body.api_key {
         ApiKey::ReadShareGroupState => results!(read::ReadShareGroupStateRequest, |partition| {
             let batches = partition.state_batches.iter().map(|batch| StateBatch {

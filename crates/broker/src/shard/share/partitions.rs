@@ -47,7 +47,10 @@ pub(super) enum EntryState {
     Failed(ShareError),
 }
 
+/// A share partition on this shard, in any stage of its lifecycle.
 pub(super) struct Entry {
+    /// The number of this load of the share partition. Results for an earlier one do not match, and are
+    /// ignored.
     pub generation: u64,
     pub state: EntryState,
     /// The members that fetch from this share partition.
@@ -63,7 +66,7 @@ pub(super) struct Entry {
     /// The reason why the last attempts to write the dead letters have failed.
     pub dead_letter_failure: Option<String>,
     pub summarizer: Summarizer,
-    /// While it loads, the state that it has replaced.
+    /// During a reload, the share partition that it replaces. The new one inherits its backoffs.
     previous: Option<Box<SharePartition>>,
 }
 
@@ -149,10 +152,12 @@ pub(super) fn open(
     member: &Member,
 ) {
     let Member { group, id: member } = member;
+
     let entry = share.share_partitions.entries.get(&(id, Arc::clone(group)));
-    // The offsets of a group without members can be reset, so a state that was kept only for its dead letters
-    // or backoffs may be stale. Reloading during a write would duplicate dead letters, and that write detects
-    // a reset.
+    // A share partition without members may have been kept only for its dead letters or backoffs. Its state
+    // may be stale, because the offsets of a group without members can be reset, so it is loaded again. The
+    // exception is a write of dead letters in flight: a reload would duplicate those, and the state write
+    // that follows them detects a reset.
     let is_usable = entry.is_some_and(|entry| {
         let key = || SharePartitionId { id, group: Arc::clone(group), generation: entry.generation };
         let is_kept = (entry.has_dead_letters || entry.has_backoffs())
@@ -163,6 +168,7 @@ pub(super) fn open(
     if !is_usable {
         load(share, cx, replicas, id, group);
     }
+
     let is_leader = replicas.partition(id).is_some_and(|partition| partition.is_leader());
     if is_leader && let Some(entry) = share.share_partitions.entries.get_mut(&(id, Arc::clone(group))) {
         entry.members.insert(Arc::clone(member));
@@ -192,6 +198,7 @@ fn load(
     group: &Arc<str>,
 ) {
     let Some(partition) = replicas.partition(id).filter(|partition| partition.is_leader()) else { return };
+
     let partitions = &mut share.share_partitions;
     partitions.generation_count += 1;
     let generation = partitions.generation_count;
@@ -199,6 +206,7 @@ fn load(
         Some(EntryState::Active(active)) => Some(active),
         _ => None,
     };
+
     let entry = Entry {
         previous,
         generation,
@@ -212,6 +220,7 @@ fn load(
         summarizer: Summarizer::default(),
     };
     partitions.entries.insert((id, Arc::clone(group)), entry);
+
     let key = SharePartitionId { id, group: Arc::clone(group), generation };
     persister::load(share, cx, &key, partition.leader_epoch());
 }
@@ -231,7 +240,7 @@ pub(super) fn finish_load(
 /// Schedules another load of a failed share partition whose state may contain unwritten dead letters.
 fn recover_if_failed(share: &mut SharePartitionManager, cx: &ShardContext, key: &SharePartitionId, now: Now) {
     let has_failed =
-        share.share_partitions.entry(key).is_some_and(|it| matches!(it.state, EntryState::Failed(_)));
+        share.share_partitions.entry(key).is_some_and(|entry| matches!(entry.state, EntryState::Failed(_)));
     if has_failed {
         share.recovery.retry(cx, &key.group, key.id, now);
     }
@@ -263,6 +272,7 @@ pub(super) fn archive_dead_letters(
     };
     *has_dead_letters = false;
     *dead_letter_failure = None;
+
     if let Some(write) = active.archive_dead_letters(ranges) {
         persist(share, cx, key, write, None);
     }
@@ -283,14 +293,18 @@ pub(super) fn loaded(
         ShareStateResponse::Rejected(error, text) => return fail(share, cx, key, &to_client(error, text)),
         _ => return fail(share, cx, key, &share_error(ErrorCode::UNKNOWN_SERVER_ERROR)),
     };
+
+    // A group that has used the partition continues at its stored start offset.
     if state.start_offset != Offset::UNKNOWN {
         let start_offset = state.start_offset;
         return start(share, cx, replicas, key, &state, start_offset);
     }
+
+    // Otherwise `share.auto.offset.reset` decides.
     let Some(partition) = replicas.partition_mut(key.id) else {
         return fail(share, cx, key, &share_error(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
     };
-    // The offsets of a log that is not open yet are those of old checkpoints.
+    // Open the log first. Until then, its offsets are those of old checkpoints.
     let log_start = match partition.get_or_open_log(cx, now) {
         Ok(log) => log.log_start_offset(),
         Err(error) => return fail(share, cx, key, &share_error(error)),
@@ -302,14 +316,18 @@ pub(super) fn loaded(
         OffsetReset::Earliest => return start(share, cx, replicas, key, &state, log_start),
         OffsetReset::ByDuration(duration) => duration,
     };
+
+    // A duration needs a trusted clock: by one that is ahead, the group would skip records forever. Until the
+    // clock has been compared with those of other nodes, the client gets an error after which it retries. If
+    // the clock is not trusted then, the group starts at the beginning.
     if cx.identity.clock.awaits_comparison() {
         return fail(share, cx, key, &share_error(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     }
-    // By a clock that is ahead, the group would skip records forever.
     let Some(wall) = cx.identity.clock.check(now).trusted() else {
         return start(share, cx, replicas, key, &state, log_start);
     };
 
+    // Look up the first offset that is not older than the duration.
     if let Some(entry) = share.share_partitions.entry(key) {
         entry.state = EntryState::FindingStart(state);
     }
@@ -340,6 +358,7 @@ pub(super) fn start_found(
     let Some(found) = found.filter(|found| found.error_code == 0) else {
         return fail(share, cx, key, &share_error(ErrorCode::UNKNOWN_SERVER_ERROR));
     };
+
     let latest = replicas.partition(key.id).map_or(Offset::ZERO, |partition| partition.high_watermark());
     let start_offset = if found.offset < 0 { latest } else { Offset(found.offset) };
     let entry = share.share_partitions.entry(key);
@@ -349,6 +368,7 @@ pub(super) fn start_found(
     }
 }
 
+/// Creates the state machine of a loaded share partition, which begins at `start_offset`.
 fn start(
     share: &mut SharePartitionManager,
     cx: &mut ShardContext,
@@ -361,6 +381,7 @@ fn start(
     let Some(partition) = replicas.partition(key.id).filter(|partition| partition.is_leader()) else {
         return fail(share, cx, key, &share_error(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     };
+
     let leader_epoch = partition.leader_epoch();
     let mut active = match SharePartition::new(state, start_offset, leader_epoch, limits) {
         Ok(active) => Box::new(active),
@@ -371,8 +392,12 @@ fn start(
             return fail(share, cx, key, &share_error(ErrorCode::UNKNOWN_SERVER_ERROR));
         }
     };
+
+    // A new start offset is written before any record is delivered, so that the next leader does not choose
+    // another one.
     let is_new = state.start_offset == Offset::UNKNOWN;
-    let write = is_new.then(|| active.write_start());
+    let write = if is_new { Some(active.write_start()) } else { None };
+
     let Some(entry) = share.share_partitions.entry(key) else { return };
     if let Some(previous) = entry.previous.take() {
         active.inherit_backoffs(&previous);
@@ -380,6 +405,7 @@ fn start(
     let deadline = active.poll_deadline();
     entry.state = if is_new { EntryState::Starting(active) } else { EntryState::Active(active) };
     share.share_partitions.deadline = share.share_partitions.deadline.min(deadline);
+
     match write {
         Some(write) => persist(share, cx, key, write, None),
         None => notify(share, cx, key),
@@ -435,8 +461,11 @@ pub(super) fn written(
         ShareStateResponse::Rejected(error, text) => Some((error, to_client(error, text))),
         _ => None,
     };
+
     let Some(entry) = share.share_partitions.entry(key) else { return };
     let waiter = entry.writes.remove(&token).flatten();
+
+    // Pass the outcome to the share partition. `Loading` is only a placeholder while its state is moved.
     let mut may_have_records = false;
     let mut deadline = Monotonic::NEVER;
     entry.state = match std::mem::replace(&mut entry.state, EntryState::Loading) {
@@ -457,10 +486,12 @@ pub(super) fn written(
     };
     share.share_partitions.deadline = share.share_partitions.deadline.min(deadline);
     count_events(share, cx, key);
+
     if let Some(reply_to) = waiter {
         let error = error.as_ref().map(|(_, failure)| failure.clone());
         cx.rpc.reply(reply_to, SubResponse::ShareAcknowledge { partition: key.id, error });
     }
+
     match error {
         // Another broker leads the partition, or the group's offsets were reset or deleted: the local state
         // is stale.
@@ -475,6 +506,7 @@ pub(super) fn written(
         _ if may_have_records => notify(share, cx, key),
         _ => {}
     }
+
     queue_dead_letters(share, key);
     recover_if_failed(share, cx, key, now);
     forget_idle(share, key);
@@ -490,6 +522,7 @@ pub(super) fn acknowledge(
     now: Now,
 ) {
     let Acknowledge { member: Member { group, id: member }, partition: id, acknowledgements } = request;
+
     let entry = share.share_partitions.entries.get_mut(&(id, Arc::clone(&group)));
     let (generation, result) = match entry {
         Some(Entry { generation, state: EntryState::Active(active), .. }) => {
@@ -501,7 +534,10 @@ pub(super) fn acknowledge(
         // The broker has restarted or the last session has ended, so no records are acquired.
         _ => (0, Err(share_error(SharePartitionManager::inactive_partition_error(cx, replicas, id)))),
     };
+
     let key = SharePartitionId { id, group: Arc::clone(&group), generation };
+
+    // A change of the state is confirmed once it is written. Anything else gets its response at once.
     match result {
         Ok(Some(write)) => persist(share, cx, &key, write, Some(reply_to)),
         result => {
@@ -513,12 +549,14 @@ pub(super) fn acknowledge(
 /// Releases the records of a member whose session has ended.
 pub(super) fn end_session(share: &mut SharePartitionManager, cx: &mut ShardContext, member: &Member) {
     for key in share.share_partitions.keys() {
-        let Some(entry) = share.share_partitions.entry(&key).filter(|_| key.group == member.group) else {
+        if key.group != member.group {
             continue;
-        };
+        }
+        let Some(entry) = share.share_partitions.entry(&key) else { continue };
         if !entry.members.remove(&member.id) {
             continue;
         }
+
         entry.watchers.remove(&member.id);
         if let EntryState::Active(active) = &mut entry.state
             && let Some(write) = active.release(&member.id)
@@ -530,7 +568,7 @@ pub(super) fn end_session(share: &mut SharePartitionManager, cx: &mut ShardConte
 }
 
 /// Removes a share partition that has no members, no writes in flight, no backoffs and no dead letters. One
-/// that is loading may have dead letters.
+/// that is loading stays too, because its state may turn out to have dead letters.
 fn forget_idle(share: &mut SharePartitionManager, key: &SharePartitionId) {
     let is_idle = |entry: &mut Entry| {
         let is_busy = entry.has_dead_letters || matches!(entry.state, EntryState::Loading);
@@ -551,6 +589,8 @@ fn fail(
     let Some(entry) = share.share_partitions.entry(key) else { return };
     entry.state = EntryState::Failed(failure.clone());
     entry.has_dead_letters = false;
+
+    // The acknowledgements that wait for a write get the error too.
     let waiting = std::mem::take(&mut entry.writes);
     for reply_to in waiting.into_values().flatten() {
         let error = Some(failure.clone());
@@ -582,15 +622,20 @@ impl SharePartitionManager {
         if self.share_partitions.deadline > now.mono {
             return;
         }
+
         let mut deadline = Monotonic::NEVER;
         for key in self.share_partitions.keys() {
             let Some(entry) = self.share_partitions.entry(&key) else { continue };
             let EntryState::Active(active) = &mut entry.state else { continue };
+
             let has_available = active.end_backoffs(now.mono);
             let write = active.expire(now.mono);
             deadline = deadline.min(active.poll_deadline());
+
             if has_available || write.is_some() {
-                write.into_iter().for_each(|write| persist(self, cx, &key, write, None));
+                if let Some(write) = write {
+                    persist(self, cx, &key, write, None);
+                }
                 notify(self, cx, &key);
                 forget_idle(self, &key);
             }
@@ -611,6 +656,7 @@ impl SharePartitionManager {
         let Some(high_watermark) = replicas.partition(id).map(|partition| partition.high_watermark()) else {
             return;
         };
+
         for key in self.share_partitions.keys_of(id) {
             let has_moved = |entry: &mut Entry| entry.seen != high_watermark;
             if self.share_partitions.entry(&key).is_some_and(has_moved) {
@@ -648,7 +694,8 @@ impl SharePartitionManager {
         for (&topic_id, changed) in changes.topics.iter().filter(|(_, changed)| !changed.is_new) {
             let Some(topic) = cx.image.topics.by_id(topic_id) else { continue };
 
-            // Every change of an existing partition raises its epoch.
+            // An added partition is the topic's last, and has the partition epoch 0, because every change of
+            // an existing partition raises its epoch.
             let last_changed = changed.partitions.last().and_then(|&index| topic.partition(index));
             if last_changed.is_none_or(|partition| partition.partition_epoch > 0) {
                 continue;

@@ -50,11 +50,13 @@ pub(super) struct Call {
     purpose: Purpose,
     /// All requests have the same kind of operation.
     requests: Vec<ShareStateRequest>,
+    /// The response to each request, or `None` while it is missing or is to be retried.
     responses: Vec<Option<ShareStateResponse>>,
     /// Indexes of the requests in progress. Earlier ones have their response.
     slice: Range<usize>,
     /// Number of parts in flight.
     missing: usize,
+    /// Number of retries so far, of all slices together.
     retries: u32,
 }
 
@@ -76,6 +78,7 @@ impl Calls {
         for (index, response) in part.indexes.into_iter().zip(responses) {
             call.responses[index] = Some(response);
         }
+
         call.missing -= 1;
         if call.missing == 0 { self.open.remove(&part.call) } else { None }
     }
@@ -106,6 +109,7 @@ pub(super) fn call(
     send(share, cx, Box::new(Call { purpose, requests, responses, slice, missing: 0, retries: 0 }));
 }
 
+/// Returns the indexes of the requests from `start` on that fit into one slice of [`SLICE_SIZE_MAX`].
 fn slice_from(requests: &[ShareStateRequest], start: usize) -> Range<usize> {
     let mut size = 0;
     let slice = requests[start..].iter().take_while(|request| {
@@ -150,6 +154,7 @@ pub(super) fn run_job(
         topic_id: *topic_id,
         partition: *partition,
     };
+
     let mut requests = Vec::new();
     match &job.operation {
         ShareOperation::Initialize { state_epoch, partitions } => {
@@ -172,13 +177,17 @@ pub(super) fn run_job(
             }
         }
     }
+
     call(share, cx, Purpose::Job(coordinator, job.token), requests);
 }
 
+/// Sends the requests of the call's current slice that have no response yet.
 pub(super) fn send(share: &mut SharePartitionManager, cx: &mut ShardContext, mut call: Box<Call>) {
     if cx.image.topics.by_name(SHARE_GROUP_STATE).is_none() {
         cx.create_missing_topic(SHARE_GROUP_STATE);
     }
+
+    // Sort the requests by coordinator. A request to another broker can name only one group.
     let mut local = Vec::new();
     let mut by_broker = BTreeMap::<(BrokerId, &str), Vec<usize>>::new();
     for index in call.slice.clone().filter(|index| call.responses[*index].is_none()) {
@@ -191,6 +200,7 @@ pub(super) fn send(share: &mut SharePartitionManager, cx: &mut ShardContext, mut
             _ => local.push(index),
         }
     }
+
     let requests = local.iter().map(|index| {
         let partition = cx.share_state_partition(&call.requests[*index].key);
         let request = CoordinatorRequest::ShareState(call.requests[*index].clone());
@@ -200,15 +210,19 @@ pub(super) fn send(share: &mut SharePartitionManager, cx: &mut ShardContext, mut
         )
     });
     let requests: Vec<_> = requests.collect();
+
     let bodies = by_broker.into_iter().map(|((broker, _), indexes)| {
         let requests: Vec<_> = indexes.iter().map(|index| &call.requests[*index]).collect();
         (broker, inter_broker::encode_request(&requests), indexes)
     });
     let bodies: Vec<_> = bodies.collect();
+
+    // Each broker and group is one part of the call, and all local requests together are another.
     let id = share.calls.next_id;
     share.calls.next_id += 1;
     call.missing = bodies.len() + usize::from(!local.is_empty());
     share.calls.open.insert(id, call);
+
     for (broker, body, indexes) in bodies {
         let purpose = OutboundRequestKind::ShareStates(CallPart { call: id, indexes });
         cx.send_to_broker(broker, PeerChannel::ShareState, body, purpose);
@@ -243,9 +257,14 @@ pub(super) fn finished(
     mut call: Box<Call>,
     now: Now,
 ) {
+    // Discard the responses that a retry may improve. Once the retries are used up, they are the result.
     let responses = &mut call.responses[call.slice.clone()];
     if call.retries < RETRIES_MAX && !cx.is_stopping {
-        responses.iter_mut().for_each(|response| drop(response.take_if(|response| is_retriable(response))));
+        for response in responses.iter_mut() {
+            if response.as_ref().is_some_and(is_retriable) {
+                *response = None;
+            }
+        }
     }
     if responses.iter().any(Option::is_none) {
         let backoff = ExponentialBackoff::new(BACKOFF, BACKOFF_MAX).delay(call.retries);
@@ -253,11 +272,14 @@ pub(super) fn finished(
         share.delayed.park(Delayed::Call(call), now.mono + backoff, None);
         return;
     }
+
     if call.slice.end < call.requests.len() {
         call.slice = slice_from(&call.requests, call.slice.end);
         share.delayed.park(Delayed::Call(call), now.mono + SLICE_PAUSE, None);
         return;
     }
+
+    // Every request has its response.
     let Call { purpose, requests, responses, .. } = *call;
     let responses = requests.into_iter().zip(responses.into_iter().flatten());
     match purpose {

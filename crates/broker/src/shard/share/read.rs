@@ -45,10 +45,13 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Minimum wait of a fetch that ends early, so that its member can acknowledge records.
 const SHORTENED_WAIT_MIN: Duration = Duration::from_millis(1);
 
+/// The result of reading one partition.
 enum Read {
     /// No records are available now.
     Nothing,
+    /// The records that the member has acquired, or for a probe the number of available bytes.
     Acquired(AcquiredPartition),
+    /// The next records must first be read into the page cache.
     Cold(ColdRead),
     /// The next records are only in remote storage.
     Remote(ReadRequest),
@@ -72,6 +75,8 @@ pub(super) fn begin(
     read_targets(share, cx, replicas, reply_to, request, now);
 }
 
+/// Reads the request's remaining partitions in order, and responds. If one needs the disk or remote storage,
+/// the request is parked, and continues with that partition when the job has ended.
 fn read_targets(
     share: &mut SharePartitionManager,
     cx: &mut ShardContext,
@@ -84,6 +89,7 @@ fn read_targets(
         if request.records_max <= 0 || request.bytes_max == 0 {
             break;
         }
+
         match read_one(share, cx, replicas, &request, id, now) {
             Ok(Read::Nothing) => {
                 watch(share, replicas, &request, id);
@@ -103,10 +109,9 @@ fn read_targets(
             }
             Ok(Read::Remote(read)) => {
                 let is_committed = cx.reads_share_committed(&request.member.group);
-                match replicas
-                    .partition_mut(id)
-                    .map(|it| it.prepare_remote_read(cx, &Tenant::ShareGroups, read, is_committed, now))
-                {
+                match replicas.partition_mut(id).map(|partition| {
+                    partition.prepare_remote_read(cx, &Tenant::ShareGroups, read, is_committed, now)
+                }) {
                     Some(Ok(RemoteAccess::Read(read))) => {
                         let deadline = now.mono + cx.config.remote_storage.read_wait_max;
                         let waiter = share.delayed.park(
@@ -125,12 +130,15 @@ fn read_targets(
                     Some(Ok(RemoteAccess::Held(_))) | None => watch(share, replicas, &request, id),
                 }
             }
+            // The log needs a job first. The fetch is notified when that ends.
             Err(_) if replicas.await_deferred_work(cx, id, now) => watch(share, replicas, &request, id),
             Err(error) => request.add_result(failed(id, error)),
         }
+
         request.next_target += 1;
         request.remote = None;
     }
+
     cx.rpc.reply(reply_to, SubResponse::ShareRead(request.results));
 }
 
@@ -151,7 +159,8 @@ pub(super) fn warmed(
     read_targets(share, cx, replicas, reply_to, request, now);
 }
 
-/// Resumes a read after it has waited for remote storage; without a result if it waited in vain.
+/// Resumes a read after it has waited for remote storage. `result` is `None` if the wait has ended without
+/// one.
 pub(super) fn on_remote_read(
     share: &mut SharePartitionManager,
     cx: &mut ShardContext,
@@ -168,7 +177,11 @@ pub(super) fn on_remote_read(
         Some((_, Err(error))) => request.add_result(failed(id, share_error(error))),
         None => watch(share, replicas, &request, id),
     }
-    request.next_target += usize::from(request.remote.is_none());
+
+    // With records, the same partition is read again. Otherwise it is done.
+    if request.remote.is_none() {
+        request.next_target += 1;
+    }
     read_targets(share, cx, replicas, reply_to, request, now);
 }
 
@@ -237,6 +250,7 @@ fn maybe_shorten_wait(
     cx.rpc.send_to_shard(request.from, message);
 }
 
+/// Reads one partition for the member, if its share partition is active and may deliver records now.
 fn read_one(
     share: &mut SharePartitionManager,
     cx: &mut ShardContext,
@@ -249,12 +263,16 @@ fn read_one(
     let is_committed = cx.reads_share_committed(&request.member.group);
     let partition = replicas.partition_mut(id).filter(|partition| partition.is_leader());
     let partition = partition.ok_or_else(|| share_error(missing))?;
+
     let entry_key = (id, Arc::clone(&request.member.group));
     let Some(entry) = share.share_partitions.entries.get_mut(&entry_key) else { return Ok(Read::Nothing) };
     if !entry.members.contains(&request.member.id) {
         // The member's session ended during the disk read.
         return Ok(Read::Nothing);
     }
+
+    // The state of an earlier leader epoch is stale, and a failure is reported once. In both cases the entry
+    // is removed, so that the next fetch loads the state again.
     let active = match &mut entry.state {
         EntryState::Active(active) if active.leader_epoch() == partition.leader_epoch() => active,
         EntryState::Active(_) => {
@@ -271,14 +289,19 @@ fn read_one(
             return Ok(Read::Nothing);
         }
     };
-    // A successor may have delivered later records of the same keys.
+
+    // A broker without its lease may have been replaced, and its successor may have delivered later records
+    // of the same keys.
     if active.is_key_ordered() && partition.replicas().is_some() && !cx.may(Action::DeliverInKeyOrder, now) {
         return Ok(Read::Nothing);
     }
-    // Nothing expires before the first comparison, so a restart would otherwise deliver expired records.
+
+    // No record expires until the clock has been compared with those of other nodes. So after a restart, a
+    // group with expiry waits for that, instead of receiving expired records.
     if active.has_expiry() && cx.identity.clock.awaits_comparison() {
         return Ok(Read::Nothing);
     }
+
     // Opening the log initializes the high watermark.
     partition.get_or_open_log(cx, now).map_err(share_error)?;
     let high_watermark = partition.high_watermark();
@@ -286,8 +309,12 @@ fn read_one(
     let skips_markers = active.needs_summaries() || !partition.topic_config().topic.delay_source.is_empty();
     let log = partition.get_or_open_log(cx, now).map_err(share_error)?;
     let bound = if is_committed { log.last_stable_offset(high_watermark) } else { high_watermark };
+
     let key = SharePartitionId { id, group: entry_key.1, generation: entry.generation };
     let member_count = entry.members.len();
+
+    // With per-key order or expiry, a record can be acquired only once a job has read its key and expiry
+    // time. Admit those that are read, and request more.
     if active.needs_summaries() {
         active.log_start_moved(log.log_start_offset());
         if let Some(write) = active.admit_summarized(cx.identity.clock.check(now)) {
@@ -295,15 +322,22 @@ fn read_one(
         }
         summaries::request(share, cx, partition, &key, bound, now).map_err(share_error)?;
     }
+
     let Some(active) = share.share_partitions.active(&key) else { return Ok(Read::Nothing) };
     let log = partition.get_or_open_log(cx, now).map_err(share_error)?;
     let read =
         acquire(active, log, request, &Bounds { id, bound, is_committed, skips_markers, member_count }, now);
     let deadline = active.poll_deadline();
-    // No acknowledgement follows a skipped marker, which would otherwise count as lag.
-    let write = (skips_markers && active.start_offset() > start_offset).then(|| active.write_start());
+
+    // No acknowledgement follows a skipped marker. So the new start offset is written here, or else the
+    // marker would count as lag.
+    let has_skipped = skips_markers && active.start_offset() > start_offset;
+    let write = if has_skipped { Some(active.write_start()) } else { None };
     share.share_partitions.deadline = share.share_partitions.deadline.min(deadline);
-    write.into_iter().for_each(|write| partitions::persist(share, cx, &key, write, None));
+    if let Some(write) = write {
+        partitions::persist(share, cx, &key, write, None);
+    }
+
     read.map_err(|error| {
         if !error.is_would_block() {
             tracing::error!(partition = partition.name(), %error, "read for a share group failed");
@@ -312,6 +346,7 @@ fn read_one(
     })
 }
 
+/// The limits and the options of one partition's read.
 struct Bounds {
     id: PartitionId,
     /// Exclusive: the last stable offset, or the high watermark.
@@ -343,13 +378,19 @@ fn acquire(
             max_bytes: request.partition_bytes_max(),
             min_one_batch: true,
         };
-        // Another member may have acquired the first of the records meanwhile.
+
+        // Use the result of an earlier remote read only if it still has the offset. Another member may have
+        // acquired the first of its records meanwhile.
         let has_offset = |(from, records): &&(Offset, RemoteRecords)| {
-            *from <= fetch_offset && records.region.as_ref().is_none_or(|it| fetch_offset < it.end_offset)
+            *from <= fetch_offset
+                && records.region.as_ref().is_none_or(|region| fetch_offset < region.end_offset)
         };
         let remote = request.remote.as_ref().filter(has_offset).map(|(_, records)| records);
+
+        // Locate the records, in the local log or in remote storage.
         let read = match remote.map(|records| records.region.clone()) {
             _ if !log.is_remote(fetch_offset) => log.read_cached(&log_read),
+            // A probe only counts the available bytes, and a remote backlog satisfies any `min_bytes`.
             _ if request.is_probe => {
                 let partition = bounds.id;
                 let available = request.bytes_max;
@@ -364,6 +405,7 @@ fn acquire(
             }
             None => return Ok(Read::Remote(log_read)),
             Some(Some(region)) => Ok(CachedRead::Region(region)),
+            // Remote storage has no record from this offset on, so the next one is local.
             Some(None) => log.read_cached(&ReadRequest { offset: log.local_log_start_offset(), ..log_read }),
         };
         let region = match read {
@@ -372,6 +414,7 @@ fn acquire(
             Ok(CachedRead::Cold(cold)) => return Ok(Read::Cold(cold)),
             Err(ReadError::Storage(error)) => return Err(error),
         };
+
         let result = |available, acquired, region| {
             Read::Acquired(AcquiredPartition {
                 partition: bounds.id,
@@ -382,7 +425,8 @@ fn acquire(
             })
         };
         if request.is_probe {
-            // A read ends with its segment, so waiting cannot add to one that is not in the active segment.
+            // A read ends with its segment. So waiting cannot enlarge a read of an older segment, which
+            // therefore counts as enough bytes.
             let is_in_older_segment = region.segment_base_offset != log.active_segment_base_offset()
                 && region.end_offset < bounds.bound;
             return Ok(result(
@@ -391,7 +435,9 @@ fn acquire(
                 None,
             ));
         }
-        let aborted = match remote.filter(|it| it.region.is_some() && log.is_remote(fetch_offset)) {
+
+        // Let the share partition choose among the batches.
+        let aborted = match remote.filter(|records| records.region.is_some() && log.is_remote(fetch_offset)) {
             Some(records) => records.aborted.clone(),
             None if bounds.is_committed => log.aborted_transactions(fetch_offset, region.end_offset)?,
             None => Vec::new(),
@@ -407,15 +453,18 @@ fn acquire(
             fetched: &fetched,
             now: now.mono,
         };
-        let acquired = match active.needs_summaries() {
-            true => active.acquire_unblocked(&acquire, bounds.member_count),
-            false => active.acquire(&acquire),
+        let acquired = if active.needs_summaries() {
+            active.acquire_unblocked(&acquire, bounds.member_count)
+        } else {
+            active.acquire(&acquire)
         };
         if let (Some(first), Some(last)) = (acquired.first(), acquired.last()) {
             let region = slice(region, &batches, first.first, last.last);
             return Ok(result(region.size.into(), acquired, Some(region)));
         }
-        // All those records were aborted or deleted; the following ones may be available.
+
+        // Nothing was acquired. If those records were aborted or deleted, the next offset has moved, and the
+        // following ones may be available.
         if next_offset(active) == Some(fetch_offset) {
             return Ok(Read::Nothing);
         }
@@ -441,35 +490,40 @@ fn batches(
     let mut batches = Vec::new();
     let mut position = 0_u32;
     let mut next = region.base_offset;
+
+    // The headers are read through a buffer, so that small batches share a read. `held` is the range of the
+    // region that the buffer has.
     let mut chunk = vec![0; CHUNK_BYTES.min(region.size as usize)];
     let mut held = 0..0;
     while position < region.size {
+        // Parse the next header from the buffer, or refill the buffer from the header's position.
         let left = region.size - position;
-        let from = (position as usize).wrapping_sub(held.start);
-        let mut header = (position as usize >= held.start)
-            .then(|| chunk.get(from..held.len()))
-            .flatten()
-            .map(AnyHeader::parse);
+        let from = position as usize - held.start;
+        let mut header = chunk.get(from..held.len()).map(AnyHeader::parse);
         if !matches!(header, Some(Ok(_))) {
             let size = chunk.len().min(left as usize);
             read_exact_at(&*region.file, &mut chunk[..size], region.position + u64::from(position))?;
             held = position as usize..position as usize + size;
             header = Some(AnyHeader::parse(&chunk[..size]));
         }
+
         // A header that does not parse belongs to a partial batch.
         let Some(Ok(header)) = header else { break };
         let size = u32::try_from(header.size_bytes()).unwrap_or(u32::MAX);
         if size > left {
             break;
         }
+
+        // The header of a legacy batch may lack its first offset.
         let first = header.base_offset().unwrap_or(next);
         let last = header.last_offset();
-        let is_skipped =
-            skips_markers && matches!(&header, AnyHeader::Current(it) if it.attributes.is_control());
+        let is_skipped = skips_markers
+            && matches!(&header, AnyHeader::Current(current) if current.attributes.is_control());
         batches.push((
             FetchedBatch { first, last, is_aborted: is_skipped || is_aborted(&header, aborted) },
             size,
         ));
+
         next = header.next_offset();
         position += size;
     }

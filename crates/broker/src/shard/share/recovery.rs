@@ -72,20 +72,28 @@ pub(super) fn scan(
     if recovery.scan_at > now.mono {
         return;
     }
+
+    // The summaries of the previous scan must all be read first.
     recovery.scan_at = Monotonic::NEVER;
     if !recovery.queue.is_empty() {
         return recovery.schedule_scan(now);
     }
+
+    // Repeat the share partitions that have failed.
     recovery
         .queue
         .extend(std::mem::take(&mut recovery.failed).into_iter().map(|(group, ids)| (group, ids.into())));
+
+    // Add the partitions with a new leader epoch, for each group that has a dead-letter topic.
     let groups = cx.image.configs.iter().map(|(resource, _)| resource);
-    let groups =
-        groups.filter(|it| it.kind == ConfigResourceType::Group && cx.dead_letter_topic(&it.name).is_some());
+    let groups = groups.filter(|resource| {
+        resource.kind == ConfigResourceType::Group && cx.dead_letter_topic(&resource.name).is_some()
+    });
     let groups: Vec<Arc<str>> = groups.map(|resource| Arc::from(&*resource.name)).collect();
     if !groups.is_empty() && cx.image.topics.by_name(SHARE_GROUP_STATE).is_some() {
-        let led =
-            replicas.partitions().filter(|it| it.is_leader() && !INTERNAL_TOPICS.contains(&&**it.topic()));
+        let led = replicas
+            .partitions()
+            .filter(|partition| partition.is_leader() && !INTERNAL_TOPICS.contains(&&**partition.topic()));
         let led = led.map(|partition| (partition.id(), partition.leader_epoch())).collect_map();
         let new = led.iter().filter(|(id, epoch)| recovery.scanned.get(id) != Some(epoch));
         let new: Arc<[PartitionId]> = new.map(|(id, _)| *id).collect();
@@ -94,11 +102,17 @@ pub(super) fn scan(
             recovery.queue.extend(groups.into_iter().map(|group| (group, Arc::clone(&new))));
         }
     }
+
     read_summaries(share, cx);
 }
 
+/// Reads the summaries of the first group in the queue.
 fn read_summaries(share: &mut SharePartitionManager, cx: &mut ShardContext) {
-    let Some((group, ids)) = share.recovery.queue.front().filter(|_| !cx.is_stopping) else { return };
+    if cx.is_stopping {
+        return;
+    }
+    let Some((group, ids)) = share.recovery.queue.front() else { return };
+
     let requests = ids.iter().map(|id| ShareStateRequest {
         key: SharePartitionKey { group: Arc::clone(group), topic_id: id.topic_id, partition: id.partition },
         operation: Operation::ReadSummary,
@@ -121,12 +135,15 @@ pub(super) fn on_summaries(
         if !is_led || cx.is_stopping || cx.dead_letter_topic(&key.group).is_none() {
             continue;
         }
+
+        // A share partition without a start offset was never used, so it has no dead letters.
         match response {
             ShareStateResponse::Summary(summary) if summary.start_offset == Offset::UNKNOWN => {}
             ShareStateResponse::Summary(_) => partitions::recover(share, cx, replicas, id, &key.group),
             _ => share.recovery.retry(cx, &key.group, id, now),
         }
     }
+
     share.recovery.queue.pop_front();
     read_summaries(share, cx);
 }

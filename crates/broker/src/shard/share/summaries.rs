@@ -44,12 +44,15 @@ pub(super) struct SummaryJobs {
 /// The jobs and the memory of one share partition.
 #[derive(Default)]
 pub(super) struct Summarizer {
+    /// `true` while a job of this share partition is in flight.
     is_running: bool,
+    /// `true` while the share partition is in [`SummaryJobs::waiting`].
     is_waiting: bool,
     /// The next batch does not decompress without a reservation.
     is_next_large: bool,
+    /// `true` if the last job has failed, and no fetch has reported that yet.
     has_failed: bool,
-    /// The isolation level of the summaries.
+    /// `true` if the summaries were made for the isolation level `read_committed`.
     is_committed: bool,
     /// The memory of the summaries.
     reservation: Option<Reservation>,
@@ -72,28 +75,37 @@ pub(super) fn request(
     let EntryState::Active(active) = &mut entry.state else {
         return Ok(());
     };
+
+    // Summaries for another isolation level cover other records.
     if std::mem::replace(&mut summarizer.is_committed, is_committed) != is_committed {
         active.forget_summaries();
     }
     if std::mem::take(&mut summarizer.has_failed) {
         return Err(ErrorCode::KAFKA_STORAGE_ERROR);
     }
+
+    // Account for the memory of the summaries. While that budget is used up, the share partition reads ahead
+    // less.
     let tenant = || Tenant::Topic(Arc::clone(partition.topic()));
     let memory =
         summarizer.reservation.get_or_insert_with(|| cx.budgets.queue_bytes.of(&tenant()).reserve(0));
     memory.resize(active.summaries_size());
     let is_frugal = !memory.budget().admits(0, cx.budgets.process_memory.for_queues());
-    let wanted = active.wanted_summaries(bound, is_frugal).filter(|_| !summarizer.is_running);
-    let Some((from, count_max)) = wanted else { return Ok(()) };
+    let Some((from, count_max)) = active.wanted_summaries(bound, is_frugal) else { return Ok(()) };
+    if summarizer.is_running {
+        return Ok(());
+    }
+
     if share.summary_jobs.running.len() >= JOBS_MAX {
         if !std::mem::replace(&mut summarizer.is_waiting, true) {
             share.summary_jobs.waiting.push_back(key.clone());
         }
         return Ok(());
     }
+
     let mut reservation = None;
     if summarizer.is_next_large {
-        // The next fetch tries again if the memory is in use.
+        // Reserve the memory for decompressing a large batch. If it is in use, the next fetch tries again.
         let memory = cx.budgets.process_memory;
         let size_max = partition.topic_config().rules.decompressed_bytes_max;
         let size_max = size_max.min(memory.for_one_request() / MEMORY_FACTOR);
@@ -103,6 +115,8 @@ pub(super) fn request(
         };
         reservation = Some((reserved, size_max));
     }
+
+    // Locate the records. A remote read finds its own aborted transactions.
     let request =
         ReadRequest { offset: from, upper_bound: bound, max_bytes: READ_BYTES_MAX, min_one_batch: true };
     let log = partition.get_or_open_log(cx, now)?;
@@ -131,6 +145,7 @@ pub(super) fn request(
         Ok(CachedRead::Empty) | Err(ReadError::OffsetOutOfRange { .. }) => return Ok(()),
         Err(ReadError::Storage(_)) => return Err(ErrorCode::KAFKA_STORAGE_ERROR),
     };
+
     summarizer.is_running = true;
     let number = share.summary_jobs.started_count;
     share.summary_jobs.started_count += 1;
@@ -147,10 +162,13 @@ pub(super) fn on_done(share: &mut SharePartitionManager, cx: &mut ShardContext, 
     if let Some(error) = &error {
         tracing::warn!(group = &*key.group, error, "failed to read the keys of records for a share group");
     }
+
     if let Some(entry) = share.share_partitions.entry(&key) {
         let summarizer = &mut entry.summarizer;
         summarizer.is_running = false;
         summarizer.has_failed = error.is_some();
+
+        // A job that has made no progress says nothing new about the next batch.
         summarizer.is_next_large = is_next_large || (summarizer.is_next_large && range.is_empty());
         if let EntryState::Active(active) = &mut entry.state
             && is_committed == summarizer.is_committed
@@ -158,6 +176,8 @@ pub(super) fn on_done(share: &mut SharePartitionManager, cx: &mut ShardContext, 
             active.add_summaries(range.start, range.end, &records);
         }
     }
+
+    // Give the free turn to the first waiting share partition that still exists.
     while let Some(next) = share.summary_jobs.waiting.pop_front() {
         if let Some(entry) = share.share_partitions.entry(&next) {
             entry.summarizer.is_waiting = false;
@@ -165,5 +185,6 @@ pub(super) fn on_done(share: &mut SharePartitionManager, cx: &mut ShardContext, 
             break;
         }
     }
+
     partitions::notify(share, cx, &key);
 }
