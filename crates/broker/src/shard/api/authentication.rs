@@ -36,8 +36,10 @@ const REJECTED_REQUEST_SIZE_MAX: usize = 1024;
 /// neither the shard's thread nor the queue of the general pool.
 #[derive(Default)]
 pub(crate) struct Logins {
-    /// By address, so that a flood from one delays the others little.
+    /// The logins that wait for their job. The client addresses take turns, so that a flood from one address
+    /// delays the others little.
     queue: FairQueue<IpAddr, DelayedOperationId>,
+    /// `true` while a verification job runs.
     is_verifying: bool,
     failure_log: LogThrottle,
 }
@@ -81,6 +83,7 @@ impl LoginRequest {
         }
     }
 
+    /// Records the audit event of a login. `failure` is its reason, or `None` if the login has succeeded.
     fn record(&self, cx: &ShardContext, user: Option<&str>, failure: Option<&str>, now: Now) {
         let address = self.remote_addr.ip();
         let client_id = self.client_id.as_deref();
@@ -118,6 +121,7 @@ pub(super) fn authenticate(
     let token_secret = config.delegation_tokens.secret.as_ref();
     let mut cx =
         LoginContext { scram: &image.scram, tokens: &image.delegation_tokens, token_secret, secrets, now };
+
     let mut locked = session.lock();
     let has_header = locked.awaits_handshake();
     let action = locked.receive(frame, &mut cx);
@@ -128,6 +132,7 @@ pub(super) fn authenticate(
         connection.share_client_id(head.client_id.as_deref());
     }
 
+    // The actions that return here are complete at once. Only a verification and a failure have to wait.
     let action = match action {
         Action::Serve(principal) => {
             connection.set_principal(principal);
@@ -153,6 +158,7 @@ pub(super) fn authenticate(
         },
         action @ (Action::Verify(_) | Action::Fail { .. }) => action,
     };
+
     if apis.cx.is_stopping {
         return Some(Dispatch::Close);
     }
@@ -171,6 +177,7 @@ pub(crate) fn on_verified(apis: &mut Apis<'_>, waiter: DelayedOperationId, verif
         let action = request.session.lock().on_verified(verified, now);
         defer(apis, request, action, now);
     }
+
     maybe_start_verification(apis);
 }
 
@@ -233,6 +240,7 @@ fn defer(apis: &mut Apis<'_>, request: LoginRequest, action: Action, now: Now) {
     }
 }
 
+/// Starts the job of the next queued login, unless a job is running.
 fn maybe_start_verification(apis: &mut Apis<'_>) {
     let logins = &mut apis.state.logins;
     while !logins.is_verifying
@@ -270,11 +278,15 @@ fn respond_api_versions(
         api_versions::reject_version(sink, head.correlation_id);
         return Some(Dispatch::Done);
     }
+
     let request = decode(&frame[head.body_start..], head.api_version).ok()?;
     connection.record_software(head.api_version, &frame[head.body_start..]);
+
+    // After a successful ApiVersions request, only the handshake may follow.
     if api_versions::check(apis.cx, head.api_version, &request).is_ok() {
         connection.sasl.as_ref()?.lock().on_api_versions_accepted();
     }
+
     api_versions::handle(apis, &connection.request_context(&head), &request, sink);
     Some(Dispatch::Done)
 }

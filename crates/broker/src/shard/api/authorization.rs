@@ -55,31 +55,46 @@ pub(super) fn authorize(
     if context.principal == Principal::Internal {
         return Ok(Authorization::Allowed);
     }
+
+    // A request that only brokers may send is allowed or denied as a whole.
     if listener == Listener::Broker && is_inter_broker(route.inter_broker, context.api_version, body)? {
+        if may_act_as_broker(apis.cx, context) {
+            return Ok(Authorization::Allowed);
+        }
         return Ok(match route.inter_broker {
-            _ if may_act_as_broker(apis.cx, context) => Authorization::Allowed,
             // Kafka reports a denied follower with the error of a denied consumer.
             InterBroker::FollowerFetch => Authorization::Denied(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
             _ => Authorization::Denied(ErrorCode::CLUSTER_AUTHORIZATION_FAILED),
         });
     }
+
+    // Until the ACLs are loaded, only the control plane can decide a request of the quorum, with its local
+    // ACLs. It checks every request that it handles, so this stage lets the request pass.
     if listener == Listener::Controller && apis.cx.authorizer.needs_local_acls(context) {
-        // The node checks every request that it handles.
         return Ok(Authorization::Allowed);
     }
+
     let access = apis.cx.access(context);
     let permissions = route.permissions(listener);
+
+    // A request that needs a permission cannot be decided before the ACLs are loaded.
     if let Err(error) = apis.cx.authorizer.check_ready(context)
         && !permissions.is_empty()
     {
         return Ok(Authorization::Denied(error));
     }
+
+    if permissions.iter().all(|needed| access.allows_all(needed.operation, needed.resource_type)) {
+        return Ok(Authorization::Allowed);
+    }
+
+    // The active controller decides a forwarded request, with its own ACLs and super users.
+    if listener == Listener::Broker && context.api_key.is_forwardable() {
+        return Ok(Authorization::PerResource);
+    }
+
+    // There is only one cluster, so a permission on it does not depend on a name in the request.
     Ok(match permissions {
-        _ if permissions.iter().all(|needed| access.allows_all(needed.operation, needed.resource_type)) => {
-            Authorization::Allowed
-        }
-        // The active controller decides, with its own ACLs and super users.
-        _ if listener == Listener::Broker && context.api_key.is_forwardable() => Authorization::PerResource,
         [Permission { operation, resource_type: ResourceType::Cluster }] => {
             access.check_cluster(*operation).map_or_else(Authorization::Denied, |()| Authorization::Allowed)
         }
@@ -87,6 +102,7 @@ pub(super) fn authorize(
     })
 }
 
+/// Returns `true` if the client may send this inter-broker request.
 fn may_act_as_broker(cx: &ShardContext, context: &RequestContext) -> bool {
     if !cx.authorizer.is_enabled() && *context.listener != *cx.config.node.inter_broker_listener {
         return false;
@@ -101,9 +117,13 @@ fn may_act_as_broker(cx: &ShardContext, context: &RequestContext) -> bool {
         access.count(AclOperation::Alter, ResourceType::Cluster, CLUSTER_NAME);
         return true;
     }
+
     access.check_cluster(AclOperation::ClusterAction).is_ok()
 }
 
+/// Returns `true` if only brokers may send the request, according to the `rule` of its route.
+///
+/// Errors: the body of a Fetch is malformed.
 pub(super) fn is_inter_broker(
     rule: InterBroker,
     version: i16,

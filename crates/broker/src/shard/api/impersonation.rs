@@ -70,11 +70,13 @@ pub(super) fn handle(
                 "connection impersonates a user"
             );
         }
+
         connection.impersonate(principal, address);
         ErrorCode::NONE
     } else {
         ErrorCode::INVALID_REQUEST
     };
+
     Ok(OttlaImpersonateResponse::from_error(error))
 }
 

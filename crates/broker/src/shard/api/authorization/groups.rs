@@ -30,6 +30,7 @@ const HIDDEN_ASSIGNMENT: &str =
 const HIDDEN_TOPOLOGY: &str =
     "The described group uses topics that the client is not authorized to describe.";
 
+/// Guards FindCoordinator, which needs `DESCRIBE` on each group or transactional id.
 pub(super) fn find_coordinator(
     _: &ShardContext,
     access: Access<'_>,
@@ -41,12 +42,15 @@ pub(super) fn find_coordinator(
         // The route has checked the keys of share partitions, and the handler rejects any other type.
         _ => return Decision::Allow,
     };
+
+    // The older versions have a single key, so they are allowed or denied as a whole.
     if access.context.api_version < BATCHED_FROM {
         return Decision::whole(access.check(Describe, resource_type, &request.key), |error| {
             let failed = FindCoordinatorResponse::from_error(error);
             FindCoordinatorResponse { error_message: message(error), node_id: -1, port: -1, ..failed }
         });
     }
+
     let order = request.coordinator_keys.clone();
     let denied = remove_denied(
         &mut request.coordinator_keys,
@@ -59,12 +63,15 @@ pub(super) fn find_coordinator(
             ..Default::default()
         },
     );
+
     Decision::with_denied(denied, move |response: &mut FindCoordinatorResponse, denied| {
         response.coordinators.extend(denied);
         sort_like(&mut response.coordinators, &order, |coordinator| &coordinator.key);
     })
 }
 
+/// Guards ListGroups. Without `DESCRIBE` on the cluster, the response has only the groups that the client may
+/// describe.
 pub(super) fn list(
     _: &ShardContext,
     access: Access<'_>,
@@ -73,11 +80,13 @@ pub(super) fn list(
     if access.allows_on_cluster(Describe) {
         return Decision::Allow;
     }
+
     Decision::restrict(|_, access, response: &mut ListGroupsResponse| {
         response.groups.retain(|group| access.allows(Describe, ResourceType::Group, &group.group_id));
     })
 }
 
+/// Guards DeleteGroups, which needs `DELETE` on each group.
 pub(super) fn delete(
     _: &ShardContext,
     access: Access<'_>,
@@ -89,6 +98,7 @@ pub(super) fn delete(
         |id| access.check_group(Delete, id),
         |group_id, error| DeletableGroupResult { group_id, error_code: error.into(), ..Default::default() },
     );
+
     Decision::with_denied(denied, |response: &mut DeleteGroupsResponse, denied| {
         response.results.extend(denied);
     })
@@ -105,6 +115,7 @@ macro_rules! describe_groups {
             |id| check_enabled($is_enabled).and_then(|()| $access.check_group(Describe, id)),
             |group_id, error| Group { group_id, error_code: error.into(), ..Default::default() },
         );
+
         Decision::restrict(move |_, access, response: &mut $response| {
             let hides: fn(Access<'_>, &Group) -> bool = $hides;
             for group in &mut response.groups {
@@ -119,6 +130,7 @@ macro_rules! describe_groups {
                     group.authorized_operations = access.operations(ResourceType::Group, &group.group_id);
                 }
             }
+
             response.groups.splice(0..0, denied);
         })
     }};
@@ -202,13 +214,20 @@ pub(in crate::shard::api) fn streams_topics(
     group: &streams_group_describe_response::DescribedGroup,
 ) -> impl Iterator<Item = &String> {
     let subtopologies = group.topology.iter().flat_map(|topology| topology.subtopologies.iter().flatten());
-    let used = subtopologies.flat_map(|it| {
-        let internal = it.repartition_source_topics.iter().chain(&it.state_changelog_topics);
-        it.source_topics.iter().chain(&it.repartition_sink_topics).chain(internal.map(|topic| &topic.name))
+    let used = subtopologies.flat_map(|subtopology| {
+        let internal =
+            subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics);
+        subtopology
+            .source_topics
+            .iter()
+            .chain(&subtopology.repartition_sink_topics)
+            .chain(internal.map(|topic| &topic.name))
     });
+
     let nodes = group.topology_description.iter().flat_map(|description| {
         let global = description.global_stores.iter().flat_map(|store| [&store.source, &store.processor]);
         description.subtopologies.iter().flat_map(|subtopology| &subtopology.nodes).chain(global)
     });
+
     used.chain(nodes.flat_map(|node| node.source_topics.iter().chain(&node.sink_topic)))
 }

@@ -41,6 +41,7 @@ pub(super) fn join(
     })
 }
 
+/// Guards SyncGroup. A missing protocol is reported before a missing permission.
 pub(super) fn sync(
     _: &ShardContext,
     access: Access<'_>,
@@ -51,6 +52,7 @@ pub(super) fn sync(
     if lacks_protocol {
         return Decision::Reject(SyncGroupResponse::from_error(ErrorCode::INCONSISTENT_GROUP_PROTOCOL));
     }
+
     Decision::whole(access.check_group(Read, &request.group_id), SyncGroupResponse::from_error)
 }
 
@@ -70,7 +72,7 @@ pub(super) fn leave(
     Decision::whole(access.check_group(Read, &request.group_id), LeaveGroupResponse::from_error)
 }
 
-/// The topics of a regular expression are checked when it is resolved, by
+/// Guards ConsumerGroupHeartbeat. The topics of a regular expression are checked when it is resolved, by
 /// [`RegexResolution`](crate::shard::job::regexes::RegexResolution).
 pub(super) fn consumer_heartbeat(
     cx: &ShardContext,
@@ -91,9 +93,12 @@ pub(super) fn share_heartbeat(
     access: Access<'_>,
     request: &mut ShareGroupHeartbeatRequest,
 ) -> Decision<ShareGroupHeartbeatResponse> {
-    // The handler rejects an invalid member id, which Kafka reports before a denied topic.
-    let topics = request.subscribed_topic_names.as_ref().filter(|_| is_member_id(&request.member_id));
+    // Kafka reports an invalid member id before a denied topic. So the topics of such a request are not
+    // checked, and the handler rejects it.
+    let topics =
+        if is_member_id(&request.member_id) { request.subscribed_topic_names.as_ref() } else { None };
     let topics = topics.into_iter().flatten().map(String::as_str);
+
     let result =
         check_enabled(cx.has_share_groups()).and_then(|()| check_member(access, &request.group_id, topics));
     Decision::whole(result, |error| ShareGroupHeartbeatResponse {
@@ -102,16 +107,18 @@ pub(super) fn share_heartbeat(
     })
 }
 
-/// The creation of missing internal topics is checked with the coordinator's response, by
-/// [`streams::finish_heartbeat`].
+/// Guards StreamsGroupHeartbeat. The creation of missing internal topics is checked with the coordinator's
+/// response, by [`streams::finish_heartbeat`].
 pub(super) fn streams_heartbeat(
     cx: &ShardContext,
     access: Access<'_>,
     request: &mut StreamsGroupHeartbeatRequest,
 ) -> Decision<StreamsGroupHeartbeatResponse> {
-    // The handler rejects a topology with forbidden names, which Kafka reports before a denied topic.
+    // Kafka reports a topology with forbidden names before a denied topic. So the topics of such a topology
+    // are not checked, and the handler rejects it.
     let topology = request.topology.iter().filter(|topology| streams::forbidden_topics(topology).is_none());
     let topics = topology.flat_map(streams::topics_of);
+
     let result =
         check_enabled(streams::is_enabled(cx)).and_then(|()| check_member(access, &request.group_id, topics));
     Decision::whole(result, |error| StreamsGroupHeartbeatResponse {
@@ -133,6 +140,7 @@ pub(super) fn update_topology_description(
     })
 }
 
+/// Checks the permissions of a group member: `READ` on the group, and `DESCRIBE` on each of its `topics`.
 fn check_member<'a>(
     access: Access<'_>,
     group_id: &str,
@@ -144,5 +152,5 @@ fn check_member<'a>(
 
 /// Returns the error message of a denied heartbeat. Kafka has none for a denied topic.
 fn heartbeat_message(error: ErrorCode) -> Option<String> {
-    message(error).filter(|_| error != ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+    if error == ErrorCode::TOPIC_AUTHORIZATION_FAILED { None } else { message(error) }
 }

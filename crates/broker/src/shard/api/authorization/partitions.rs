@@ -24,6 +24,7 @@ use crate::security::authorizer::ResourceType;
 use crate::security::operations::AclOperation::{ClusterAction, Delete, Describe, Read};
 use crate::shard::context::ShardContext;
 
+/// Guards ListOffsets, which needs `DESCRIBE` on each topic.
 pub(super) fn list_offsets(
     _: &ShardContext,
     access: Access<'_>,
@@ -41,21 +42,25 @@ pub(super) fn list_offsets(
             ListOffsetsTopicResponse { partitions: partitions.collect(), name: topic.name }
         },
     );
+
     Decision::with_denied(denied, |response: &mut ListOffsetsResponse, denied| response.topics.extend(denied))
 }
 
+/// Guards OffsetForLeaderEpoch, which needs `CLUSTER_ACTION` on the cluster or `DESCRIBE` on each topic.
 pub(super) fn offset_for_leader_epoch(
     _: &ShardContext,
     access: Access<'_>,
     request: &mut OffsetForLeaderEpochRequest,
 ) -> Decision<OffsetForLeaderEpochResponse> {
     if access.allows_on_cluster(ClusterAction) {
-        // Without an authorizer, consumers get here too, and the narrower right suffices for them.
+        // Without an authorizer, consumers get here too. They need only `DESCRIBE` on the topics, so that is
+        // what counts as their usage.
         for topic in &request.topics {
             access.count(Describe, ResourceType::Topic, &topic.topic);
         }
         return Decision::Allow;
     }
+
     let denied = remove_denied(
         &mut request.topics,
         |topic| access.check_topic(Describe, &topic.topic),
@@ -68,11 +73,13 @@ pub(super) fn offset_for_leader_epoch(
             OffsetForLeaderTopicResult { partitions: partitions.collect(), topic: topic.topic }
         },
     );
+
     Decision::with_denied(denied, |response: &mut OffsetForLeaderEpochResponse, denied| {
         response.topics.extend(denied);
     })
 }
 
+/// Guards DeleteRecords, which needs `DELETE` on each topic.
 pub(super) fn delete_records(
     _: &ShardContext,
     access: Access<'_>,
@@ -90,11 +97,13 @@ pub(super) fn delete_records(
             DeleteRecordsTopicResult { partitions: partitions.collect(), name: topic.name }
         },
     );
+
     Decision::with_denied(denied, |response: &mut DeleteRecordsResponse, denied| {
         response.topics.extend(denied);
     })
 }
 
+/// Guards DescribeProducers, which needs `READ` on each topic. The response keeps the order of the request.
 pub(super) fn describe_producers(
     _: &ShardContext,
     access: Access<'_>,
@@ -115,6 +124,7 @@ pub(super) fn describe_producers(
             TopicResponse { partitions: partitions.collect(), name: topic.name }
         },
     );
+
     Decision::with_denied(denied, move |response: &mut DescribeProducersResponse, denied| {
         response.topics.extend(denied);
         sort_like(&mut response.topics, &order, |topic| &topic.name);

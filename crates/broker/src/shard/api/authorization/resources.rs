@@ -43,6 +43,7 @@ pub(super) enum Decision<M> {
 }
 
 impl<M> Decision<M> {
+    /// Returns the decision to handle the request, and then to pass its response to `amend`.
     pub fn restrict(amend: impl FnOnce(&ShardContext, Access<'_>, &mut M) + Send + 'static) -> Self {
         Self::Restrict(Box::new(amend))
     }
@@ -208,7 +209,8 @@ impl Call<'_, '_> {
     }
 }
 
-/// Applies an amendment to an encoded response. If there is none to decode, the result closes the connection.
+/// Applies an amendment to an encoded response. If `frame` cannot be decoded, the result closes the
+/// connection, so that no response is sent without its amendment.
 fn amended<M: Response>(
     cx: &ShardContext,
     context: &RequestContext,
@@ -220,6 +222,7 @@ fn amended<M: Response>(
     let Ok(mut message) = head.and_then(|_| M::decode(&mut reader, context.api_version)) else {
         return ResponseSink { is_broken: true, ..ResponseSink::default() };
     };
+
     amend(cx, cx.access(context), &mut message);
     let mut sink = ResponseSink::default();
     response::encode(&mut sink, context, &message);
@@ -244,9 +247,11 @@ pub(super) fn remove_denied<T, D>(
 
 /// Sorts the results of a response by the position of their `key` in `order`, the keys of the request.
 pub(super) fn sort_like<T>(results: &mut [T], order: &[String], key: fn(&T) -> &str) {
+    // A later entry replaces an earlier one. With the reverse order, a repeated key keeps its first position.
     let positions = order.iter().enumerate().rev().map(|(position, key)| (key.as_str(), position));
     let mut first = BTreeMap::new();
     first.extend(positions);
+
     results.sort_by_cached_key(|result| first.get(key(result)).copied());
 }
 

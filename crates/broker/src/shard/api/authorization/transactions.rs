@@ -25,6 +25,8 @@ use crate::shard::api::init_producer_id;
 use crate::shard::api::transactions::offsets::TOPIC_IDS_FROM;
 use crate::shard::context::ShardContext;
 
+/// Guards InitProducerId. A transactional id needs `WRITE`, and for a two-phase commit also
+/// `TWO_PHASE_COMMIT`.
 pub(super) fn init_producer_id(
     _: &ShardContext,
     access: Access<'_>,
@@ -57,11 +59,15 @@ pub(super) fn end(
     Decision::whole(access.check_transaction(Write, &request.transactional_id), EndTxnResponse::from_error)
 }
 
+/// Guards TxnOffsetCommit, which needs `WRITE` on the transactional id, and `READ` on the group and on each
+/// topic.
 pub(super) fn commit_offsets(
     cx: &ShardContext,
     access: Access<'_>,
     request: &mut TxnOffsetCommitRequest,
 ) -> Decision<TxnOffsetCommitResponse> {
+    // The response has no top-level error code, so a denied transactional id or group is reported for each
+    // partition.
     let whole = check_commit(access, &request.transactional_id, &request.group_id);
     let denied = remove_denied(
         &mut request.topics,
@@ -80,14 +86,19 @@ pub(super) fn commit_offsets(
             TxnOffsetCommitResponseTopic { name: topic.name, topic_id: topic.topic_id, partitions }
         },
     );
+
+    // Nothing is left for the coordinator to commit.
     if request.topics.is_empty() {
         return Decision::Reject(TxnOffsetCommitResponse { topics: denied, ..Default::default() });
     }
+
     Decision::with_denied(denied, |response: &mut TxnOffsetCommitResponse, denied| {
         response.topics.splice(0..0, denied);
     })
 }
 
+/// Guards DescribeTransactions, which needs `DESCRIBE` on each transactional id. The response lacks the
+/// topics that the client may not see.
 pub(super) fn describe(
     _: &ShardContext,
     access: Access<'_>,
@@ -104,6 +115,7 @@ pub(super) fn describe(
             ..Default::default()
         },
     );
+
     Decision::restrict(move |_, access, response: &mut DescribeTransactionsResponse| {
         for state in &mut response.transaction_states {
             state.topics.retain(|topic| access.sees_topic(&topic.topic));

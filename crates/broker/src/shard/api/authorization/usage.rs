@@ -75,6 +75,9 @@ pub(in crate::shard::api) fn count_described_topics<'a>(
     }
 }
 
+/// Counts the operations on the topics, configs or token owner that a request for the control plane names.
+///
+/// Errors: the body is malformed.
 fn count_named_resources(cx: &ShardContext, access: Access<'_>, body: &[u8]) -> Result<(), DecodeError> {
     let RequestContext { api_key, api_version: version, ref principal, .. } = *access.context;
     match api_key {
@@ -88,6 +91,7 @@ fn count_named_resources(cx: &ShardContext, access: Access<'_>, body: &[u8]) -> 
             for name in &request.topic_names {
                 count_creation_or_deletion(access, AclOperation::Delete, name);
             }
+
             for topic in &request.topics {
                 let name_of_id = cx.image.topics.by_id(TopicId(topic.topic_id)).map(|found| &*found.name);
                 if let Some(name) = topic.name.as_deref().or(name_of_id) {
@@ -114,6 +118,8 @@ fn count_named_resources(cx: &ShardContext, access: Access<'_>, body: &[u8]) -> 
             let request: CreateDelegationTokenRequest = decode(body, version)?;
             let (owner_type, owner_name) = token_owner(&request, principal.name());
             let owner = format!("{owner_type}:{owner_name}");
+
+            // A user needs no permission to create a token of its own.
             if owner != principal.to_string() {
                 count_if_allowed(access, AclOperation::CreateTokens, ResourceType::User, &owner);
             }
@@ -123,7 +129,8 @@ fn count_named_resources(cx: &ShardContext, access: Access<'_>, body: &[u8]) -> 
     Ok(())
 }
 
-/// Counts the operation on the topic, which is the narrower right, even if that on the cluster allows it.
+/// Counts the creation or deletion of a topic. If a permission on the cluster allows it, it still counts as
+/// an operation on the topic, because that is the narrower permission.
 fn count_creation_or_deletion(access: Access<'_>, operation: AclOperation, topic: &str) {
     if access.allows_on_cluster(operation) && access.cluster_rights_cover(operation, topic) {
         access.count(operation, ResourceType::Topic, topic);

@@ -25,6 +25,10 @@ use crate::shard::api::authorization::resources::{
 };
 use crate::shard::context::ShardContext;
 
+/// Guards DescribeShareGroupOffsets, which needs `DESCRIBE` on each group and on each topic.
+///
+/// A denied topic that the request names gets an error. If the request is for all topics of a group, a denied
+/// topic is left out instead, so that the client does not learn its name.
 pub(in super::super) fn describe(
     cx: &ShardContext,
     access: Access<'_>,
@@ -33,6 +37,7 @@ pub(in super::super) fn describe(
     let mut seen = BTreeSet::new();
     request.groups.retain(|group| seen.insert(group.group_id.clone()));
     let order: Vec<String> = request.groups.iter().map(|group| group.group_id.clone()).collect();
+
     let denied_groups = remove_denied(
         &mut request.groups,
         |group| {
@@ -45,7 +50,9 @@ pub(in super::super) fn describe(
             error_message: message(error),
         },
     );
-    // Only the groups that name their topics have an entry.
+
+    // A group that names its topics gets an entry, even if none is denied. A group without an entry has
+    // requested all its topics.
     let mut denied_topics = BTreeMap::new();
     for group in &mut request.groups {
         let Some(topics) = &mut group.topics else { continue };
@@ -70,6 +77,7 @@ pub(in super::super) fn describe(
         );
         denied_topics.insert(group.group_id.clone(), denied);
     }
+
     Decision::restrict(move |_, access, response: &mut DescribeShareGroupOffsetsResponse| {
         for group in &mut response.groups {
             match denied_topics.remove(&group.group_id) {
@@ -78,11 +86,13 @@ pub(in super::super) fn describe(
                 None => group.topics.retain(|topic| access.sees_topic(&topic.topic_name)),
             }
         }
+
         response.groups.extend(denied_groups);
         sort_like(&mut response.groups, &order, |group| &group.group_id);
     })
 }
 
+/// Guards AlterShareGroupOffsets, which needs `READ` on the group and on each topic.
 pub(in super::super) fn alter(
     cx: &ShardContext,
     access: Access<'_>,
@@ -94,15 +104,17 @@ pub(in super::super) fn alter(
         let failed = AlterShareGroupOffsetsResponse::from_error(error);
         return Decision::Reject(AlterShareGroupOffsetsResponse { error_message: message(error), ..failed });
     }
+
     let denied = remove_denied(
         &mut request.topics,
         |topic| access.check_topic(Read, &topic.topic_name),
         |topic, error| {
-            let partitions = topic.partitions.iter().map(|it| AlterShareGroupOffsetsResponsePartition {
-                partition_index: it.partition_index,
-                error_code: error.into(),
-                error_message: message(error),
-            });
+            let partitions =
+                topic.partitions.iter().map(|partition| AlterShareGroupOffsetsResponsePartition {
+                    partition_index: partition.partition_index,
+                    error_code: error.into(),
+                    error_message: message(error),
+                });
             let partitions = partitions.collect();
             AlterShareGroupOffsetsResponseTopic {
                 topic_name: topic.topic_name,
@@ -111,10 +123,12 @@ pub(in super::super) fn alter(
             }
         },
     );
+
+    // If all topics are denied, the request must not reach the coordinator, which would create the group.
     if request.topics.is_empty() && !denied.is_empty() {
-        // The coordinator would create the group.
         return Decision::Reject(AlterShareGroupOffsetsResponse { responses: denied, ..Default::default() });
     }
+
     Decision::with_denied(denied, |response: &mut AlterShareGroupOffsetsResponse, denied| {
         if response.error_code == 0 {
             response.responses.splice(0..0, denied);
@@ -122,6 +136,7 @@ pub(in super::super) fn alter(
     })
 }
 
+/// Guards DeleteShareGroupOffsets, which needs `DELETE` on the group and `READ` on each topic.
 pub(in super::super) fn delete(
     cx: &ShardContext,
     access: Access<'_>,
@@ -133,6 +148,7 @@ pub(in super::super) fn delete(
         let failed = DeleteShareGroupOffsetsResponse::from_error(error);
         return Decision::Reject(DeleteShareGroupOffsetsResponse { error_message: message(error), ..failed });
     }
+
     let denied = remove_denied(
         &mut request.topics,
         |topic| access.check_topic(Read, &topic.topic_name),
@@ -143,9 +159,11 @@ pub(in super::super) fn delete(
             error_message: message(error),
         },
     );
+
     if request.topics.is_empty() && !denied.is_empty() {
         return Decision::Reject(DeleteShareGroupOffsetsResponse { responses: denied, ..Default::default() });
     }
+
     Decision::with_denied(denied, |response: &mut DeleteShareGroupOffsetsResponse, denied| {
         if response.error_code == 0 {
             response.responses.splice(0..0, denied);
