@@ -71,13 +71,15 @@ const SHARD_WAIT: Duration = Duration::from_secs(35);
 /// Maximum record bytes in one response, regardless of the config: the response must fit into a frame.
 const RESPONSE_BYTES_MAX: i32 = 1 << 30;
 
-/// Maximum number of unknown partitions in a consumer's fetch that waits. Every append to one of its
-/// partitions visits all of them.
+/// Maximum number of unknown partitions with which a consumer's fetch may still wait. Every append to one of
+/// its known partitions retries the fetch, and the retry visits all unknown ones too.
 const UNKNOWN_PARTITIONS_MAX: usize = 1_000;
 
 /// The result of reading all partitions of a fetch.
 struct ReadAll {
+    /// One result for each target, in the same order.
     fetched: Vec<Fetched>,
+    /// The size of the records in `fetched`.
     bytes: u64,
     /// Set if the response must be sent at once: it has an error or a divergence, or it is full.
     is_urgent: bool,
@@ -91,8 +93,16 @@ enum Cold {
     Read(ColdRead),
     /// The job that has the log of this partition.
     Log(PartitionId),
-    /// Reads from remote storage with their indexes in the request, and the end of the wait for them.
-    Remote(Vec<(usize, PartitionId, PermittedRead)>, Monotonic),
+    /// Reads from remote storage, and the end of the wait for them.
+    Remote(Vec<RemoteRead>, Monotonic),
+}
+
+/// A read from remote storage that has not started yet.
+struct RemoteRead {
+    /// The index of the partition in the request.
+    index: usize,
+    id: PartitionId,
+    read: PermittedRead,
 }
 
 impl Cold {
@@ -102,7 +112,7 @@ impl Cold {
             Self::Read(read) => apis.cx.rpc.push(ShardEffect::Run(Job::Warm { waiter, read })),
             Self::Log(id) => apis.state.log_waiters.add(id, waiter),
             Self::Remote(reads, deadline) => {
-                for (index, id, read) in reads {
+                for RemoteRead { index, id, read } in reads {
                     apis.replicas.start_remote_read(
                         apis.cx,
                         (id, read),
@@ -119,7 +129,7 @@ impl Cold {
     }
 }
 
-/// Handles a Fetch.
+/// Handles a Fetch: writes the response to `sink` if it is ready, and otherwise parks the request.
 pub(crate) fn handle(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
@@ -132,9 +142,12 @@ pub(crate) fn handle(
     if params.reader() == ReaderKind::Follower {
         apis.replicas.track_follower_connection(connection);
     }
+
+    // The response is limited by the broker's config, by the size of a frame, and by the client's quota.
     params.bytes_max = params.bytes_max.min(apis.cx.config.network.fetch_bytes_max).min(RESPONSE_BYTES_MAX);
     params.bytes_max = params.bytes_max.min(apis.state.metered.fetch_bytes_max(apis.cx, origin.request));
     params.bytes_min = params.bytes_min.min(params.bytes_max);
+
     if !apis.cx.config.replication.selects_replicas_by_rack {
         params.rack = None;
     }
@@ -142,7 +155,9 @@ pub(crate) fn handle(
         // Only a broker repairs a log. Any other client is an ordinary consumer.
         params.replica_id = -1;
     }
-    // A session stores no denied partition. The client then lists all its partitions in every request.
+
+    // A session must not store a denied partition. So a full request that has one gets no session, and a
+    // session that has one is closed. The client then lists all its partitions in every request.
     let is_consumer = params.reader() == ReaderKind::Consumer && params.replica_id != REPAIR_REPLICA_ID;
     let is_full = session.epoch == INITIAL_EPOCH;
     if is_consumer && is_full && authorization::mark_denied(apis.cx, &origin.context, &mut session.targets) {
@@ -158,11 +173,14 @@ pub(crate) fn handle(
     if is_consumer && !is_full && authorization::mark_denied(apis.cx, &origin.context, &mut targets) {
         context = apis.state.sessions.close(&context);
     }
-    // An incremental request is small, but it holds all partitions of its session while it waits.
+
+    // An incremental request is small, but it holds all partitions of its session while it waits. Without the
+    // memory for them, it does not wait.
     let delayed_bytes = targets.iter().map(|target| entry_bytes(&target.topic)).sum();
     if !request_memory::reserve(apis, origin.request, &params.tenant, delayed_bytes, now) {
         params.wait_ms_max = 0;
     }
+
     let deadline = now.mono + Duration::from_millis(u64::try_from(params.wait_ms_max).unwrap_or(0));
     let shard_parts = inter_shard::parts(apis.cx, apis.replicas, &targets);
     let requester = Requester::Client(origin, context);
@@ -171,11 +189,15 @@ pub(crate) fn handle(
     let remote = RemoteReads::default();
     let mut delayed =
         DelayedFetch { requester, params, targets, shard_parts, deadline, refilled_at, is_warming, remote };
+
+    // The other shards read their partitions first. The last of their results triggers the read of this
+    // shard's partitions.
     if !delayed.shard_parts.is_empty() {
         let waiter = park(apis, delayed, None, now);
         inter_shard::send_reads(apis, waiter);
         return Dispatch::Deferred;
     }
+
     let read = read_all(apis.cx, apis.replicas, &mut delayed, Access::Cached, now);
     if read.cold.is_none()
         && is_satisfied(&delayed, &read, now)
@@ -186,6 +208,7 @@ pub(crate) fn handle(
         fetch_response::encode(apis, origin, context, request, read.fetched, sink, now);
         return Dispatch::Done;
     }
+
     park(apis, delayed, read.cold, now);
     Dispatch::Deferred
 }
@@ -209,10 +232,13 @@ impl DelayedFetch {
     }
 
     /// Returns the latest time at which the fetch must be checked again.
+    ///
+    /// A read in flight may outlast the client's `max_wait_ms`, because the response needs its result.
     fn next_check(&self, now: Now) -> Monotonic {
         if let Some(deadline) = self.remote.deadline {
             return deadline;
         }
+
         let wait = match (self.awaits_shard(), self.is_warming) {
             (true, _) => SHARD_WAIT,
             (false, true) => DISK_WAIT,
@@ -222,6 +248,8 @@ impl DelayedFetch {
     }
 }
 
+/// Puts a fetch into the purgatory, starts the `cold` work that it needs, and makes it wait for new records
+/// in this shard's partitions.
 fn park(apis: &mut Apis<'_>, mut delayed: DelayedFetch, cold: Option<Cold>, now: Now) -> DelayedOperationId {
     delayed.is_warming = cold.as_ref().is_some_and(Cold::is_local);
     let deadline = delayed.next_check(now);
@@ -233,10 +261,12 @@ fn park(apis: &mut Apis<'_>, mut delayed: DelayedFetch, cold: Option<Cold>, now:
         // A read for another shard never waits for new records.
         Requester::Shard(..) => (None, Vec::new()),
     };
+
     let waiter = apis.state.purgatory.park(DelayedOperation::Fetch(Box::new(delayed)), deadline, connection);
     if let Some(cold) = cold {
         cold.begin(apis, waiter);
     }
+
     for id in ids {
         if let Some(partition) = apis.replicas.partition_mut(id) {
             partition.await_records(waiter, reader, |id| apis.state.purgatory.contains(id));
@@ -245,6 +275,7 @@ fn park(apis: &mut Apis<'_>, mut delayed: DelayedFetch, cold: Option<Cold>, now:
     waiter
 }
 
+/// Returns the partitions of `targets` that exist and belong to this shard.
 fn local_partitions(
     cx: &ShardContext,
     replicas: &ReplicaManager,
@@ -277,7 +308,9 @@ pub(crate) fn retry(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) -
     if entry.is_blocked() {
         return true;
     }
-    // A placeholder keeps the purgatory entry. The fetch is put back below if it still waits.
+
+    // The steps below need both the fetch and all of `apis`, so the fetch is taken out of its purgatory
+    // entry. A placeholder keeps the entry, and is replaced again if the fetch still waits.
     let placeholder = DelayedFetch {
         requester: Requester::Shard(apis.cx.id, waiter),
         params: entry.params.clone(),
@@ -289,6 +322,7 @@ pub(crate) fn retry(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) -
         remote: RemoteReads::default(),
     };
     let mut delayed = std::mem::replace(&mut **entry, placeholder);
+
     let mut read = read_all(apis.cx, apis.replicas, &mut delayed, Access::Cached, now);
     if let Some(cold) = read.cold.take() {
         delayed.is_warming = cold.is_local();
@@ -298,6 +332,7 @@ pub(crate) fn retry(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) -
         respond(apis, delayed, read, now);
         return false;
     }
+
     inter_shard::keep(apis.cx, apis.replicas, waiter, &mut delayed, read.fetched, now);
     let deadline = delayed.next_check(now);
     if let Some(DelayedOperation::Fetch(entry)) = apis.state.purgatory.get_mut(waiter) {
@@ -312,6 +347,8 @@ pub(crate) fn retry(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) -
 pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) -> bool {
     let is_stopping = apis.cx.is_stopping;
     match apis.state.purgatory.get_mut(waiter) {
+        // The wait for remote storage is over, and the fetch continues without the missing results. If it is
+        // still due afterwards, one of the other cases applies.
         Some(DelayedOperation::Fetch(delayed)) if delayed.remote.deadline.is_some() && !is_stopping => {
             delayed.remote.give_up();
             let next_check = delayed.next_check(now);
@@ -319,13 +356,20 @@ pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) 
             retry(apis, waiter, now);
             !apis.state.purgatory.is_due(waiter, now.mono) || is_due(apis, waiter, now)
         }
+
+        // The client's own deadline is still ahead, so this one was for the replication quota or a remote
+        // read.
         Some(DelayedOperation::Fetch(delayed)) if delayed.deadline > now.mono && !is_stopping => {
             let throttled_shards = delayed.throttled_shards(now.mono);
+
             // Throttled shards must read again. Their results trigger the retry.
-            throttled_shards.iter().for_each(|shard| read_again(apis, waiter, *shard, now));
+            for shard in &throttled_shards {
+                read_again(apis, waiter, *shard, now);
+            }
             if throttled_shards.is_empty() {
                 retry(apis, waiter, now);
             }
+
             // The deadline may have been that of a remote read, which has ended before another read.
             if let Some(DelayedOperation::Fetch(delayed)) = apis.state.purgatory.get_mut(waiter) {
                 let next_check = delayed.next_check(now);
@@ -337,7 +381,7 @@ pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) 
     }
 }
 
-/// Moves the deadline of a delayed Fetch forward to `deadline`, unless it is earlier already.
+/// Shortens the wait of a delayed Fetch so that it ends at `deadline`, unless it ends earlier already.
 pub(crate) fn limit_wait(apis: &mut Apis<'_>, waiter: DelayedOperationId, deadline: Monotonic, now: Now) {
     if let Some(DelayedOperation::Fetch(delayed)) = apis.state.purgatory.get_mut(waiter)
         && deadline < delayed.deadline
@@ -390,6 +434,7 @@ pub(crate) fn warming_failed(apis: &mut Apis<'_>, mut delayed: DelayedFetch, now
     finish(apis, delayed, now);
 }
 
+/// Sends the results of a delayed fetch to its client, or to the shard that has requested them.
 fn respond(apis: &mut Apis<'_>, delayed: DelayedFetch, read: ReadAll, now: Now) {
     match delayed.requester {
         Requester::Client(origin, context) => {
@@ -408,7 +453,8 @@ fn respond(apis: &mut Apis<'_>, delayed: DelayedFetch, read: ReadAll, now: Now) 
 /// Charges the records of throttled replicas to the replication quota.
 fn record_throttled_bytes(cx: &mut ShardContext, read: &ReadAll, now: Now) {
     let throttled = read.fetched.iter().filter(|fetched| fetched.is_throttled);
-    let bytes: u64 = throttled.filter_map(|it| it.region.as_ref()).map(|region| u64::from(region.size)).sum();
+    let bytes: u64 =
+        throttled.filter_map(|fetched| fetched.region.as_ref()).map(|region| u64::from(region.size)).sum();
     if bytes > 0 {
         let rate = cx.config.replication.throttled_bytes_out_max;
         cx.budgets.replication.leader.record(bytes, rate, now.mono);
@@ -416,6 +462,9 @@ fn record_throttled_bytes(cx: &mut ShardContext, read: &ReadAll, now: Now) {
 }
 
 /// Reads this shard's partitions, and merges in the results of other shards in request order.
+///
+/// The partitions share the request's `bytes_max`. A partition that needs the disk or remote storage gets an
+/// empty result, and `cold` of the result has the work that must end before the fetch is read again.
 fn read_all(
     cx: &mut ShardContext,
     replicas: &mut ReplicaManager,
@@ -427,22 +476,31 @@ fn read_all(
     let count = delayed.targets.len();
     let mut all = ReadAll { fetched: Vec::with_capacity(count), bytes: 0, is_urgent: false, cold: None };
     let mut by_shards = inter_shard::take_fetched(cx, replicas, delayed);
+
     // Unknown partitions do not end a consumer's wait for known ones: the client would fetch again at once.
     // A follower backs off for each partition, and may only have received a new topic's metadata first.
     let unknown_max =
         if delayed.params.reader() == ReaderKind::Follower { 0 } else { UNKNOWN_PARTITIONS_MAX };
     let mut unknown = 0;
-    // A follower backs off for the one partition instead, so that its others keep replicating.
+
+    // Only a consumer waits for a log that a job has. A follower gets an error and backs off for the one
+    // partition, so that its other partitions keep replicating.
     let awaits_logs = access == Access::Cached && delayed.params.reader() == ReaderKind::Consumer;
+
     let mut copied = 0;
     let mut awaited_log = None;
     let mut remote_reads = Vec::new();
-    // The space that the first reads leave would otherwise start a read of one partition after another.
+
+    // A fetch starts remote reads only once. Otherwise the space that the first reads leave in the response
+    // would start a read of one more partition after another.
     let may_read_remote = access == Access::Cached && delayed.remote.results.is_empty();
+
     for (index, target) in delayed.targets.iter().enumerate() {
         let is_first = all.bytes == 0 && remote_reads.is_empty();
         let mut reserved = 0;
         let fetched = if let Some(mut fetched) = by_shards.get_mut(index).and_then(Option::take) {
+            // The other shard did not know how much space the earlier partitions take. So its records may not
+            // fit, and are then left for the next fetch.
             let size = fetched.region.as_ref().map_or(0, |region| u64::from(region.size));
             if size > remaining && !is_first {
                 fetched.region = None;
@@ -452,11 +510,13 @@ fn read_all(
             all.is_urgent |= fetched.is_special() || fetched.is_at_segment_end;
             fetched
         } else {
+            // While file descriptors are scarce, records are copied into memory, which has a lower limit.
             let copy_max = COPIED_BYTES_MAX.saturating_sub(copied);
             let remaining = if cx.disk.files().is_scarce() { remaining.min(copy_max) } else { remaining };
             let remote = delayed.remote.results.get(&index);
             let reader =
                 Reader { params: &delayed.params, remaining, is_first, access, remote, may_read_remote, now };
+
             let id = resolve(cx, replicas, target);
             unknown += usize::from(id.is_err());
             let read = id.and_then(|id| read_one(cx, replicas, id, target, &reader));
@@ -467,8 +527,11 @@ fn read_all(
                     Fetched::default()
                 }
                 (Ok(Read::Remote(read)), id) => {
+                    // The records that the read may return keep their space in the response.
                     reserved = read.read.request.max_bytes.into();
-                    remote_reads.extend(id.ok().map(|id| (index, id, *read)));
+                    if let Ok(id) = id {
+                        remote_reads.push(RemoteRead { index, id, read: *read });
+                    }
                     Fetched::default()
                 }
                 (Err(ErrorCode::KAFKA_STORAGE_ERROR), Ok(id))
@@ -479,34 +542,39 @@ fn read_all(
                 }
                 (Err(error), _) => failed(cx, replicas, delayed.params.version, target, error),
             };
+
             fetched.topic_id = id.ok().map(|id| id.topic_id);
             copied += fetched.region.as_ref().map_or(0, |region| region.file.memory_size() as u64);
-            // Waiting for `min_bytes` would bring no more.
+            // A response that is close to the limit for copied records is full: waiting for `min_bytes` would
+            // bring no more.
             all.is_urgent |= copied > COPIED_BYTES_MAX / 2;
             all.is_urgent |= id.is_ok() && (fetched.is_special() || fetched.is_at_segment_end);
             fetched
         };
+
         let size = fetched.region.as_ref().map_or(0, |region| u64::from(region.size));
         remaining = remaining.saturating_sub(size + reserved);
         all.bytes += size;
         all.fetched.push(fetched);
     }
+
     all.is_urgent |= unknown == count || unknown > unknown_max;
     let held = all.fetched.iter().filter_map(|fetched| fetched.held_until);
     delayed.refilled_at = held.min().unwrap_or(Monotonic::NEVER);
-    // Jobs start in order, so the others have mostly ended when the last one does.
+
+    // Of several logs that jobs have, the fetch waits only for the last one. Jobs start in order, so the
+    // others have mostly ended by then.
     all.cold = all.cold.or(awaited_log.map(Cold::Log));
     if !remote_reads.is_empty() {
         let deadline = now.mono + cx.config.remote_storage.read_wait_max;
-        delayed
-            .remote
-            .results
-            .extend(remote_reads.iter().map(|(index, ..)| (*index, RemoteResult::InFlight)));
+        delayed.remote.results.extend(remote_reads.iter().map(|read| (read.index, RemoteResult::InFlight)));
         delayed.remote.deadline = Some(deadline);
         all.cold = Some(Cold::Remote(remote_reads, deadline));
     } else if all.cold.is_none() {
         delayed.remote.results.retain(|_, result| !matches!(result, RemoteResult::Overdue));
     }
+
+    // A follower's fetch offset updates the leader's state only in the first read of its request.
     delayed.params.is_new = false;
     all
 }

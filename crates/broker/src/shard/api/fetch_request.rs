@@ -15,7 +15,7 @@ use crate::shard::rpc::fetch::{FetchParams, FetchTarget, Isolation, TopicKey};
 /// First version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 13;
 
-/// Converts a decoded request.
+/// Converts a decoded request into the parameters of its reads, and the part that its session needs.
 pub(super) fn read(
     cx: &ShardContext,
     view: &FetchView<'_>,
@@ -23,6 +23,8 @@ pub(super) fn read(
 ) -> (FetchParams, SessionRequest) {
     let version = origin.context.api_version;
     let connection = origin.request.connection;
+
+    // A follower's fetch is charged to the cluster, and not to a tenant.
     let tenant = if view.replica_id >= 0 { Tenant::Cluster } else { cx.tenant(&origin.context) };
     let params = FetchParams {
         tenant: tenant.clone(),
@@ -41,20 +43,24 @@ pub(super) fn read(
             Isolation::ReadUncommitted
         },
     };
+
     let uses_topic_ids = version >= TOPIC_IDS_FROM;
     let key = |name: &str, id: Uuid| {
         if uses_topic_ids { TopicKey::Id(TopicId(id)) } else { TopicKey::Name(Arc::from(name)) }
     };
+
     let mut targets = Vec::new();
     for topic in view.topics() {
         let topic_key = key(&topic.topic, topic.topic_id);
         targets.extend(topic.partitions().map(|partition| target(topic_key.clone(), &partition)));
     }
+
     let mut forgotten = Vec::new();
     for topic in view.forgotten_topics() {
         let topic_key = key(&topic.topic, topic.topic_id);
         forgotten.extend(topic.partitions().map(|partition| (topic_key.clone(), partition)));
     }
+
     let session = SessionRequest {
         session_id: view.session_id,
         epoch: view.session_epoch,

@@ -58,7 +58,8 @@ pub(super) fn encode(
     sink: &mut ResponseSink,
     now: Now,
 ) {
-    let size = || fetched.iter().flat_map(|it| &it.region).map(|region| u64::from(region.size)).sum();
+    let size =
+        || fetched.iter().flat_map(|fetched| &fetched.region).map(|region| u64::from(region.size)).sum();
     let charged = apis.state.metered.try_charge_fetch(apis.cx, origin.request, size, now.mono);
     count_reads(apis.cx, origin, params, targets, &fetched, charged.is_ok());
     if let Err(throttle_time_ms) = charged {
@@ -66,12 +67,15 @@ pub(super) fn encode(
         let head = FetchResponseHead { throttle_time_ms, session_id, ..FetchResponseHead::default() };
         return encode_empty(apis.cx, origin, head, sink);
     }
+
+    // An incremental response lists only the partitions that have changed.
     let context = &origin.context;
     let sessions = &mut apis.state.sessions;
     let listed = targets.iter().zip(fetched).filter(|(target, fetched)| {
         sessions.report(session, &target.topic, target.partition, fetched.reported())
     });
     let listed: Vec<(&FetchTarget, Fetched)> = listed.collect();
+
     if let Some((target, failed)) = listed.iter().find(|(_, fetched)| fetched.partition.error_code != 0) {
         let cause = || Cause {
             partition: Some(apis.cx.partition_name(&target.topic, target.partition)),
@@ -82,8 +86,11 @@ pub(super) fn encode(
             record_failures(apis.cx, origin, &listed);
         }
     }
+
     let codes = listed.iter().map(|(_, fetched)| fetched.partition.error_code);
     apis.cx.metrics.requests.count_errors(ApiKey::Fetch, [ErrorCode::NONE.0].into_iter().chain(codes));
+
+    // The response has the address of each leader that the error of a partition names.
     let leaders = listed.iter().map(|(_, fetched)| fetched.partition.current_leader.leader_id);
     let leaders: BTreeSet<i32> = leaders.filter(|id| *id >= 0).collect();
     let endpoints = metadata::leader_endpoints(&apis.cx.image, &context.listener, &leaders);
@@ -106,6 +113,9 @@ pub(super) fn encode(
         }
     }
     encoder.finish(&endpoints);
+
+    // The encoder has left out the records. They are sent from their files, at the positions that it has
+    // noted.
     for splice in splices {
         if let Some(region) = &listed[splice.partition].1.region {
             frame.splice(splice.at, Arc::clone(&region.file), region.position, splice.size);

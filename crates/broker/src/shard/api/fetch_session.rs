@@ -39,9 +39,9 @@ const BYTES_PER_PARTITION: usize = 256;
 /// The state of a partition as last reported in its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reported {
-    /// The high watermark.
+    /// The high watermark. If it changes, an incremental response lists the partition.
     pub high_watermark: Offset,
-    /// The log start offset.
+    /// The log start offset. If it changes, an incremental response lists the partition.
     pub log_start_offset: Offset,
     /// Set if the response had records.
     pub has_records: bool,
@@ -52,9 +52,10 @@ pub struct Reported {
 /// The session part of a request.
 #[derive(Debug)]
 pub struct SessionRequest {
-    /// `SessionId`.
+    /// The request's `SessionId`, or [`NO_SESSION`].
     pub session_id: i32,
-    /// `SessionEpoch`.
+    /// The request's `SessionEpoch`: [`INITIAL_EPOCH`], [`FINAL_EPOCH`], or the number of an incremental
+    /// request.
     pub epoch: i32,
     /// Set if topics are identified by id (version 13 and later).
     pub uses_topic_ids: bool,
@@ -66,7 +67,7 @@ pub struct SessionRequest {
     pub tenant: Tenant,
     /// Partitions of the request, in its order.
     pub targets: Vec<FetchTarget>,
-    /// `ForgottenTopicsData`.
+    /// The partitions to remove from the session (`ForgottenTopicsData`).
     pub forgotten: Vec<(TopicKey, i32)>,
 }
 
@@ -94,6 +95,7 @@ impl FetchContext {
 
 struct SessionPartition {
     target: FetchTarget,
+    /// The state that the client last received, or `None` if the next response must list the partition.
     reported: Option<Reported>,
 }
 
@@ -107,7 +109,9 @@ struct Session {
     last_used: Monotonic,
     /// Partitions by position in the fetch order.
     order: BTreeMap<u64, SessionPartition>,
+    /// The key in `order` of each partition.
     positions: BTreeMap<(TopicKey, i32), u64>,
+    /// The position at the end of the fetch order. It is above every key of `order`.
     next_position: u64,
     /// Sum of [`entry_bytes`] over the partitions.
     bytes: usize,
@@ -137,17 +141,20 @@ impl FetchSessions {
         Self { slots_max, bytes_max, slots, bytes, sessions: BTreeMap::new(), random: Random::new(seed | 1) }
     }
 
-    /// Evicts abandoned sessions, and idle ones if a budget is more than half used. Another shard may need
-    /// their share, and it can evict only its own sessions. Above a limit, the largest user also loses
-    /// sessions that it uses.
+    /// Evicts abandoned sessions, and also idle ones if a budget is more than half used: another shard may
+    /// need the room, and a shard can evict only its own sessions.
+    ///
+    /// While a budget is above its limit, the tenant that uses the most of it also loses active sessions.
     pub fn evict_idle(&mut self, now: Monotonic) {
         let is_scarce = self.slots.used() > self.slots_max / 2 || self.bytes.used() > self.bytes_max / 2;
         let idle_max = if is_scarce { EVICTABLE_AFTER } else { ABANDONED_AFTER };
         self.sessions.retain(|_, session| now.since(session.last_used) <= idle_max);
+
         for (budget, limit) in [(&self.slots, self.slots_max), (&self.bytes, self.bytes_max)] {
             if let Some(tenant) = budget.yielding(limit) {
-                self.sessions
-                    .retain(|_, it| budget.used() <= limit || *it.memory.budget().tenant() != tenant);
+                self.sessions.retain(|_, session| {
+                    budget.used() <= limit || *session.memory.budget().tenant() != tenant
+                });
             }
         }
     }
@@ -161,9 +168,18 @@ impl FetchSessions {
         now: Monotonic,
     ) -> Result<(FetchContext, Vec<FetchTarget>), ErrorCode> {
         request.targets = distinct(request.targets);
-        if self.sessions.get(&request.session_id).is_some_and(|it| it.principal != request.principal) {
+
+        // The session of another principal is treated as if it did not exist.
+        if self
+            .sessions
+            .get(&request.session_id)
+            .is_some_and(|session| session.principal != request.principal)
+        {
             request.session_id = NO_SESSION;
         }
+
+        // A full request closes the client's previous session. With the initial epoch, it also creates a new
+        // one.
         if request.epoch == INITIAL_EPOCH || request.epoch == FINAL_EPOCH {
             self.sessions.remove(&request.session_id);
             if request.epoch == FINAL_EPOCH {
@@ -173,6 +189,8 @@ impl FetchSessions {
             let id = if fits { self.create(&request, now) } else { NO_SESSION };
             return Ok((FetchContext::Full(id), request.targets));
         }
+
+        // An incremental request must continue its session exactly.
         let id = request.session_id;
         let session = self.sessions.get_mut(&id).ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
         if session.epoch != request.epoch {
@@ -181,6 +199,7 @@ impl FetchSessions {
         if session.uses_topic_ids != request.uses_topic_ids {
             return Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
         }
+
         for target in &request.targets {
             session.update(target.clone());
         }
@@ -189,14 +208,19 @@ impl FetchSessions {
         }
         session.last_used = now;
         session.epoch = next_epoch(session.epoch);
+
+        // A session ends when the client has removed its last partition.
         if session.order.is_empty() {
             self.sessions.remove(&id);
             return Ok((FetchContext::Sessionless, request.targets));
         }
+
+        // A session that has grown too large is dropped, and the error makes the client send a full request.
         if session.order.len() > PARTITIONS_MAX || !session.memory.try_resize(session.bytes, self.bytes_max) {
             self.sessions.remove(&id);
             return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
         }
+
         let targets = session.order.values().map(|partition| partition.target.clone()).collect();
         Ok((FetchContext::Incremental(id), targets))
     }
@@ -237,6 +261,8 @@ impl FetchSessions {
         self.sessions.len()
     }
 
+    /// Creates a session with the partitions of `request`, and evicts others if it needs their room. Returns
+    /// its id, or [`NO_SESSION`] if there is no room.
     fn create(&mut self, request: &SessionRequest, now: Monotonic) -> i32 {
         let bytes = request.targets.iter().map(|target| entry_bytes(&target.topic)).sum();
         let slots = self.slots.of(&request.tenant);
@@ -250,6 +276,7 @@ impl FetchSessions {
                 return NO_SESSION;
             }
         };
+
         let id = self.draw_id();
         let mut session = Session {
             epoch: next_epoch(INITIAL_EPOCH),
@@ -265,6 +292,7 @@ impl FetchSessions {
             memory,
             _slot: slot,
         };
+
         for target in &request.targets {
             session.update(target.clone());
         }
@@ -282,21 +310,27 @@ impl FetchSessions {
             self.sessions.remove(&idlest);
             return true;
         }
+
+        // No session is idle. A follower's session is worth more than a consumer's, and otherwise the one
+        // with more partitions is. The new session replaces the least valuable one, if it is worth more.
         let value = |session: &Session| (session.is_follower, session.order.len());
         let evictable = |session: &Session| {
-            // A large session displaces only those of its own tenant.
+            // A consumer displaces only the sessions of its own tenant, and only if they are not new. A
+            // follower also displaces that of any consumer.
             let is_own = *session.memory.budget().tenant() == request.tenant;
             (is_own && now.since(session.created) > EVICTABLE_AFTER)
                 || (request.is_follower && !session.is_follower)
         };
+
         let cheapest = self
             .sample(from, request)
             .filter(|(_, session)| evictable(session))
-            .min_by_key(|(_, s)| value(s));
+            .min_by_key(|(_, session)| value(session));
         let Some((&cheapest, session)) = cheapest else { return false };
         if value(session) >= (request.is_follower, request.targets.len()) {
             return false;
         }
+
         self.sessions.remove(&cheapest);
         true
     }
@@ -320,6 +354,7 @@ impl FetchSessions {
 }
 
 impl Session {
+    /// Replaces the fetch parameters of a partition, or adds the partition at the end of the fetch order.
     fn update(&mut self, target: FetchTarget) {
         let key = (target.topic.clone(), target.partition);
         if let Some(partition) = self.positions.get(&key).and_then(|position| self.order.get_mut(position)) {
@@ -330,10 +365,12 @@ impl Session {
             partition.target = target;
             return;
         }
+
         self.bytes += entry_bytes(&target.topic);
         self.positions.insert(key, self.next_position);
         self.order.insert(self.next_position, SessionPartition { target, reported: None });
         self.next_position += 1;
+        debug_assert_eq!(self.positions.len(), self.order.len(), "each partition has one position");
     }
 
     fn forget(&mut self, key: &(TopicKey, i32)) {
@@ -341,19 +378,23 @@ impl Session {
             self.order.remove(&position);
             self.bytes -= entry_bytes(&key.0);
         }
+        debug_assert_eq!(self.positions.len(), self.order.len(), "each partition has one position");
     }
 
-    /// Records a partition's state. Returns `true` if it has changed. The first response of a session does
-    /// not change the fetch order.
+    /// Records a partition's state. Returns `true` if an incremental response must list the partition. The
+    /// first response of a session does not change the fetch order.
     fn report(&mut self, key: &(TopicKey, i32), report: Reported, is_first: bool) -> bool {
         let Some(position) = self.positions.get_mut(key) else { return true };
         let Some(partition) = self.order.get_mut(position) else { return true };
+
         let has_changed = partition.reported.is_none_or(|last| {
             last.is_special
                 || last.high_watermark != report.high_watermark
                 || last.log_start_offset != report.log_start_offset
         });
         partition.reported = Some(report);
+
+        // A partition with records moves to the end, so that the others come first in the next response.
         if report.has_records
             && !is_first
             && let Some(partition) = self.order.remove(position)
@@ -362,6 +403,7 @@ impl Session {
             self.order.insert(self.next_position, partition);
             self.next_position += 1;
         }
+
         has_changed || report.has_records || report.is_special
     }
 }
@@ -380,6 +422,7 @@ fn distinct(targets: Vec<FetchTarget>) -> Vec<FetchTarget> {
     if keys.windows(2).all(|pair| pair[0] != pair[1]) {
         return targets;
     }
+
     let mut positions = BTreeMap::new();
     let mut distinct = Vec::<FetchTarget>::with_capacity(targets.len());
     for target in targets {

@@ -23,6 +23,8 @@ pub(super) fn mark_denied(cx: &ShardContext, context: &RequestContext, targets: 
     if access.allows_all(Read, ResourceType::Topic) {
         return false;
     }
+
+    // Each topic is checked once, however many partitions it has.
     let mut denials = BTreeMap::new();
     let mut has_marked = false;
     for target in targets.iter_mut().filter(|target| target.denial.is_none()) {
@@ -45,10 +47,12 @@ pub(super) fn is_broker(cx: &ShardContext, context: &RequestContext) -> bool {
 pub(crate) fn end_if_revoked(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) {
     let Some(DelayedOperation::Fetch(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
     let Requester::Client(origin, _) = &delayed.requester else { return };
+
     let is_revoked = match delayed.params.reader() {
         ReaderKind::Consumer => mark_denied(apis.cx, &origin.context, &mut delayed.targets),
         ReaderKind::Follower => !is_broker(apis.cx, &origin.context),
     };
+
     if is_revoked {
         force_complete(apis, waiter, now);
     }

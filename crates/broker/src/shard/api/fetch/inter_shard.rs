@@ -51,12 +51,14 @@ pub(super) fn parts(cx: &ShardContext, replicas: &ReplicaManager, targets: &[Fet
     if cx.shard_count == 1 {
         return parts;
     }
+
     for (index, target) in targets.iter().enumerate() {
         let Ok(id) = resolve(cx, replicas, target) else { continue };
         let owner = cx.owner(id);
         if owner == cx.id {
             continue;
         }
+
         match parts.iter_mut().find(|part| part.shard == owner) {
             Some(part) => part.indexes.push(index),
             None => parts.push(ShardPart {
@@ -90,6 +92,7 @@ impl DelayedFetch {
 }
 
 impl ShardPart {
+    /// Returns the request with which the part's shard reads its partitions.
     fn read(&self, waiter: DelayedOperationId, delayed: &DelayedFetch) -> ShardRead {
         let targets = self.indexes.iter().map(|index| delayed.targets[*index].clone());
         ShardRead { waiter, params: delayed.params.clone(), targets: targets.collect() }
@@ -111,6 +114,7 @@ pub(crate) fn read_for_shard(apis: &mut Apis<'_>, from: ShardId, request: ShardR
         is_warming: false,
         remote: Default::default(),
     };
+
     let read = read_all(apis.cx, apis.replicas, &mut delayed, Access::Cached, now);
     if read.cold.is_some() {
         super::park(apis, delayed, read.cold, now);
@@ -146,6 +150,7 @@ pub(super) fn take_fetched(
     if delayed.shard_parts.is_empty() {
         return by_index;
     }
+
     by_index.resize_with(delayed.targets.len(), || None);
     for part in &mut delayed.shard_parts {
         let fetched = part.fetched.take();
@@ -170,6 +175,9 @@ pub(super) fn keep(
     for part in &mut delayed.shard_parts {
         let results: Vec<Fetched> =
             part.indexes.iter().map(|index| std::mem::take(&mut fetched[*index])).collect();
+
+        // The watch has the end offsets of these results, so that it also detects a change that has happened
+        // since the read.
         if !part.is_watching {
             let seen = part.indexes.iter().zip(&results).filter_map(|(index, fetched)| {
                 let id = resolve(cx, replicas, &delayed.targets[*index]).ok()?;
@@ -181,11 +189,13 @@ pub(super) fn keep(
             cx.rpc.send_to_shard(part.shard, InterShardMessage::Watch { waiter, reader, seen, until });
             part.is_watching = true;
         }
+
         part.fetched = Some(results);
     }
 }
 
-/// Starts to watch this shard's partitions for another shard's fetch.
+/// Starts to watch this shard's partitions for another shard's fetch. `seen` has the readable end offset of
+/// each partition at the time of that fetch's last read.
 pub(crate) fn watch_for_shard(
     apis: &mut Apis<'_>,
     from: ShardId,
@@ -195,17 +205,21 @@ pub(crate) fn watch_for_shard(
     until: Monotonic,
 ) {
     let watch = Watch { shard: from, waiter };
+
+    // A partition may have changed between the read and this message.
     let is_as_seen = |(id, end): &(PartitionId, Offset)| {
         let partition = apis.replicas.partition(*id);
-        partition.is_some_and(|it| it.serves_consumers() && it.readable_end(reader) == *end)
+        partition
+            .is_some_and(|partition| partition.serves_consumers() && partition.readable_end(reader) == *end)
     };
     if !seen.iter().all(is_as_seen) {
         return notify_watcher(apis.cx, watch);
     }
-    let watch = apis.state.purgatory.park(DelayedOperation::Watch(watch), until, None);
+
+    let watch_id = apis.state.purgatory.park(DelayedOperation::Watch(watch), until, None);
     for (id, _) in seen {
         if let Some(partition) = apis.replicas.partition_mut(*id) {
-            partition.await_records(watch, reader, |id| apis.state.purgatory.contains(id));
+            partition.await_records(watch_id, reader, |id| apis.state.purgatory.contains(id));
         }
     }
 }
@@ -218,21 +232,22 @@ pub(crate) fn notify_watcher(cx: &mut ShardContext, watch: Watch) {
 /// Handles a `Changed` from another shard by reading its partitions again.
 pub(crate) fn changed(apis: &mut Apis<'_>, waiter: DelayedOperationId, from: ShardId, now: Now) {
     let Some(DelayedOperation::Fetch(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
-    let Some(at) = delayed.shard_parts.iter().position(|part| part.shard == from) else { return };
-    delayed.shard_parts[at].is_watching = false;
+    let Some(index) = delayed.shard_parts.iter().position(|part| part.shard == from) else { return };
+    delayed.shard_parts[index].is_watching = false;
     read_again(apis, waiter, from, now);
 }
 
 /// Sends another `Read` to one shard of a delayed fetch.
 pub(super) fn read_again(apis: &mut Apis<'_>, waiter: DelayedOperationId, shard: ShardId, now: Now) {
     let Some(DelayedOperation::Fetch(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
-    let Some(at) = delayed.shard_parts.iter().position(|part| part.shard == shard) else { return };
+    let Some(index) = delayed.shard_parts.iter().position(|part| part.shard == shard) else { return };
     if delayed.deadline <= now.mono {
         // The deadline has passed: the fetch completes with the earlier results once its reads in flight end.
         return;
     }
-    delayed.shard_parts[at].fetched = None;
-    let read = delayed.shard_parts[at].read(waiter, delayed);
+
+    delayed.shard_parts[index].fetched = None;
+    let read = delayed.shard_parts[index].read(waiter, delayed);
     let deadline = delayed.next_check(now);
     apis.state.purgatory.set_deadline(waiter, deadline);
     apis.cx.rpc.send_to_shard(shard, InterShardMessage::Read(Box::new(read)));

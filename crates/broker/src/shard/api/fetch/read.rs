@@ -36,6 +36,7 @@ pub(crate) fn resolve(
     if let Some(error) = target.denial {
         return Err(error);
     }
+
     let (topic, missing) = match &target.topic {
         TopicKey::Name(name) => (cx.image.topics.by_name(name), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
         TopicKey::Id(id) => {
@@ -46,6 +47,7 @@ pub(crate) fn resolve(
             (cx.image.topics.by_id(id.topic_id), ErrorCode::UNKNOWN_TOPIC_ID)
         }
     };
+
     let topic = topic.ok_or(missing)?;
     topic.partition(target.partition).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
     Ok(PartitionId { topic_id: topic.id, partition: target.partition })
@@ -54,7 +56,9 @@ pub(crate) fn resolve(
 /// The behavior of a read that misses the page cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
+    /// The read returns the job that loads the records into the page cache.
     Cached,
+    /// The read blocks the shard's thread until the disk responds.
     Wait,
     /// The disk has not responded in time: a partition that needs it gets an error.
     Overdue,
@@ -75,9 +79,13 @@ pub(super) struct Reader<'a> {
     pub now: Now,
 }
 
+/// The result of reading one partition.
 pub(super) enum Read {
+    /// The partition's part of the response.
     Done(Fetched),
+    /// The records are not in the page cache, and a job must read them first.
     Cold(ColdRead),
+    /// Only remote storage has the records.
     Remote(Box<PermittedRead>),
 }
 
@@ -92,8 +100,10 @@ pub(super) fn read_one(
     if target.max_bytes < 0 || reader.params.bytes_max < 0 {
         return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
     }
+
     let partition = replicas.partition(id).ok_or_else(|| cx.missing_partition_error(id))?;
     check_reader(&cx.image, partition, target, reader.params)?;
+
     let kind = reader.params.reader();
     let is_follower = kind == ReaderKind::Follower;
     let is_stalled = replicas.log_dirs().get(partition.log_dir()).is_stalled;
@@ -101,13 +111,20 @@ pub(super) fn read_one(
         access: if is_stalled { Access::Overdue } else { reader.access },
         is_throttled: is_follower && replicas.is_throttled_for(cx, id, BrokerId(reader.params.replica_id)),
     };
+
+    // A consumer of a follower has read all committed records, and the follower has more. So the consumer
+    // waits for the leader's next high watermark.
     if !partition.is_leader()
         && target.fetch_offset >= partition.high_watermark()
         && partition.has_uncommitted_records()
     {
         replicas.await_high_watermark(id, reader.now);
     }
-    let beyond_log_end_error = cx.beyond_log_end_error(reader.now).filter(|_| !is_follower);
+
+    // After the broker's lease has expired, a new leader may have committed an offset beyond this log's end.
+    // A consumer then gets a retriable error, and not one that makes it reset its position.
+    let lease_error = cx.beyond_log_end_error(reader.now);
+    let beyond_log_end_error = if is_follower { None } else { lease_error };
     let partition = replicas.partition_mut(id).ok_or_else(|| cx.missing_partition_error(id))?;
     // Opening the log initializes the high watermark.
     let log = partition.get_or_open_log(cx, reader.now)?;
@@ -117,11 +134,15 @@ pub(super) fn read_one(
     {
         return Err(error);
     }
+
     if reader.params.replica_id == REPAIR_REPLICA_ID
         && let Some(fetched) = corruption_for_broker(log, target)
     {
         return Ok(Read::Done(fetched));
     }
+
+    // A follower's fetch offset shows its progress only if its log has not diverged. A retry of the same
+    // request shows no further progress.
     let diverging_epoch = divergence(log, target)?;
     if is_follower && diverging_epoch.is_none() {
         if log.is_remote(target.fetch_offset) {
@@ -132,6 +153,9 @@ pub(super) fn read_one(
             replicas.mark_changed(id);
         }
     }
+
+    // The offsets are read after the follower's progress was recorded, which may have advanced the high
+    // watermark.
     let partition = replicas.partition_mut(id).ok_or_else(|| cx.missing_partition_error(id))?;
     let high_watermark = partition.high_watermark();
     let end = partition.readable_end(kind);
@@ -139,6 +163,7 @@ pub(super) fn read_one(
     if repair_scope == Some(RepairScope::Committed) {
         partition.on_recopy_fetch(reader.now.mono);
     }
+
     let preferred = preferred_read_replica(&cx.image, partition, target.fetch_offset, reader.params);
     let log = partition.get_or_open_log(cx, reader.now)?;
     let last_stable_offset = log.last_stable_offset(high_watermark);
@@ -152,6 +177,8 @@ pub(super) fn read_one(
         ..PartitionData::default()
     };
     let mut fetched = Fetched { partition: data, end, ..Fetched::default() };
+
+    // A reader that must truncate its log, or fetch from another replica, gets no records.
     if let Some(diverging_epoch) = diverging_epoch {
         fetched.partition.diverging_epoch = diverging_epoch;
         return Ok(Read::Done(fetched));
@@ -160,6 +187,7 @@ pub(super) fn read_one(
         fetched.partition.preferred_read_replica = preferred.0;
         return Ok(Read::Done(fetched));
     }
+
     let upper_bound = match reader.params.isolation {
         _ if is_follower => end,
         _ if repair_scope == Some(RepairScope::Written) => log.log_end_offset(),
@@ -174,13 +202,16 @@ pub(super) fn read_one(
         max_bytes: u32::try_from(max_bytes).unwrap_or(u32::MAX),
         min_one_batch: reader.is_first,
     };
+
     if log.is_remote(target.fetch_offset) {
-        // Compaction before the topic was tiered may have left no remote batch from the offset on.
+        // Compaction before the topic was tiered may have left no remote batch from the offset on. If the
+        // remote read has found none, the read continues at the start of the local log.
         if !matches!(reader.remote, Some(RemoteResult::Read(Ok(records))) if records.region.is_none()) {
             return read_remote(cx, partition, request, reader, fetched);
         }
         request.offset = log.local_log_start_offset();
     }
+
     read_local(cx, partition, target.fetch_offset, &request, disk, reader, fetched)
 }
 
@@ -220,17 +251,22 @@ fn check_reader(
     if !is_served {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
+
     let follower = BrokerId(params.replica_id);
     if params.reader() == ReaderKind::Follower
-        && !image.topics.partition(partition.id()).is_some_and(|it| it.replicas.contains(&follower))
+        && !image
+            .topics
+            .partition(partition.id())
+            .is_some_and(|registration| registration.replicas.contains(&follower))
     {
-        let is_fenced = target.current_leader_epoch != LeaderEpoch::UNKNOWN;
-        return Err(if is_fenced {
+        let has_leader_epoch = target.current_leader_epoch != LeaderEpoch::UNKNOWN;
+        return Err(if has_leader_epoch {
             ErrorCode::UNKNOWN_LEADER_EPOCH
         } else {
             ErrorCode::NOT_LEADER_OR_FOLLOWER
         });
     }
+
     Ok(())
 }
 
@@ -255,20 +291,27 @@ fn read_local(
 ) -> Result<Read, ErrorCode> {
     fetched.topic_id = Some(partition.id().topic_id);
     fetched.is_throttled = is_throttled;
+
+    // While the replication quota is exceeded, a throttled follower gets no records.
     if is_throttled && fetch_offset < request.upper_bound {
         fetched.held_until = cx.budgets.replication.leader.exceeded_until(reader.now.mono);
     }
+
     let log = partition.get_or_open_log(cx, reader.now)?;
     let read = match access {
         _ if fetched.held_until.is_some() => Ok(CachedRead::Empty),
         Access::Cached | Access::Overdue => log.read_cached(request),
         Access::Wait => log.read(request).map(|region| region.map_or(CachedRead::Empty, CachedRead::Region)),
     };
+
     match read {
         Ok(CachedRead::Region(region)) => {
+            // A read ends with its segment. If the next segment has more records, the reader must not wait
+            // for `min_bytes`.
             fetched.is_at_segment_end = !is_throttled
                 && region.segment_base_offset != log.active_segment_base_offset()
                 && region.end_offset < request.upper_bound;
+
             // A partial batch is useless to a reader that gets other records.
             if region.first_batch_is_partial {
                 fetched.omitted_bytes = region.size.into();
@@ -278,7 +321,8 @@ fn read_local(
         }
         Ok(CachedRead::Empty) => {}
         Ok(CachedRead::Cold(_)) if access == Access::Overdue => return Err(ErrorCode::KAFKA_STORAGE_ERROR),
-        // The job would keep the file open while it is queued. The client fetches again.
+        // File descriptors are scarce, and the job would keep the file open while it is queued. So the
+        // partition gets no records, and the client fetches again.
         Ok(CachedRead::Cold(_)) if !cx.disk.files().ensure_capacity() => {}
         Ok(CachedRead::Cold(cold)) => return Ok(Read::Cold(cold)),
         Err(ReadError::OffsetOutOfRange { .. }) => return Err(ErrorCode::OFFSET_OUT_OF_RANGE),
@@ -288,6 +332,7 @@ fn read_local(
             return Err(code);
         }
     }
+
     fetched.partition.aborted_transactions =
         aborted(log, reader.params.isolation, fetch_offset, fetched.region.as_ref())
             .map_err(|error| partition.on_read_failed(error, reader.now.mono))?;
@@ -306,17 +351,24 @@ fn read_remote(
     let is_committed = reader.params.isolation == Isolation::ReadCommitted;
     let mut aborted = Vec::new();
     match reader.remote {
+        // The read has ended. Its records are sent only if they still fit into the response.
         Some(RemoteResult::Read(result)) => {
             let records = result.as_ref().map_err(|error| *error)?;
             let fits = |region: &Region| request.min_one_batch || region.size <= request.max_bytes;
             fetched.region = records.region.clone().filter(fits);
-            aborted.extend(records.aborted.iter().filter(|_| fetched.region.is_some()).map(|it| {
-                AbortedTransaction { producer_id: it.producer_id.0, first_offset: it.first_offset.0 }
-            }));
+            if fetched.region.is_some() {
+                aborted.extend(records.aborted.iter().map(|transaction| AbortedTransaction {
+                    producer_id: transaction.producer_id.0,
+                    first_offset: transaction.first_offset.0,
+                }));
+            }
             fetched.is_at_segment_end = true;
         }
+
+        // There is nothing to read, or no space for it.
         None if request.offset >= request.upper_bound
             || (request.max_bytes == 0 && !request.min_one_batch) => {}
+
         None if reader.may_read_remote => {
             match partition.prepare_remote_read(
                 cx,
@@ -329,8 +381,11 @@ fn read_remote(
                 RemoteAccess::Held(until) => fetched.held_until = Some(until),
             }
         }
+
+        // The read has not ended in time, or may not start now.
         _ => fetched.held_until = Some(reader.now.mono + READ_BACKOFF),
     }
+
     fetched.partition.aborted_transactions = is_committed.then_some(aborted);
     Ok(Read::Done(fetched))
 }
@@ -343,7 +398,11 @@ fn preferred_read_replica(
     offset: Offset,
     params: &FetchParams,
 ) -> Option<BrokerId> {
-    let rack = params.rack.as_ref().filter(|_| params.reader() == ReaderKind::Consumer)?;
+    let rack = params.rack.as_ref()?;
+    if params.reader() != ReaderKind::Consumer {
+        return None;
+    }
+
     let replicas = partition.replicas()?;
     let is_in_rack = |id: BrokerId| {
         image
@@ -351,9 +410,11 @@ fn preferred_read_replica(
             .broker(id)
             .is_some_and(|broker| broker.is_active() && broker.rack.as_ref() == Some(rack))
     };
+
     if is_in_rack(replicas.local()) {
         return None;
     }
+
     let candidates = replicas.leading()?.readable_at(offset).filter(|(id, _)| is_in_rack(*id));
     candidates.max_by_key(|(id, log_end)| (*log_end, std::cmp::Reverse(*id))).map(|(id, _)| id)
 }
@@ -372,12 +433,14 @@ fn update_follower_state(
     if offset < log.log_start_offset() || offset > log.log_end_offset() {
         return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
     }
+
     let fetch = FollowerFetch {
         broker: BrokerId(reader.params.replica_id),
         broker_epoch: BrokerEpoch(reader.params.replica_epoch),
         offset,
         log_start: target.follower_log_start_offset,
     };
+
     let Some(replicas) = partition.replicas_mut() else { return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) };
     replicas.fetched(&fetch, reader.params.connection, reader.now.mono)?;
     partition.advance_high_watermark(reader.now.mono);
@@ -393,14 +456,18 @@ fn divergence(log: &Log, target: &FetchTarget) -> Result<Option<EpochEndOffset>,
         return Ok(None);
     }
     let end = log.end_offset_for_epoch(target.last_fetched_epoch).ok_or(ErrorCode::OFFSET_OUT_OF_RANGE)?;
+
     if log.may_hide_divergence(end.end_offset, target.fetch_offset) {
         // The reader may have the only intact copy, and must not truncate it.
         return Err(ErrorCode::KAFKA_STORAGE_ERROR);
     }
+
     let diverges = end.epoch < target.last_fetched_epoch || end.end_offset < target.fetch_offset;
     Ok(diverges.then_some(EpochEndOffset { epoch: end.epoch.0, end_offset: end.end_offset.0 }))
 }
 
+/// Returns the aborted transactions among the records of `region`, or `None` for a reader that does not need
+/// them.
 fn aborted(
     log: &mut Log,
     isolation: Isolation,
@@ -413,6 +480,7 @@ fn aborted(
         (Isolation::ReadCommitted, None) => return Ok(Some(Vec::new())),
         (Isolation::ReadCommitted, Some(region)) => region,
     };
+
     let aborted = log.aborted_transactions(from, region.end_offset)?;
     let aborted = aborted.into_iter().map(|transaction| AbortedTransaction {
         producer_id: transaction.producer_id.0,
@@ -421,6 +489,7 @@ fn aborted(
     Ok(Some(aborted.collect()))
 }
 
+/// Returns the result for a partition that has failed with `error`, in the form that `version` requires.
 pub(super) fn failed(
     cx: &ShardContext,
     replicas: &ReplicaManager,
@@ -428,18 +497,25 @@ pub(super) fn failed(
     target: &FetchTarget,
     error: ErrorCode,
 ) -> Fetched {
+    // Clients of version 5 and below do not know `KAFKA_STORAGE_ERROR`.
     let error = match error {
         ErrorCode::KAFKA_STORAGE_ERROR if version <= 5 => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         other => other,
     };
+
     let is_unread = target.denial.is_some()
         || matches!(error, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::UNKNOWN_TOPIC_ID);
+
+    // From version 16 on, an error about the leadership comes with a hint of the current leader.
     let names_leader = matches!(error, ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH);
-    let leader = resolve(cx, replicas, target).ok().and_then(|id| cx.image.topics.partition(id));
-    let leader = leader.filter(|_| version >= 16 && names_leader);
+    let registration = resolve(cx, replicas, target).ok().and_then(|id| cx.image.topics.partition(id));
+    let leader = if version >= 16 && names_leader { registration } else { None };
+
     // A hint that names the broker which has just denied being the leader would send the client back to it.
-    let leader =
-        leader.filter(|it| error != ErrorCode::NOT_LEADER_OR_FOLLOWER || it.leader != cx.identity.node_id);
+    let leader = leader.filter(|registration| {
+        error != ErrorCode::NOT_LEADER_OR_FOLLOWER || registration.leader != cx.identity.node_id
+    });
+
     let partition = PartitionData {
         partition_index: target.partition,
         error_code: error.into(),

@@ -15,15 +15,18 @@ use crate::shard::purgatory::DelayedOperationId;
 
 /// The state of one partition's read.
 pub(super) enum RemoteResult {
+    /// The read has started, and the fetch waits for it.
     InFlight,
+    /// The read has not ended by the deadline, and the fetch no longer waits for it.
     Overdue,
+    /// The read has ended.
     Read(Result<RemoteRecords, ErrorCode>),
 }
 
 /// The remote reads of one fetch.
 #[derive(Default)]
 pub(super) struct RemoteReads {
-    /// By index in the request.
+    /// The state of each read that has started, by the index of its partition in the request.
     pub results: BTreeMap<usize, RemoteResult>,
     /// The end of the wait, while a read is in flight.
     pub deadline: Option<Monotonic>,
@@ -33,8 +36,11 @@ impl RemoteReads {
     /// Ends the wait for the reads in flight.
     pub fn give_up(&mut self) {
         self.deadline = None;
-        let in_flight = self.results.values_mut().filter(|result| matches!(result, RemoteResult::InFlight));
-        in_flight.for_each(|result| *result = RemoteResult::Overdue);
+        for result in self.results.values_mut() {
+            if matches!(result, RemoteResult::InFlight) {
+                *result = RemoteResult::Overdue;
+            }
+        }
     }
 }
 
@@ -50,6 +56,7 @@ pub(crate) fn on_remote_read(
     let Some(DelayedOperation::Fetch(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
     let remote = &mut delayed.remote;
     remote.results.insert(index, RemoteResult::Read(result));
+
     if !remote.results.values().any(|result| matches!(result, RemoteResult::InFlight)) {
         remote.deadline = None;
         super::retry(apis, waiter, now);
