@@ -49,6 +49,7 @@ pub(super) fn send_to_groups(
     let context = group_context(apis.cx, &origin.context);
     let wrap = |request| CoordinatorRequest::Group(context.clone(), request);
 
+    // The coordinator needs the author only for an audit event. A mirror's own offset commits have none.
     let is_audited = parts.iter().any(|(_, request)| request.may_be_audited());
     let is_mirrored_commit = is_audited
         && origin.context.api_key == ApiKey::OffsetCommit
@@ -89,6 +90,8 @@ pub(super) fn send_to_share_states(
     );
 }
 
+/// Starts a fan-out with one sub-request for each of `parts`. `wrap` turns a part into the request for its
+/// kind of coordinator.
 fn send<R>(
     apis: &mut Apis<'_>,
     pending: CoordinatorFanOut,
@@ -98,22 +101,29 @@ fn send<R>(
     now: Now,
 ) {
     let (fan_out, ids) = apis.cx.rpc.begin_fan_out(FanOutPurpose::Coordinators, parts.len());
+
+    // The requests of other brokers are charged to the cluster, and not to a tenant.
     let context = &pending.origin.context;
     let is_from_broker = match route(context.api_key).inter_broker {
         InterBroker::FromVersion(first) => context.api_version >= first,
         rule => rule == InterBroker::Always,
     };
     let tenant = if is_from_broker { Tenant::Cluster } else { apis.cx.tenant(context) };
+
     let client_id = context.client_id.clone();
     apis.state.coordinator_fan_outs.insert(fan_out, pending);
+
     for (id, (partition, request)) in ids.zip(parts) {
         let request = wrap(request);
         let sender = Sender { tenant: tenant.clone(), author: author.cloned() };
         let owner = apis.cx.coordinator_shard(&request, partition);
         if owner == apis.cx.id {
+            // A mirror's synchronizer with another epoch than the current one gets an error instead of the
+            // partition.
             let partition = check_synchronizer(&apis.cx.image.configs, client_id.as_deref()).and(partition);
 
-            // Not queued: a TxnOffsetCommit must reach the log while its verification is valid.
+            // The request is handled at once, and not queued as a message: a TxnOffsetCommit must reach the
+            // log while its verification is valid.
             apis.coordinators.handle_request(apis.cx, apis.replicas, (id, sender), partition, request, now);
         } else {
             let part = SubRequest::Coordinator { sender, client_id: client_id.clone(), partition, request };
@@ -127,6 +137,7 @@ pub(crate) fn finish(apis: &mut Apis<'_>, fan_out: u64, responses: Vec<SubRespon
     let Some(CoordinatorFanOut { origin, merge }) = apis.state.coordinator_fan_outs.remove(&fan_out) else {
         return;
     };
+
     let responses = responses.into_iter();
     match merge {
         Merge::Group(kind) => {
@@ -152,9 +163,10 @@ pub(crate) fn finish(apis: &mut Apis<'_>, fan_out: u64, responses: Vec<SubRespon
     }
 }
 
+/// Returns the part of a request's context that a group coordinator needs.
 fn group_context(cx: &ShardContext, context: &RequestContext) -> group::RequestContext {
-    // The context is copied for each sub-request, and only these APIs, which have a single one, store the
-    // client id or start a regex job.
+    // The context is copied for each sub-request, so it has the client id only if that is needed. Only these
+    // APIs store the client id or start a regex job, and each of them has a single sub-request.
     let stores_client_id = matches!(
         context.api_key,
         ApiKey::JoinGroup
@@ -165,15 +177,20 @@ fn group_context(cx: &ShardContext, context: &RequestContext) -> group::RequestC
 
     // The coordinator also rejects the late requests of a mirror by their client id.
     let is_needed = |client_id: &&str| stores_client_id || is_mirror_client(client_id);
+    let client_id = context.client_id.as_deref().filter(is_needed).unwrap_or_default().to_owned();
+
+    // A regular expression must match only the topics that the member may describe.
+    let needs_requester =
+        stores_client_id && !cx.access(context).allows_all(AclOperation::Describe, ResourceType::Topic);
+    let requester = needs_requester.then(|| group::Requester {
+        user: context.principal.name().to_owned(),
+        address: context.client_address,
+    });
+
     group::RequestContext {
-        client_id: context.client_id.as_deref().filter(is_needed).unwrap_or_default().to_owned(),
+        client_id,
         client_host: format!("/{}", context.client_address),
         api_version: context.api_version,
-        requester: (stores_client_id
-            && !cx.access(context).allows_all(AclOperation::Describe, ResourceType::Topic))
-        .then(|| group::Requester {
-            user: context.principal.name().to_owned(),
-            address: context.client_address,
-        }),
+        requester,
     }
 }

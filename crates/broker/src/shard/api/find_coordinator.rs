@@ -27,6 +27,8 @@ pub(super) fn is_for_share_partitions(version: i16, body: &[u8]) -> bool {
     version >= SHARE_FROM && body.first().is_some_and(|key_type| key_type.cast_signed() == SHARE)
 }
 
+/// Returns the coordinator of each key. The versions before [`BATCHED_FROM`] have one key, whose result is at
+/// the top level of the response.
 pub(crate) fn handle(
     cx: &mut ShardContext,
     context: &RequestContext,
@@ -39,6 +41,7 @@ pub(crate) fn handle(
     if is_batched {
         return FindCoordinatorResponse { coordinators, ..FindCoordinatorResponse::default() };
     }
+
     let found = coordinators.pop().unwrap_or_default();
     FindCoordinatorResponse {
         error_code: found.error_code,
@@ -62,7 +65,9 @@ fn find(cx: &mut ShardContext, context: &RequestContext, key_type: i8, key: Stri
         _ => Err(ErrorCode::INVALID_REQUEST),
     };
     match result {
-        Ok((node_id, host, port)) => Coordinator { key, node_id, host, port, ..Coordinator::default() },
+        Ok(Leader { node_id, host, port }) => {
+            Coordinator { key, node_id, host, port, ..Coordinator::default() }
+        }
         Err(error) => Coordinator {
             key,
             node_id: -1,
@@ -74,6 +79,13 @@ fn find(cx: &mut ShardContext, context: &RequestContext, key_type: i8, key: Stri
     }
 }
 
+/// A coordinator's broker, with its address on the client's listener.
+struct Leader {
+    node_id: i32,
+    host: String,
+    port: i32,
+}
+
 /// Returns the leader of the partition of an internal topic that `key` belongs to. Creates the topic if it is
 /// missing.
 fn leader_of(
@@ -81,16 +93,18 @@ fn leader_of(
     context: &RequestContext,
     topic_name: &str,
     key: &str,
-) -> Result<(i32, String, i32), ErrorCode> {
+) -> Result<Leader, ErrorCode> {
     let Some(topic) = cx.image.topics.by_name(topic_name) else {
         cx.create_missing_topic(topic_name);
         return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
     };
+
     let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-    let partition = (count > 0).then(|| topic.partition(partition_for(key, count))).flatten();
+    let partition = if count > 0 { topic.partition(partition_for(key, count)) } else { None };
+
     let leader = partition.and_then(|partition| cx.image.cluster.broker(partition.leader));
     let endpoint =
         leader.filter(|leader| !leader.fenced).and_then(|leader| leader.endpoint(&context.listener));
     let (leader, endpoint) = leader.zip(endpoint).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
-    Ok((leader.id.0, endpoint.host.clone(), endpoint.port.into()))
+    Ok(Leader { node_id: leader.id.0, host: endpoint.host.clone(), port: endpoint.port.into() })
 }

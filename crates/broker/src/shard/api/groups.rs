@@ -128,6 +128,7 @@ pub(crate) fn handle(
     Ok(Dispatch::Deferred)
 }
 
+/// Sends a request to the coordinator of `group`, whose response is the client's response.
 fn send_to_group(apis: &mut Apis<'_>, origin: RequestOrigin, group: &str, request: GroupRequest, now: Now) {
     let partition = apis.cx.group_partition(group);
     coordinators::send_to_groups(apis, origin, MergeState::Single, vec![(partition, request)], now);
@@ -149,6 +150,7 @@ fn by_partition(cx: &ShardContext, groups: &[String]) -> BTreeMap<Result<i32, Er
     parts
 }
 
+/// Sends a DescribeGroups to the coordinator of each of its groups.
 fn describe(apis: &mut Apis<'_>, origin: RequestOrigin, request: DescribeGroupsRequest, now: Now) {
     let order = distinct(request.groups);
     let parts = by_partition(apis.cx, &order).into_iter();
@@ -158,6 +160,7 @@ fn describe(apis: &mut Apis<'_>, origin: RequestOrigin, request: DescribeGroupsR
     coordinators::send_to_groups(apis, origin, kind, requests, now);
 }
 
+/// Sends a ListGroups to every group coordinator on this broker.
 fn list(apis: &mut Apis<'_>, origin: RequestOrigin, request: &ListGroupsRequest, now: Now) {
     let request = reduce_list_filters(request);
     let partitions = apis.cx.led_partitions(CONSUMER_OFFSETS).into_iter();
@@ -165,6 +168,7 @@ fn list(apis: &mut Apis<'_>, origin: RequestOrigin, request: &ListGroupsRequest,
     coordinators::send_to_groups(apis, origin, MergeState::List, requests, now);
 }
 
+/// Sends a DeleteGroups to the coordinator of each of its groups.
 fn delete(apis: &mut Apis<'_>, origin: RequestOrigin, request: DeleteGroupsRequest, now: Now) {
     let order = distinct(request.groups_names);
     let parts = by_partition(apis.cx, &order).into_iter();
@@ -212,6 +216,7 @@ pub(crate) fn finish(
                     results.extend(deleted.into_iter().map(|result| (result.group_id.clone(), result)));
                 }
             }
+
             let results = order.iter().filter_map(|id| results.remove(id)).collect();
             apis.cx
                 .respond_with(origin, &DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() });
@@ -219,6 +224,7 @@ pub(crate) fn finish(
     }
 }
 
+/// Sends the response of a request that had a single coordinator.
 fn finish_single(cx: &mut ShardContext, origin: &RequestOrigin, parts: Vec<GroupResponse>) {
     for part in parts {
         match part {
@@ -241,6 +247,7 @@ fn finish_single(cx: &mut ShardContext, origin: &RequestOrigin, parts: Vec<Group
     }
 }
 
+/// Sends the response to a DescribeGroups, with the groups in `order`, the order of the request.
 fn finish_describe(
     cx: &mut ShardContext,
     origin: &RequestOrigin,
@@ -254,12 +261,17 @@ fn finish_describe(
             described.extend(groups.into_iter().map(|group| (group.group_id.clone(), group)));
         }
     }
+
     let groups = order.iter().filter_map(|id| described.remove(id)).map(|group| {
         let shows_operations = include_operations && group.error_code == 0;
+
+        // A group reports all operations as authorized. For a client that ACLs restrict, the guard replaces
+        // them.
         let authorized_operations =
             if shows_operations { operations::GROUP } else { operations::NOT_REQUESTED };
         DescribedGroup { authorized_operations, ..group }
     });
+
     let response = DescribeGroupsResponse { groups: groups.collect(), ..DescribeGroupsResponse::default() };
     cx.respond_with(origin, &response);
 }

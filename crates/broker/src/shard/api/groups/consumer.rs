@@ -38,6 +38,7 @@ pub(super) fn heartbeat(
         };
         return apis.cx.respond_with(&origin, &response);
     }
+
     let group = request.group_id.clone();
     send_to_group(apis, origin, &group, GroupRequest::ConsumerGroupHeartbeat(Box::new(request)), now);
 }
@@ -52,6 +53,7 @@ pub(super) fn handle_describe(
     if !is_enabled(apis.cx) {
         return respond(apis.cx, &origin, describe::unsupported(order));
     }
+
     let include_operations = request.include_authorized_operations;
     let sub_request = |groups| GroupRequest::ConsumerGroupDescribe { groups };
     let kind = MergeState::ConsumerDescribe { order: order.clone(), include_operations };

@@ -64,6 +64,7 @@ pub(super) fn send(
     kind: MergeState,
     now: Now,
 ) {
+    // An empty id is sent to no coordinator. `groups` finds no description for it, and reports it as invalid.
     let named: Vec<String> = order.iter().filter(|id| !id.is_empty()).cloned().collect();
     let parts = by_partition(apis.cx, &named).into_iter();
     let requests = parts.map(|(partition, groups)| (partition, sub_request(groups))).collect();
@@ -82,6 +83,7 @@ pub(super) fn groups<G: Described>(
     parts: Vec<GroupResponse>,
 ) -> Vec<G> {
     let mut described: BTreeMap<String, G> = parts.into_iter().flat_map(G::of_part).collect_map();
+
     let groups = order.iter().map(|id| {
         let group = described.remove(id);
         let group = group.unwrap_or_else(|| G::failed(id.clone(), ErrorCode::INVALID_GROUP_ID));

@@ -42,9 +42,12 @@ pub(crate) const TOPIC_IDS_FROM: i16 = 10;
 /// First version of OffsetFetch that batches groups.
 pub(crate) const SEVERAL_GROUPS_FROM: i16 = 8;
 
+/// Sends the existing partitions of an OffsetCommit to the group's coordinator. [`finish_commit`] adds the
+/// errors of the others to its response.
 pub(super) fn commit(apis: &mut Apis<'_>, origin: RequestOrigin, mut request: OffsetCommitRequest, now: Now) {
     let by_id = origin.context.api_version >= TOPIC_IDS_FROM;
     let is_mirror_service = origin.context.client_id.as_deref().is_some_and(is_mirror_client);
+
     let mut rejected = RejectedCommits::new();
     let mut known = Vec::new();
     for mut topic in std::mem::take(&mut request.topics) {
@@ -56,13 +59,17 @@ pub(super) fn commit(apis: &mut Apis<'_>, origin: RequestOrigin, mut request: Of
             rejected.push(rejected_commit(&topic, error, |_| true));
             continue;
         };
+
         // A late commit of the source's offsets must not move the consumers of a promoted topic.
         if is_mirror_service && !apis.cx.image.configs.mirror_topics().contains_key(&found.name) {
             rejected.push(rejected_commit(&topic, ErrorCode::POLICY_VIOLATION, |_| true));
             continue;
         }
+
+        // The request has only the name or only the id, and the coordinator gets both.
         topic.name = found.name.to_string();
         topic.topic_id = found.id.0;
+
         let missing =
             rejected_commit(&topic, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, |index| !has(found, index));
         if !missing.partitions.is_empty() {
@@ -73,20 +80,24 @@ pub(super) fn commit(apis: &mut Apis<'_>, origin: RequestOrigin, mut request: Of
             known.push(topic);
         }
     }
+
     if known.is_empty() {
         let response = OffsetCommitResponse { topics: rejected, ..OffsetCommitResponse::default() };
         return apis.cx.respond_with(&origin, &response);
     }
+
     request.topics = known;
     let partition = apis.cx.group_partition(&request.group_id);
     let requests = vec![(partition, GroupRequest::OffsetCommit(request))];
     coordinators::send_to_groups(apis, origin, MergeState::OffsetCommit(rejected), requests, now);
 }
 
+/// Returns `true` if `topic` has a partition with this index.
 fn has(topic: &TopicImage, index: i32) -> bool {
     topic.partitions.contains_key(&index)
 }
 
+/// Returns the result with `error` for each partition of `topic` whose index `is_rejected`.
 fn rejected_commit(
     topic: &OffsetCommitRequestTopic,
     error: ErrorCode,
@@ -104,6 +115,8 @@ fn rejected_commit(
     }
 }
 
+/// Sends the response to an OffsetCommit: the coordinator's results, followed in each topic by the `rejected`
+/// partitions.
 pub(super) fn finish_commit(
     cx: &mut ShardContext,
     origin: &RequestOrigin,
@@ -116,17 +129,21 @@ pub(super) fn finish_commit(
             response = part;
         }
     }
+
     let known = response.topics.iter().enumerate();
-    let known = known.map(|(at, topic)| ((topic.name.clone(), topic.topic_id), at)).collect_map();
+    let known = known.map(|(index, topic)| ((topic.name.clone(), topic.topic_id), index)).collect_map();
     for topic in rejected {
         match known.get(&(topic.name.clone(), topic.topic_id)) {
-            Some(at) => response.topics[*at].partitions.extend(topic.partitions),
+            Some(index) => response.topics[*index].partitions.extend(topic.partitions),
             None => response.topics.push(topic),
         }
     }
+
     cx.respond_with(origin, &response);
 }
 
+/// Sends an OffsetFetch to the coordinator of each of its groups. A request of a version with a single group
+/// is handled as a list of one group.
 pub(super) fn fetch(apis: &mut Apis<'_>, origin: RequestOrigin, request: OffsetFetchRequest, now: Now) {
     let version = origin.context.api_version;
     let mut groups = if version >= SEVERAL_GROUPS_FROM {
@@ -134,9 +151,11 @@ pub(super) fn fetch(apis: &mut Apis<'_>, origin: RequestOrigin, request: OffsetF
     } else {
         vec![single_group(request.group_id, request.topics)]
     };
+
     // A group that is listed more than once gets one response.
     let mut seen = BTreeSet::new();
     groups.retain(|group| seen.insert(group.group_id.clone()));
+
     let mut unknown = Vec::with_capacity(groups.len());
     let mut requests = Vec::with_capacity(groups.len());
     for mut group in groups {
@@ -147,16 +166,19 @@ pub(super) fn fetch(apis: &mut Apis<'_>, origin: RequestOrigin, request: OffsetF
             missing = not_found;
             group.topics = Some(found);
         }
+
         unknown.push(missing);
         let partition = apis.cx.group_partition(&group.group_id);
         let fetch = OffsetFetch { group, require_stable: request.require_stable };
         requests.push((partition, GroupRequest::OffsetFetch(fetch)));
     }
+
     coordinators::send_to_groups(apis, origin, MergeState::OffsetFetch(unknown), requests, now);
 }
 
-/// Removes duplicate partitions.
+/// Removes duplicate partitions, also across several entries for the same topic.
 fn remove_duplicates(topics: &mut [OffsetFetchRequestTopics]) {
+    // Each topic gets a number, so that `seen` needs no copy of its name for each partition.
     let mut positions = BTreeMap::new();
     let mut seen = BTreeSet::new();
     for topic in topics {
@@ -166,6 +188,7 @@ fn remove_duplicates(topics: &mut [OffsetFetchRequestTopics]) {
     }
 }
 
+/// Converts the group and the topics of a version before [`SEVERAL_GROUPS_FROM`] to the later format.
 fn single_group(group_id: String, topics: Option<Vec<OffsetFetchRequestTopic>>) -> OffsetFetchRequestGroup {
     let topics = topics.map(|topics| {
         let topics = topics.into_iter().map(|topic| OffsetFetchRequestTopics {
@@ -187,6 +210,7 @@ fn resolve(
     if version < TOPIC_IDS_FROM {
         return (topics, Vec::new());
     }
+
     let mut unknown = Vec::new();
     let mut found = Vec::with_capacity(topics.len());
     for mut topic in topics {
@@ -201,6 +225,8 @@ fn resolve(
     (found, unknown)
 }
 
+/// Sends the response to an OffsetFetch. `unknown` and `parts` have one element for each group, in the same
+/// order.
 pub(super) fn finish_fetch(
     cx: &mut ShardContext,
     origin: &RequestOrigin,
@@ -217,6 +243,7 @@ pub(super) fn finish_fetch(
         let response = OffsetFetchResponse { groups, ..OffsetFetchResponse::default() };
         return cx.respond_with(origin, &response);
     }
+
     let group = groups.pop().unwrap_or_default();
     let response = OffsetFetchResponse {
         error_code: group.error_code,
@@ -237,11 +264,14 @@ fn with_topic_ids(
     if version < TOPIC_IDS_FROM || group.error_code != 0 {
         return group;
     }
+
+    // An offset without a topic id belongs to the current topic with its name, if there is one.
     for topic in group.topics.iter_mut().filter(|topic| topic.topic_id.is_zero()) {
         if let Some(known) = cx.image.topics.by_name(&topic.name) {
             topic.topic_id = known.id.0;
         }
     }
+
     group.topics.retain(|topic| !topic.topic_id.is_zero());
     group.topics.extend(unknown.iter().map(|topic| {
         failed_topic(String::new(), topic.topic_id, &topic.partition_indexes, ErrorCode::UNKNOWN_TOPIC_ID)
@@ -278,6 +308,8 @@ pub(crate) fn old_topic(topic: OffsetFetchResponseTopics) -> OffsetFetchResponse
     OffsetFetchResponseTopic { name: topic.name, partitions: partitions.collect() }
 }
 
+/// Sends the existing partitions of an OffsetDelete to the group's coordinator. [`finish_delete`] adds the
+/// errors of the others to its response.
 pub(super) fn delete(apis: &mut Apis<'_>, origin: RequestOrigin, mut request: OffsetDeleteRequest, now: Now) {
     let mut rejected = RejectedDeletes::new();
     for topic in &mut request.topics {
@@ -290,6 +322,7 @@ pub(super) fn delete(apis: &mut Apis<'_>, origin: RequestOrigin, mut request: Of
         topic.partitions.retain(|partition| exists(partition.partition_index));
     }
     request.topics.retain(|topic| !topic.partitions.is_empty());
+
     let partition = apis.cx.group_partition(&request.group_id);
     let requests = vec![(partition, GroupRequest::OffsetDelete(request))];
     coordinators::send_to_groups(apis, origin, MergeState::OffsetDelete(rejected), requests, now);
@@ -320,14 +353,16 @@ pub(super) fn finish_delete(
             response = part;
         }
     }
+
     let rejected = if response.error_code == 0 { rejected } else { Vec::new() };
     let known = response.topics.iter().enumerate();
-    let known = known.map(|(at, topic)| (topic.name.clone(), at)).collect_map();
+    let known = known.map(|(index, topic)| (topic.name.clone(), index)).collect_map();
     for topic in rejected {
         match known.get(&topic.name) {
-            Some(at) => response.topics[*at].partitions.extend(topic.partitions),
+            Some(index) => response.topics[*index].partitions.extend(topic.partitions),
             None => response.topics.push(topic),
         }
     }
+
     cx.respond_with(origin, &response);
 }

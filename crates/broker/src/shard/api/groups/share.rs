@@ -43,6 +43,7 @@ pub(super) fn heartbeat(
         };
         return apis.cx.respond_with(&origin, &response);
     }
+
     let group = request.group_id.clone();
     send_to_group(apis, origin, &group, GroupRequest::ShareGroupHeartbeat(Box::new(request)), now);
 }
@@ -61,6 +62,7 @@ pub(super) fn alter_offsets(
         };
         return apis.cx.respond_with(&origin, &response);
     }
+
     share_changes::alter(apis, origin, request, now);
 }
 
@@ -78,6 +80,7 @@ pub(super) fn delete_offsets(
         };
         return apis.cx.respond_with(&origin, &response);
     }
+
     share_changes::delete(apis, origin, request, now);
 }
 
@@ -91,6 +94,7 @@ pub(super) fn handle_describe(
     if !apis.cx.has_share_groups() {
         return respond(apis.cx, &origin, describe::unsupported(order));
     }
+
     let include_operations = request.include_authorized_operations;
     let sub_request = |groups| GroupRequest::ShareGroupDescribe { groups };
     let kind = MergeState::ShareDescribe { order: order.clone(), include_operations };

@@ -40,6 +40,7 @@ pub(crate) struct DelayedShareChange {
 /// The requested start offset of each existing partition, or `None` to delete it.
 type StartOffsets<'a> = BTreeMap<(&'a str, i32), Option<i64>>;
 
+/// Handles an AlterShareGroupOffsets. Its audit event lists the existing partitions that get a start offset.
 pub(super) fn alter(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
@@ -63,6 +64,7 @@ pub(super) fn alter(
     begin(apis, DelayedShareChange { origin, group, request, event }, now);
 }
 
+/// Handles a DeleteShareGroupOffsets. Its audit event lists all partitions of the named topics.
 pub(super) fn delete(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
@@ -71,7 +73,8 @@ pub(super) fn delete(
 ) {
     let mut offsets = StartOffsets::new();
     for requested in &request.topics {
-        // One more than the maximum marks the event as truncated. A request can repeat a large topic.
+        // One partition more than the maximum is enough to mark the event as truncated. A topic that the
+        // request repeats is skipped, because it may have many partitions.
         let name = requested.topic_name.as_str();
         if offsets.len() > AUDITED_PARTITIONS_MAX || offsets.contains_key(&(name, 0)) {
             continue;
@@ -87,6 +90,7 @@ pub(super) fn delete(
     begin(apis, DelayedShareChange { origin, group, request, event }, now);
 }
 
+/// Returns the audit event that the request has if it succeeds, without the previous offsets.
 fn expected_event(
     cx: &ShardContext,
     origin: &RequestOrigin,
@@ -103,19 +107,24 @@ fn expected_event(
         event.changes.push(change);
     }
 
-    // The audit queue splits a large event.
+    // The event's size needs no limit, because the audit queue splits a large event.
     event.is_truncated = offsets.len() > AUDITED_PARTITIONS_MAX;
     event.bounded_to(usize::MAX)
 }
 
+/// Reads the previous start offsets if the audit event needs them, and otherwise sends the request at once.
 fn begin(apis: &mut Apis<'_>, mut change: DelayedShareChange, now: Now) {
+    // The changes of a mirror have no audit event.
     if apis.cx.is_mirror_service(&change.origin.context) {
         return send_to_group(apis, change.origin, &change.group, change.request, now);
     }
 
-    // No share group has a start offset yet, and a read would wait for the creation of that topic.
+    // Without the topic of the share coordinators, no share group has a start offset yet. A read would wait
+    // for the creation of that topic.
     if apis.cx.image.topics.by_name(SHARE_GROUP_STATE).is_none() {
-        change.event.changes.iter_mut().for_each(|partition| partition.before = Value::Absent);
+        for partition in &mut change.event.changes {
+            partition.before = Value::Absent;
+        }
         return send(apis, change, now);
     }
 
@@ -185,7 +194,8 @@ pub(super) fn finish(
 ) {
     if let Some(response) = parts.first() {
         for event in confirmed_events(vec![expected], response) {
-            // `NOT_COORDINATOR` is also the error for a request to the wrong broker, which has no effect.
+            // A failure is recorded only if this broker was the coordinator. `NOT_COORDINATOR` is also the
+            // error for a request to the wrong broker, which has no effect.
             if was_coordinator || event.outcome == Outcome::Success {
                 cx.record_change(&origin.context, event, now);
             }

@@ -59,6 +59,7 @@ pub(super) fn heartbeat(
     if let Some(message) = request.topology.as_ref().and_then(forbidden_topics) {
         return apis.cx.respond_with(&origin, &rejection(ErrorCode::STREAMS_INVALID_TOPOLOGY, message));
     }
+
     let group = request.group_id.clone();
     send_to_group(apis, origin, &group, GroupRequest::StreamsGroupHeartbeat(Box::new(request)), now);
 }
@@ -76,17 +77,19 @@ pub(crate) fn topics_of(topology: &Topology) -> impl Iterator<Item = &str> {
 /// Returns an error message if a topology uses internal or invalid topic names.
 pub(crate) fn forbidden_topics(topology: &Topology) -> Option<String> {
     let names: BTreeSet<&str> = topics_of(topology).collect_set();
-    let those = |is_meant: fn(&str) -> bool| -> Vec<&str> {
-        names.iter().copied().filter(|name| is_meant(name)).collect()
+    let names_where = |predicate: fn(&str) -> bool| -> Vec<&str> {
+        names.iter().copied().filter(|name| predicate(name)).collect()
     };
-    let internal = those(topic_name::is_listed_as_internal);
+
+    let internal = names_where(topic_name::is_listed_as_internal);
     if !internal.is_empty() {
         let internal = internal.join(",");
         return Some(format!(
             "Use of Kafka internal topics {internal} in a Kafka Streams topology is prohibited."
         ));
     }
-    let invalid = those(|name| topic_name::validate(name).is_err());
+
+    let invalid = names_where(|name| topic_name::validate(name).is_err());
     (!invalid.is_empty()).then(|| format!("Topic names {} are not valid topic names.", invalid.join(",")))
 }
 
@@ -97,6 +100,7 @@ pub(crate) fn finish_heartbeat(cx: &mut ShardContext, origin: &RequestOrigin, he
     let access = cx.access(&origin.context);
     let names = missing_topics.iter().map(|topic| topic.name.as_str());
     let denied: Vec<&str> = names.filter(|name| access.check_topic_creation(name).is_err()).collect();
+
     if !denied.is_empty() {
         let detail = format!("Unauthorized to CREATE on topics {}.", denied.join(", "));
         let statuses = response.status.get_or_insert_default();
@@ -105,18 +109,22 @@ pub(crate) fn finish_heartbeat(cx: &mut ShardContext, origin: &RequestOrigin, he
             None => statuses.push(Status { status_code: MISSING_INTERNAL_TOPICS, status_detail: detail }),
         }
     } else if !missing_topics.is_empty() {
-        let remembered =
+        // A failed creation is remembered for two heartbeat intervals. Until then it is reported to the
+        // members, and not tried again.
+        let failure_retention =
             Duration::from_millis(u64::try_from(response.heartbeat_interval_ms).unwrap_or(0)) * 2;
         let mut failures = Vec::new();
         for topic in missing_topics {
             match cx.topic_creation.failure(&topic.name) {
                 Some(failure) => failures.push(format!("{} ({failure})", topic.name)),
-                None => cx.create_topic(Some(&origin.context), topic, Some(remembered)),
+                None => cx.create_topic(Some(&origin.context), topic, Some(failure_retention)),
             }
         }
-        let status = response.status.iter_mut().flatten();
-        let status = status.into_iter().find(|status| status.status_code == MISSING_INTERNAL_TOPICS);
-        if let Some(status) = status.filter(|_| !failures.is_empty()) {
+
+        let mut statuses = response.status.iter_mut().flatten();
+        if !failures.is_empty()
+            && let Some(status) = statuses.find(|status| status.status_code == MISSING_INTERNAL_TOPICS)
+        {
             let shown = failures[..failures.len().min(FAILURES_SHOWN)].join(", ");
             let more = match failures.len().saturating_sub(FAILURES_SHOWN) {
                 0 => String::new(),
@@ -125,6 +133,7 @@ pub(crate) fn finish_heartbeat(cx: &mut ShardContext, origin: &RequestOrigin, he
             status.status_detail += &format!("; Creation failed: {shown}{more}.");
         }
     }
+
     cx.respond_with(origin, &response);
 }
 
@@ -142,6 +151,7 @@ pub(super) fn update_description(
         };
         return apis.cx.respond_with(&origin, &response);
     }
+
     let group = request.group_id.clone();
     let request = GroupRequest::StreamsGroupTopologyDescriptionUpdate(Box::new(request));
     send_to_group(apis, origin, &group, request, now);
@@ -157,6 +167,7 @@ pub(super) fn handle_describe(
     if !is_enabled(apis.cx) {
         return respond(apis.cx, &origin, describe::unsupported(order));
     }
+
     let include_description = request.include_topology_description;
     let sub_request = |groups| GroupRequest::StreamsGroupDescribe { groups, include_description };
     let kind = MergeState::StreamsDescribe {

@@ -50,6 +50,7 @@ pub(crate) struct DelayedShareFetch {
     unacknowledged: BTreeSet<PartitionId>,
     /// `None` for a ShareAcknowledge.
     fetch: Option<Fetch>,
+    /// The end of a ShareFetch's wait for records, or the timeout of a ShareAcknowledge.
     deadline: Monotonic,
 }
 
@@ -74,6 +75,7 @@ struct Fetch {
     is_done: bool,
 }
 
+/// The limits of a ShareFetch, after those of the broker and of the client's quota were applied.
 #[derive(Clone, Copy)]
 struct Params {
     bytes_min: u64,
@@ -101,6 +103,9 @@ pub(super) fn handle_fetch(
     }
 }
 
+/// Updates the member's share session, and starts the acknowledgements and the reads of a ShareFetch.
+///
+/// Errors: share groups are disabled, the request is invalid or denied, or it does not match its session.
 fn try_fetch(
     apis: &mut Apis<'_>,
     origin: &RequestOrigin,
@@ -110,14 +115,19 @@ fn try_fetch(
     if !apis.cx.has_share_groups() {
         return Err(share_error(ErrorCode::UNSUPPORTED_VERSION));
     }
+
     let version = origin.context.api_version;
     let access = apis.cx.access(&origin.context);
     let member = request::member(access, request.group_id.as_deref(), request.member_id.as_deref())?;
     request::check_renewal(request, version)?;
+
     let batches_by_partition = request::of_fetch(request);
-    let named = request.topics.iter().flat_map(|topic| {
+    let added = request.topics.iter().flat_map(|topic| {
         let id = TopicId(topic.topic_id);
-        topic.partitions.iter().map(move |it| PartitionId { topic_id: id, partition: it.partition_index })
+        topic
+            .partitions
+            .iter()
+            .map(move |partition| PartitionId { topic_id: id, partition: partition.partition_index })
     });
     let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| {
         let id = TopicId(topic.topic_id);
@@ -129,15 +139,17 @@ fn try_fetch(
         member: member.clone(),
         epoch: request.share_session_epoch,
         connection: origin.request.connection,
-        added: named.collect(),
+        added: added.collect(),
         forgotten: forgotten.collect(),
         has_acknowledgements: !batches_by_partition.is_empty(),
     };
+
     let deadline = now.mono + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     let sessions_max = usize::try_from(apis.cx.config.share_groups.sessions_max).unwrap_or(0);
     let targets = match apis.state.share_sessions.fetch(session, sessions_max) {
         Ok(targets) => targets,
         Err(error @ ErrorCode::SHARE_SESSION_LIMIT_REACHED) => {
+            // The error is delayed, so that the client does not retry at once.
             let rejection = DelayedOperation::ShareSessionLimit(Box::new(SessionLimitRejection {
                 origin: origin.clone(),
                 error,
@@ -147,20 +159,27 @@ fn try_fetch(
         }
         Err(error) => return Err(share_error(error)),
     };
+
     if request.share_session_epoch == INITIAL_EPOCH {
-        // The end of the member's previous session, on whichever shard, must not release its records.
+        // The member may have a previous session on another shard, which must forget it. Otherwise the end of
+        // that session would release the records that the member acquires in this one.
         for other in apis.cx.other_shards() {
             apis.cx.rpc.send_to_shard(other, InterShardMessage::ShareSessionOpened(member.clone()));
         }
     }
+
+    // A request that renews locks fetches nothing.
     let is_renewal = version >= 2 && request.is_renew_ack;
     let targets = if is_renewal { Vec::new() } else { targets };
-    // An incremental request is small, but it holds all partitions of its session while it waits.
+
+    // An incremental request is small, but it holds all partitions of its session while it waits. Without the
+    // memory for them, it does not wait.
     let delayed_bytes = targets.len() * BYTES_PER_ELEMENT;
     let is_covered = delayed_bytes
         <= apis.state.request_memory.reservation(origin.request).map_or(0, |held| held.amount());
     let may_wait = is_covered || request_memory::reserve(apis, origin.request, &tenant, delayed_bytes, now);
     let deadline = if may_wait { deadline } else { now.mono };
+
     let quota_bytes_max = apis.state.metered.fetch_bytes_max(apis.cx, origin.request);
     let fetch = Fetch::new(apis.cx, &origin.context, request, quota_bytes_max, targets);
     let delayed = DelayedShareFetch {
@@ -172,6 +191,7 @@ fn try_fetch(
         fetch: Some(fetch),
         deadline,
     };
+
     begin(apis, delayed, &batches_by_partition, is_renewal, now);
     Ok(())
 }
@@ -187,6 +207,9 @@ pub(super) fn handle_acknowledge(
     }
 }
 
+/// Updates the member's share session, and starts the acknowledgements of a ShareAcknowledge.
+///
+/// Errors: share groups are disabled, the request is invalid or denied, or it does not match its session.
 fn try_acknowledge(
     apis: &mut Apis<'_>,
     origin: &RequestOrigin,
@@ -196,10 +219,12 @@ fn try_acknowledge(
     if !apis.cx.has_share_groups() {
         return Err(share_error(ErrorCode::UNSUPPORTED_VERSION));
     }
+
     let access = apis.cx.access(&origin.context);
     let member = request::member(access, request.group_id.as_deref(), request.member_id.as_deref())?;
     let epoch = request.share_session_epoch;
     apis.state.share_sessions.acknowledge(&member, epoch).map_err(share_error)?;
+
     let delayed = DelayedShareFetch {
         origin: origin.clone(),
         member,
@@ -222,6 +247,7 @@ fn begin(
     is_renewal: bool,
     now: Now,
 ) {
+    // A partition whose acknowledgements are invalid or empty has its outcome at once.
     let mut acknowledged = Vec::new();
     for (id, batches) in batches_by_partition {
         let read = match may_read(apis.cx, &delayed.origin.context, *id) {
@@ -229,30 +255,38 @@ fn begin(
             Err(error) => Err(error),
         };
         match read {
-            Err(error) => drop(delayed.outcomes.insert(*id, Some(share_error(error)))),
-            Ok(valid) if valid.is_empty() => drop(delayed.outcomes.insert(*id, None)),
+            Err(error) => {
+                delayed.outcomes.insert(*id, Some(share_error(error)));
+            }
+            Ok(valid) if valid.is_empty() => {
+                delayed.outcomes.insert(*id, None);
+            }
             Ok(valid) => {
                 acknowledged.push((*id, valid));
                 delayed.unacknowledged.insert(*id);
             }
         }
     }
+
     let member = delayed.member.clone();
     let is_final = delayed.is_final;
     let deadline = delayed.deadline;
     let connection = Some(delayed.origin.request.connection);
     let waiter = apis.state.purgatory.park(DelayedOperation::Share(Box::new(delayed)), deadline, connection);
+
     // One fan-out for each partition, so that a timeout fails only the partitions that have not completed.
     for (partition, acknowledgements) in acknowledged {
         let request = Acknowledge { member: member.clone(), partition, acknowledgements };
         let requests = vec![(apis.cx.owner(partition), SubRequest::ShareAcknowledge(request))];
         apis.cx.rpc.fan_out(FanOutPurpose::Delayed(waiter), requests);
     }
+
     if is_final {
-        // Sent after the acknowledgements, even if the connection closes: it releases the unacknowledged
-        // records.
+        // Closing the session releases the unacknowledged records, so it must follow the acknowledgements. It
+        // is sent now, so that it also happens if the connection closes.
         close_session(apis.cx, &member);
     }
+
     advance(apis, waiter, now);
 }
 
@@ -264,6 +298,7 @@ fn may_read(cx: &ShardContext, context: &RequestContext, id: PartitionId) -> Res
 }
 
 impl Fetch {
+    /// Groups the session's partitions, `targets`, by shard, and starts the first round.
     fn new(
         cx: &ShardContext,
         context: &RequestContext,
@@ -276,6 +311,7 @@ impl Fetch {
             let rotation = usize::try_from(request.share_session_epoch).unwrap_or(0) % targets.len();
             targets.rotate_left(rotation);
         }
+
         let mut parts = Vec::<(ShardId, Vec<PartitionId>)>::new();
         let mut missing = Vec::new();
         for id in targets {
@@ -291,7 +327,7 @@ impl Fetch {
                 continue;
             }
 
-            // The response omits a quiet topic, whose consumer is still a reader.
+            // The consumer counts as a reader here, because the response omits a topic without records.
             cx.count_reader(context, id.topic_id, 0);
 
             let owner = cx.owner(id);
@@ -300,6 +336,7 @@ impl Fetch {
                 None => parts.push((owner, vec![id])),
             }
         }
+
         let bytes_max = request.max_bytes.min(cx.config.network.fetch_bytes_max).min(RESPONSE_BYTES_MAX);
         let bytes_max = bytes_max.min(quota_bytes_max);
         let bytes = |bytes: i32| u64::try_from(bytes).unwrap_or(0);
@@ -310,6 +347,7 @@ impl Fetch {
             batch_size: request.batch_size.into(),
             is_record_limit_strict: request.share_acquire_mode == RECORD_LIMIT,
         };
+
         let is_done = parts.is_empty() || params.records_max <= 0 || params.bytes_max == 0;
         let mut fetch = Self {
             params,
@@ -322,6 +360,9 @@ impl Fetch {
             has_new_records: false,
             is_done,
         };
+
+        // Acquired records are locked for this member. So with a minimum size, a probe first checks that
+        // there are enough of them.
         fetch.begin_round(params.bytes_min > 1);
         fetch
     }
@@ -334,11 +375,13 @@ impl Fetch {
         self.visits = (0..self.parts.len()).collect();
     }
 
+    /// Returns the number of records that this round may still acquire.
     fn records_left(&self) -> i64 {
         let acquired = self.results.iter().flat_map(|results| &results.acquired);
         self.params.records_max - acquired.map(Acquired::count).sum::<i64>()
     }
 
+    /// Returns the bytes that this round has found so far.
     fn bytes(&self) -> u64 {
         self.results.iter().map(|results| results.available).sum()
     }
@@ -346,14 +389,20 @@ impl Fetch {
     /// Evaluates a finished round. Returns `true` if another round has begun.
     fn end_round(&mut self, is_due: bool) -> bool {
         let has_error = self.results.iter().any(|results| results.error.is_some());
+
+        // A probe that has found enough, or that cannot wait, is followed by the round that acquires the
+        // records.
         if self.is_probe && (has_error || is_due || self.bytes() >= self.params.bytes_min) {
             self.begin_round(false);
             return true;
         }
+
         if !self.is_probe && (is_due || !self.results.is_empty()) {
             self.is_done = true;
             return false;
         }
+
+        // The round has found too little. The fetch waits, unless records have arrived in the meantime.
         let has_new_records = self.has_new_records;
         if has_new_records {
             self.begin_round(self.params.bytes_min > 1);
@@ -362,7 +411,8 @@ impl Fetch {
     }
 }
 
-/// Advances a request: visits the next shard, waits, or responds.
+/// Advances a request: visits the next shard, waits, or responds. The response waits for both the fetch and
+/// the acknowledgements.
 fn advance(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) {
     let own = apis.cx.id;
     loop {
@@ -372,7 +422,10 @@ fn advance(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) {
         if fetch.is_visiting {
             return;
         }
-        let next = fetch.visits.pop_front().filter(|_| fetch.is_probe || fetch.records_left() > 0);
+
+        // The round ends after its last shard, or as soon as it has acquired `max_records`.
+        let next = fetch.visits.pop_front();
+        let next = if fetch.is_probe || fetch.records_left() > 0 { next } else { None };
         let Some((owner, targets)) = next.and_then(|index| fetch.parts.get(index)) else {
             if fetch.end_round(*deadline <= now.mono) {
                 continue;
@@ -382,6 +435,8 @@ fn advance(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) {
             }
             return;
         };
+
+        let bytes_wanted = if fetch.is_probe { fetch.params.bytes_min } else { fetch.params.bytes_max };
         let reading = ShareReadRequest {
             from: own,
             waiter,
@@ -390,20 +445,18 @@ fn advance(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) {
             records_max: fetch.records_left(),
             is_record_limit_strict: fetch.params.is_record_limit_strict,
             batch_size: fetch.params.batch_size,
-            bytes_max: if fetch.is_probe { fetch.params.bytes_min } else { fetch.params.bytes_max }
-                .saturating_sub(fetch.bytes()),
+            bytes_max: bytes_wanted.saturating_sub(fetch.bytes()),
             targets: targets.clone(),
             next_target: 0,
             remote: None,
             results: Vec::new(),
         };
-        let owner = *owner;
+        let requests = vec![(*owner, SubRequest::ShareRead(reading))];
         fetch.is_visiting = true;
-        return apis
-            .cx
-            .rpc
-            .fan_out(FanOutPurpose::Delayed(waiter), vec![(owner, SubRequest::ShareRead(reading))]);
+        apis.cx.rpc.fan_out(FanOutPurpose::Delayed(waiter), requests);
+        return;
     }
+
     if let Some(DelayedOperation::Share(delayed)) = apis.state.purgatory.get_mut(waiter)
         && delayed.unacknowledged.is_empty()
         && let Some(DelayedOperation::Share(delayed)) = apis.state.purgatory.take(waiter)
@@ -462,6 +515,7 @@ pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) 
     if is_stopping || has_timed_out || delayed.fetch.is_none() {
         return false;
     }
+
     let until = delayed.deadline + IN_FLIGHT_TIMEOUT;
     apis.state.purgatory.set_deadline(waiter, until);
     advance(apis, waiter, now);
@@ -479,7 +533,7 @@ pub(crate) fn end_wait(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now
     }
 }
 
-/// Moves the end of a ShareFetch's wait for records forward to `deadline`, unless it is earlier already.
+/// Shortens a ShareFetch's wait for records so that it ends at `deadline`, unless it ends earlier already.
 pub(crate) fn limit_wait(apis: &mut Apis<'_>, waiter: DelayedOperationId, deadline: Monotonic) {
     if let Some(DelayedOperation::Share(delayed)) = apis.state.purgatory.get_mut(waiter)
         && delayed.fetch.is_some()
@@ -514,9 +568,11 @@ pub(crate) fn reject_session(cx: &mut ShardContext, rejection: &SessionLimitReje
 
 fn respond(cx: &mut ShardContext, delayed: DelayedShareFetch) {
     let DelayedShareFetch { origin, member, mut outcomes, unacknowledged, fetch, .. } = delayed;
+
     // Omitting acknowledgements that are still in flight would report them as successful.
     outcomes
         .extend(unacknowledged.into_iter().map(|id| (id, Some(share_error(ErrorCode::REQUEST_TIMED_OUT)))));
+
     match fetch {
         Some(mut fetch) => {
             fetch.results.append(&mut fetch.missing);

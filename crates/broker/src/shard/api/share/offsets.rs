@@ -46,6 +46,7 @@ pub(crate) struct DelayedShareOffsets {
     missing: usize,
 }
 
+/// One group of the request, with the results of the steps so far.
 #[derive(Default)]
 struct Group {
     id: String,
@@ -79,7 +80,8 @@ impl Topic {
 impl Partition {
     /// Returns `true` if the summary has the values from which the lag is computed.
     fn has_lag(&self) -> bool {
-        self.summary.is_some_and(|it| it.start_offset.0 != -1 && it.delivery_complete_count != -1)
+        self.summary
+            .is_some_and(|summary| summary.start_offset.0 != -1 && summary.delivery_complete_count != -1)
     }
 
     fn response(&self) -> DescribeShareGroupOffsetsResponsePartition {
@@ -90,8 +92,10 @@ impl Partition {
             ..DescribeShareGroupOffsetsResponsePartition::default()
         };
         let Some(summary) = self.summary else { return response };
+
         let start_offset = summary.start_offset.0;
         let leader_epoch = summary.leader_epoch.0;
+
         match self.end {
             Some(Err(error)) => DescribeShareGroupOffsetsResponsePartition {
                 start_offset: 0,
@@ -110,6 +114,7 @@ impl Partition {
     }
 }
 
+/// Starts a DescribeShareGroupOffsets. The first step is needed only for the groups that name no topics.
 pub(super) fn describe(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
@@ -118,9 +123,10 @@ pub(super) fn describe(
 ) {
     let is_served = apis.cx.has_share_groups();
     let mut groups = Vec::new();
-    // The groups for which all partitions are requested.
+    // The indexes in `groups` of those for which all partitions are requested, in the order of `requests`.
     let mut slots = Vec::new();
     let mut requests = Vec::new();
+
     // A group that is named more than once is described once.
     let mut seen = BTreeSet::new();
     for wanted in request.groups.into_iter().filter(|group| seen.insert(group.group_id.clone())) {
@@ -129,7 +135,9 @@ pub(super) fn describe(
             _ if !is_served => group.error = ErrorCode::UNSUPPORTED_VERSION,
             Some(topics) => {
                 group.topics = topics.into_iter().map(|topic| named(apis.cx, topic)).collect();
-                // The reads of one share partition take turns, so repeating it would take minutes.
+
+                // The reads of one share partition run one after the other, so a request that repeats it many
+                // times would take minutes.
                 let mut seen = BTreeSet::new();
                 for topic in group.topics.iter_mut().filter(|topic| topic.id != Uuid::ZERO) {
                     topic.partitions.retain(|partition| seen.insert((topic.id, partition.index)));
@@ -143,6 +151,7 @@ pub(super) fn describe(
         }
         groups.push(group);
     }
+
     let connection = Some(origin.request.connection);
     let delayed = DelayedOperation::ShareOffsets(Box::new(DelayedShareOffsets {
         origin: origin.clone(),
@@ -151,6 +160,7 @@ pub(super) fn describe(
     }));
     let waiter =
         apis.state.purgatory.park(delayed, now.mono + apis.cx.config.inter_node.request_timeout, connection);
+
     if requests.is_empty() {
         return read_summaries(apis, waiter);
     }
@@ -187,11 +197,14 @@ pub(crate) fn listed(
     read_summaries(apis, waiter);
 }
 
+/// Requests the state summary of every partition of an existing topic. [`on_summaries`] gets them in the same
+/// order.
 fn read_summaries(apis: &mut Apis<'_>, waiter: DelayedOperationId) {
     let Some(DelayedOperation::ShareOffsets(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
 
-    // As in Kafka, clients see the stored start offset, which precedes the jobs that were finished last. The
-    // copy of a mirror would repeat those.
+    // As in Kafka, clients see the stored start offset, which may be below records that were completed
+    // recently. A mirror needs the actual progress, or the group on its copy would process those records
+    // again.
     let is_mirror = delayed.origin.context.client_id.as_deref().is_some_and(is_mirror_client);
     let operation = if is_mirror { Operation::ReadProgress } else { Operation::ReadSummary };
 
@@ -209,6 +222,7 @@ fn read_summaries(apis: &mut Apis<'_>, waiter: DelayedOperationId) {
             }));
         }
     }
+
     if requests.is_empty() {
         return respond(apis, waiter);
     }
@@ -222,7 +236,9 @@ pub(crate) fn on_summaries(
     responses: Vec<(ShareStateRequest, ShareStateResponse)>,
 ) {
     let Some(DelayedOperation::ShareOffsets(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
-    // The responses are in request order.
+
+    // The responses are in the order in which `read_summaries` has visited the partitions. The partitions
+    // that need an end offset are grouped by leader, with `None` for this broker or no leader.
     let mut responses = responses.into_iter().map(|(_, response)| response);
     let mut ends = BTreeMap::<Option<BrokerId>, BTreeMap<&str, BTreeSet<i32>>>::new();
     for topic in delayed.groups.iter_mut().flat_map(|group| &mut group.topics) {
@@ -242,12 +258,14 @@ pub(crate) fn on_summaries(
             }
         }
     }
+
     let requests = ends.into_iter().map(|(leader, topics)| (leader, ends_of(topics)));
     let requests: Vec<_> = requests.collect();
     delayed.missing = requests.len();
     if requests.is_empty() {
         return respond(apis, waiter);
     }
+
     for (leader, request) in requests {
         match leader {
             Some(leader) => {
@@ -261,6 +279,7 @@ pub(crate) fn on_summaries(
     }
 }
 
+/// Returns the request for the latest offsets of these partitions, as a consumer sees them.
 fn ends_of(topics: BTreeMap<&str, BTreeSet<i32>>) -> ListOffsetsRequest {
     let topics = topics.into_iter().map(|(name, partitions)| ListOffsetsTopic {
         name: name.to_owned(),
@@ -289,9 +308,13 @@ pub(crate) fn on_end_offsets(
             ends.insert((topic.name.as_str(), partition.partition_index), end);
         }
     }
+
     let Some(DelayedOperation::ShareOffsets(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
+    debug_assert!(delayed.missing > 0, "each ListOffsets request has one response");
     delayed.missing -= 1;
     let is_last = delayed.missing == 0;
+
+    // A partition that still lacks its end offset after the last response was in a request that has failed.
     for topic in delayed.groups.iter_mut().flat_map(|group| &mut group.topics) {
         for partition in topic.partitions.iter_mut().filter(|partition| partition.has_lag()) {
             let end = ends.get(&(topic.name.as_str(), partition.index)).copied();
@@ -301,6 +324,7 @@ pub(crate) fn on_end_offsets(
             }
         }
     }
+
     if is_last {
         respond(apis, waiter);
     }
@@ -324,6 +348,7 @@ pub(crate) fn expire(cx: &mut ShardContext, mut delayed: DelayedShareOffsets) {
 fn send(cx: &mut ShardContext, delayed: DelayedShareOffsets) {
     let groups = delayed.groups.into_iter().map(|group| {
         let has_failed = group.error != ErrorCode::NONE;
+
         // Topics that do not exist come last.
         let (known, unknown): (Vec<_>, Vec<_>) =
             group.topics.into_iter().partition(|topic| topic.id != Uuid::ZERO);
@@ -332,6 +357,7 @@ fn send(cx: &mut ShardContext, delayed: DelayedShareOffsets) {
             topic_id: topic.id,
             partitions: topic.partitions.iter().map(Partition::response).collect(),
         });
+
         DescribeShareGroupOffsetsResponseGroup {
             group_id: group.id,
             topics: topics.collect(),
@@ -339,6 +365,7 @@ fn send(cx: &mut ShardContext, delayed: DelayedShareOffsets) {
             error_message: has_failed.then(|| group.error.message().to_owned()),
         }
     });
+
     let response = DescribeShareGroupOffsetsResponse {
         groups: groups.collect(),
         ..DescribeShareGroupOffsetsResponse::default()

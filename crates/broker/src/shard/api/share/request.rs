@@ -49,6 +49,7 @@ pub(super) fn check_renewal(request: &ShareFetchRequest, version: i16) -> Result
     if version < RENEWALS_FROM || !request.is_renew_ack {
         return Ok(());
     }
+
     let limits = [
         ("maxBytes", request.max_bytes),
         ("minBytes", request.min_bytes),
@@ -60,6 +61,7 @@ pub(super) fn check_renewal(request: &ShareFetchRequest, version: i16) -> Result
     if text.is_empty() {
         return Ok(());
     }
+
     Err((ErrorCode::INVALID_REQUEST, format!("{text}if isRenewAck is true.")))
 }
 
@@ -69,7 +71,8 @@ pub(super) fn of_fetch(request: &ShareFetchRequest) -> BTreeMap<PartitionId, Bat
     for topic in &request.topics {
         for partition in &topic.partitions {
             let batches = partition.acknowledgement_batches.iter();
-            let batches = batches.map(|it| (it.first_offset, it.last_offset, it.acknowledge_types.clone()));
+            let batches =
+                batches.map(|batch| (batch.first_offset, batch.last_offset, batch.acknowledge_types.clone()));
             let id = PartitionId { topic_id: TopicId(topic.topic_id), partition: partition.partition_index };
             if !partition.acknowledgement_batches.is_empty() {
                 acknowledgements.entry(id).or_default().extend(batches);
@@ -86,7 +89,8 @@ pub(super) fn of_acknowledge(request: &ShareAcknowledgeRequest) -> BTreeMap<Part
     for topic in &request.topics {
         for partition in &topic.partitions {
             let batches = partition.acknowledgement_batches.iter();
-            let batches = batches.map(|it| (it.first_offset, it.last_offset, it.acknowledge_types.clone()));
+            let batches =
+                batches.map(|batch| (batch.first_offset, batch.last_offset, batch.acknowledge_types.clone()));
             let id = PartitionId { topic_id: TopicId(topic.topic_id), partition: partition.partition_index };
             acknowledgements.entry(id).or_default().extend(batches);
         }
@@ -99,22 +103,27 @@ pub(super) fn of_acknowledge(request: &ShareAcknowledgeRequest) -> BTreeMap<Part
 pub(super) fn read(batches: &Batches, version: i16, is_renewal: bool) -> Result<Acknowledgements, ErrorCode> {
     let invalid = ErrorCode::INVALID_REQUEST;
     let mut acknowledgements = Acknowledgements::new();
-    let mut last_before = -1;
+    let mut previous_last = -1;
+
     for (first, last, types) in batches {
-        let is_renewed = |id: &i8| *id == 4 && !(is_renewal && version >= RENEWALS_FROM);
-        let count = last.checked_sub(*first).ok_or(invalid)?;
-        let has_type_of_each = types.len() == 1 || i64::try_from(types.len()) == Ok(count.saturating_add(1));
-        if count < 0 || *first < last_before || !has_type_of_each || types.iter().any(is_renewed) {
+        // Type 4 renews a lock, which only a request that is marked as a renewal may do.
+        let is_forbidden_renewal = |id: &i8| *id == 4 && !(is_renewal && version >= RENEWALS_FROM);
+        let span = last.checked_sub(*first).ok_or(invalid)?;
+        let has_type_of_each = types.len() == 1 || i64::try_from(types.len()) == Ok(span.saturating_add(1));
+        if span < 0 || *first < previous_last || !has_type_of_each || types.iter().any(is_forbidden_renewal) {
             return Err(invalid);
         }
-        last_before = *last;
+        previous_last = *last;
+
+        // A single type applies to the whole batch. Otherwise each offset has its own, and neighbors of the
+        // same type are merged into one range.
         for (index, id) in types.iter().enumerate() {
             let acknowledgement = Acknowledgement::from_id(*id).ok_or(invalid)?;
-            let at = Offset(first.saturating_add(i64::try_from(index).unwrap_or(i64::MAX)));
-            let end = if types.len() == 1 { Offset(*last) } else { at };
+            let start = Offset(first.saturating_add(i64::try_from(index).unwrap_or(i64::MAX)));
+            let end = if types.len() == 1 { Offset(*last) } else { start };
             match acknowledgements.last_mut() {
-                Some((_, last, known)) if index > 0 && *known == acknowledgement => *last = end,
-                _ => acknowledgements.push((at, end, acknowledgement)),
+                Some((_, range_end, known)) if index > 0 && *known == acknowledgement => *range_end = end,
+                _ => acknowledgements.push((start, end, acknowledgement)),
             }
         }
     }

@@ -35,7 +35,11 @@ fn names_leader(error: i16) -> bool {
 
 /// Returns the leader and its epoch, if a response with this error includes them.
 fn leader(cx: &ShardContext, id: PartitionId, error: i16) -> Option<(i32, i32)> {
-    let registration = cx.image.topics.partition(id).filter(|_| names_leader(error))?;
+    if !names_leader(error) {
+        return None;
+    }
+
+    let registration = cx.image.topics.partition(id)?;
     Some((registration.leader.0, registration.leader_epoch.0))
 }
 
@@ -51,28 +55,31 @@ pub(super) fn send_fetched(
     results: Vec<AcquiredPartition>,
     outcomes: Outcomes,
 ) {
+    // A partition has one entry for both the result of its acknowledgements and its acquired records.
     let mut partitions = BTreeMap::<PartitionId, (PartitionData, Option<Region>)>::new();
     for (id, outcome) in outcomes {
-        let data = partitions.entry(id).or_default();
+        let (data, _) = partitions.entry(id).or_default();
         if let Some((error, text)) = outcome {
-            data.0.acknowledge_error_code = error.into();
-            data.0.acknowledge_error_message = Some(text);
+            data.acknowledge_error_code = error.into();
+            data.acknowledge_error_message = Some(text);
         }
     }
     for AcquiredPartition { partition: id, error, acquired, region, .. } in results {
-        let data = partitions.entry(id).or_default();
+        let (data, records) = partitions.entry(id).or_default();
         if let Some((error, text)) = error {
-            data.0.error_code = error.into();
-            data.0.error_message = Some(text);
+            data.error_code = error.into();
+            data.error_message = Some(text);
         }
         let acquired = acquired.iter().map(|acquired| AcquiredRecords {
             first_offset: acquired.first.0,
             last_offset: acquired.last.0,
             delivery_count: acquired.delivery_count,
         });
-        data.0.acquired_records = acquired.collect();
-        data.1 = region;
+        data.acquired_records = acquired.collect();
+        *records = region;
     }
+
+    // The entries are sorted by topic, so the partitions of one topic are adjacent.
     let mut responses = Vec::<ShareFetchableTopicResponse>::new();
     let mut regions = Vec::new();
     let mut leaders = BTreeSet::new();
@@ -82,6 +89,7 @@ pub(super) fn send_fetched(
             data.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
             leaders.insert(leader_id);
         }
+
         if let Some(region) = &region {
             cx.count_reader(&origin.context, id.topic_id, region.size.into());
             cx.count_traffic(
@@ -89,6 +97,7 @@ pub(super) fn send_fetched(
                 &TopicCounters { bytes_out: region.size.into(), ..Default::default() },
             );
         }
+
         regions.push(region);
         match responses.last_mut() {
             Some(topic) if topic.topic_id == id.topic_id.0 => topic.partitions.push(data),
@@ -96,6 +105,7 @@ pub(super) fn send_fetched(
                 .push(ShareFetchableTopicResponse { topic_id: id.topic_id.0, partitions: vec![data] }),
         }
     }
+
     let node_endpoints = endpoints(cx, origin, &leaders).into_iter();
     let response = ShareFetchResponse {
         acquisition_lock_timeout_ms: lock_timeout_ms(cx, group),
@@ -105,6 +115,8 @@ pub(super) fn send_fetched(
             .collect(),
         ..ShareFetchResponse::default()
     };
+
+    // The encoder leaves out the records. They are sent from their files, at the positions that it returns.
     let sizes: Vec<usize> =
         regions.iter().map(|region| region.as_ref().map_or(0, |region| region.size as usize)).collect();
     let mut sink = ResponseSink::default();
@@ -116,13 +128,16 @@ pub(super) fn send_fetched(
         }
     }
     frame.end();
-    // A response with records cannot be decoded for its error codes, because the records are in files.
+
+    // The errors of a response are usually counted by decoding it. That is impossible if it has records,
+    // which are in files, so they are counted here.
     if sink.splices.iter().any(|splice| splice.size > 0) {
         let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-        let codes = [response.error_code].into_iter().chain(partitions.map(|it| it.error_code));
+        let codes = [response.error_code].into_iter().chain(partitions.map(|partition| partition.error_code));
         cx.metrics.requests.count_errors(ApiKey::ShareFetch, codes);
         failures::record_share_fetch(cx, &origin.context, &response);
     }
+
     cx.respond(origin.request, sink);
 }
 
@@ -145,12 +160,14 @@ pub(super) fn send_acknowledged(
             data.current_leader = AcknowledgeLeader { leader_id, leader_epoch };
             leaders.insert(leader_id);
         }
+
         match responses.last_mut() {
             Some(topic) if topic.topic_id == id.topic_id.0 => topic.partitions.push(data),
             _ => responses
                 .push(ShareAcknowledgeTopicResponse { topic_id: id.topic_id.0, partitions: vec![data] }),
         }
     }
+
     let node_endpoints =
         endpoints(cx, origin, &leaders).into_iter().map(|LeaderEndpoint { node_id, host, port, rack }| {
             AcknowledgeEndpoint { node_id, host, port, rack }

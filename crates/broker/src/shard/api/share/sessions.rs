@@ -28,8 +28,9 @@ struct Session {
     /// The epoch that the next request must carry.
     epoch: i32,
     connection: ConnectionId,
-    /// In the order in which they were added.
+    /// The partitions, in the order in which they were added.
     partitions: Vec<PartitionId>,
+    /// The same partitions, for lookups.
     known: BTreeSet<PartitionId>,
     memory: Reservation,
     _slot: Reservation,
@@ -81,14 +82,17 @@ impl ShareSessions {
         if request.epoch == FINAL_EPOCH {
             return self.close(&request.member).map(|()| Vec::new());
         }
+
+        // An incremental request changes the partitions of the existing session.
         if request.epoch != INITIAL_EPOCH {
             let bytes_max = self.bytes_max;
             let session = self.at_epoch(&request.member, request.epoch)?;
             session.add(request.added);
             session.forget(request.forgotten);
             if !session.reserve(&request.member, bytes_max) {
-                // The client opens a new session after this error. Until then the empty entry remains, so
-                // that closing the connection still releases the member's records.
+                // The session has grown beyond the budget. The client opens a new session after this error.
+                // Until then an empty entry remains, so that closing the connection still releases the
+                // member's records.
                 session.forget(session.partitions.clone());
                 session.epoch = INITIAL_EPOCH;
                 session.reserve(&request.member, bytes_max);
@@ -96,10 +100,13 @@ impl ShareSessions {
             }
             return Ok(session.partitions.clone());
         }
+
+        // The initial request replaces the member's previous session, if there is one.
         if request.has_acknowledgements {
             return Err(ErrorCode::INVALID_REQUEST);
         }
         self.sessions.remove(&request.member);
+
         let slot = self
             .slots
             .of(&request.tenant)
@@ -117,6 +124,7 @@ impl ShareSessions {
         if !session.reserve(&request.member, self.bytes_max) {
             return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         }
+
         let partitions = session.partitions.clone();
         self.sessions.insert(request.member, session);
         Ok(partitions)
@@ -157,8 +165,11 @@ impl ShareSessions {
         let mut members = Vec::new();
         for (budget, limit) in [(&self.slots, sessions_max), (&self.bytes, self.bytes_max)] {
             let Some(tenant) = budget.yielding(limit) else { continue };
-            let is_evicted = |it: &Session| budget.used() > limit && *it.memory.budget().tenant() == tenant;
-            members.extend(self.sessions.extract_if(.., |_, it| is_evicted(it)).map(|(member, _)| member));
+            let is_evicted =
+                |session: &Session| budget.used() > limit && *session.memory.budget().tenant() == tenant;
+            members.extend(
+                self.sessions.extract_if(.., |_, session| is_evicted(session)).map(|(member, _)| member),
+            );
         }
         members
     }
@@ -183,6 +194,7 @@ impl Session {
                 self.partitions.push(added);
             }
         }
+        debug_assert_eq!(self.partitions.len(), self.known.len(), "both have the same partitions");
     }
 
     fn forget(&mut self, partitions: Vec<PartitionId>) {
@@ -190,6 +202,7 @@ impl Session {
             self.known.remove(&partition);
         }
         self.partitions.retain(|partition| self.known.contains(partition));
+        debug_assert_eq!(self.partitions.len(), self.known.len(), "both have the same partitions");
     }
 }
 

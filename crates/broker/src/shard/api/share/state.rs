@@ -48,11 +48,14 @@ pub(crate) fn handle(
     now: Now,
 ) -> Result<Dispatch, DecodeError> {
     let Operations { group, topics } = read(api, body, origin.context.api_version)?;
+
     // Kafka returns an empty response for an empty group id.
     let topics = if group.is_empty() { Vec::new() } else { topics };
+
     if apis.cx.image.topics.by_name(SHARE_GROUP_STATE).is_none() {
         apis.cx.create_missing_topic(SHARE_GROUP_STATE);
     }
+
     let group: Arc<str> = group.into();
     let mut layout = Vec::new();
     let mut requests = Vec::new();
@@ -61,6 +64,7 @@ pub(crate) fn handle(
         layout.push((topic_id, partitions.iter().map(|(partition, _)| *partition).collect()));
         for (partition, operation) in partitions {
             let key = SharePartitionKey { group: Arc::clone(&group), topic_id: TopicId(topic_id), partition };
+
             // Each operation may copy the partition's whole state, so a request may have only one for each
             // partition.
             let is_first = seen.insert((topic_id, partition));
@@ -76,6 +80,7 @@ pub(crate) fn handle(
             requests.push((coordinator, ShareStateRequest { key, operation }));
         }
     }
+
     coordinators::send_to_share_states(apis, origin, Layout(api, layout), requests, now);
     Ok(Dispatch::Deferred)
 }
@@ -87,6 +92,7 @@ fn is_late_mirror(cx: &ShardContext, origin: &RequestOrigin, topic_id: TopicId) 
         && cx.image.topics.by_id(topic_id).is_some_and(|topic| !copies.contains_key(&topic.name))
 }
 
+/// Decodes a request of any of the share coordinator APIs. Errors: the body is malformed.
 fn read(api: ShareStateApi, body: &[u8], version: i16) -> Result<Operations, DecodeError> {
     /// Decodes the request, and converts each partition into an operation.
     macro_rules! operations {
@@ -99,6 +105,7 @@ fn read(api: ShareStateApi, body: &[u8], version: i16) -> Result<Operations, Dec
             Operations { group: request.group_id, topics: topics.collect() }
         }};
     }
+
     Ok(match api {
         ShareStateApi::InitializeShareGroupState => {
             operations!(initialize_request::InitializeShareGroupStateRequest, |partition| {
@@ -123,6 +130,7 @@ fn read(api: ShareStateApi, body: &[u8], version: i16) -> Result<Operations, Dec
         }
         ShareStateApi::ReadShareGroupStateSummary => {
             operations!(summary_request::ReadShareGroupStateSummaryRequest, |partition| {
+                // The API has no flag for a read of the progress, so a special leader epoch requests it.
                 if partition.leader_epoch == Operation::PROGRESS_EPOCH {
                     Operation::ReadProgress
                 } else {
@@ -149,7 +157,8 @@ fn written(partition: &write_request::PartitionData) -> StateWrite {
     }
 }
 
-/// Builds the response from the results of all partitions, and sends it.
+/// Builds the response from the results of all partitions, and sends it. `parts` is in the order of the
+/// layout.
 pub(crate) fn respond(
     cx: &mut ShardContext,
     origin: &RequestOrigin,
@@ -157,6 +166,7 @@ pub(crate) fn respond(
     parts: Vec<ShareStateResponse>,
 ) {
     let mut parts = parts.into_iter();
+
     /// Sends a response whose partitions have an index, an error, and the fields that the last expression
     /// sets.
     macro_rules! respond {
@@ -184,6 +194,7 @@ pub(crate) fn respond(
             cx.respond_with(origin, &response);
         }};
     }
+
     match api {
         ShareStateApi::ReadShareGroupState => {
             respond!(read_response::{ReadShareGroupStateResponse, ReadStateResult}, |data, part| {
@@ -214,6 +225,7 @@ pub(crate) fn respond(
     }
 }
 
+/// Returns the error code and the error message for a partition's result.
 fn error(part: &ShareStateResponse) -> (i16, Option<String>) {
     match part {
         ShareStateResponse::Rejected(error, text) => ((*error).into(), Some(text.clone())),
