@@ -29,6 +29,7 @@ pub(crate) fn handle(
     if (request.producer_id == ProducerId::NONE.0) != (request.producer_epoch == ProducerEpoch::NONE.0) {
         return Some(failed(ErrorCode::INVALID_REQUEST));
     }
+
     match request.transactional_id.as_deref() {
         None => {}
         Some("") => return Some(failed(ErrorCode::INVALID_REQUEST)),
@@ -37,9 +38,12 @@ pub(crate) fn handle(
             return None;
         }
     }
+
     if let Some(id) = apis.coordinators.next_producer_id() {
         return Some(granted(id));
     }
+
+    // The block of ids is used up, so the request waits until the controller has allocated the next one.
     apis.coordinators.request_producer_ids(apis.cx);
     let connection = origin.request.connection;
     let deadline = now.mono + PRODUCER_ID_WAIT;

@@ -94,29 +94,32 @@ pub(super) fn init(
 fn add_offsets(apis: &mut Apis<'_>, origin: RequestOrigin, request: AddOffsetsToTxnRequest, now: Now) {
     // If the topic does not exist yet, this is the partition that the group will have.
     let count = apis.cx.config.groups.offsets_topic_partitions.max(1);
-    let offsets = apis
+    let offsets_partition = apis
         .cx
         .group_partition(&request.group_id)
         .unwrap_or_else(|_| partition_for(&request.group_id, count));
+
     let partition = apis.cx.transaction_partition(&request.transactional_id);
     let request = TransactionRequest::AddPartitions {
         partitions: TxnPartitions {
             transactional_id: request.transactional_id,
             producer_id: ProducerId(request.producer_id),
             producer_epoch: ProducerEpoch(request.producer_epoch),
-            partitions: vec![add_partitions_to_txn::partition(CONSUMER_OFFSETS, offsets)],
+            partitions: vec![add_partitions_to_txn::partition(CONSUMER_OFFSETS, offsets_partition)],
         },
         client_transaction_version: 0,
     };
     coordinators::send_to_transactions(apis, origin, MergeState::AddOffsets, vec![(partition, request)], now);
 }
 
+/// Sends a DescribeTransactions to the coordinator of each of its transactional ids.
 fn describe(apis: &mut Apis<'_>, origin: RequestOrigin, request: DescribeTransactionsRequest, now: Now) {
     let order = distinct(request.transactional_ids);
     let mut parts = BTreeMap::<Result<i32, ErrorCode>, Vec<String>>::new();
     for id in &order {
         parts.entry(apis.cx.transaction_partition(id)).or_default().push(id.clone());
     }
+
     let requests = parts.into_iter().map(|(partition, transactional_ids)| {
         (partition, TransactionRequest::DescribeTransactions { transactional_ids })
     });
@@ -151,6 +154,7 @@ pub(crate) fn finish(
                     described.extend(states.into_iter().map(|state| (state.transactional_id.clone(), state)));
                 }
             }
+
             let transaction_states = order.iter().filter_map(|id| described.remove(id)).collect();
             let response = DescribeTransactionsResponse { transaction_states, ..Default::default() };
             cx.respond_with(origin, &response);
@@ -159,6 +163,7 @@ pub(crate) fn finish(
     }
 }
 
+/// Sends the response of a request that had a single coordinator.
 fn finish_single(cx: &mut ShardContext, origin: &RequestOrigin, parts: Vec<TransactionResponse>) {
     for part in parts {
         match part {

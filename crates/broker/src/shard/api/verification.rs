@@ -111,6 +111,7 @@ struct InFlightVerification {
     write: PendingWrite,
     /// One result for each target.
     verification_results: Vec<VerificationResult>,
+    /// The start of the first attempt, which limits the retries.
     since: Monotonic,
 }
 
@@ -161,10 +162,12 @@ pub(crate) fn enqueue(apis: &mut Apis<'_>, write: PendingWrite, now: Now) {
     let pending_verifications = &mut apis.state.pending_verifications;
     let purgatory = &apis.state.purgatory;
     let producer = pending_verifications.0.entry(producer_id).or_default();
+
     producer.waiting.retain(|write| match &write.work {
         Work::Produce(batches) => purgatory.contains(batches.waiter),
         Work::Commit(_) => true,
     });
+
     producer.waiting.push_back(write);
     if producer.in_flight.is_none() {
         process_queue(apis, producer_id, now);
@@ -178,6 +181,7 @@ fn process_queue(apis: &mut Apis<'_>, producer_id: ProducerId, now: Now) {
             apis.state.pending_verifications.0.remove(&producer_id);
             return;
         };
+
         if let Some(in_flight) = begin(apis, write, now.mono, now) {
             if let Some(producer) = apis.state.pending_verifications.0.get_mut(&producer_id) {
                 producer.in_flight = Some(in_flight);
@@ -200,6 +204,7 @@ fn begin(
         .iter()
         .map(|target| check_locally(apis.cx, apis.replicas, &write, target, now))
         .collect();
+
     if verification_results
         .iter()
         .any(|verification_result| matches!(verification_result, VerificationResult::Verified(_)))
@@ -210,7 +215,8 @@ fn begin(
     None
 }
 
-/// Checks one partition locally, and creates a guard if the coordinator must verify it.
+/// Checks one partition locally. `Verified` means here that a guard was created, and that the coordinator
+/// must still confirm the partition.
 fn check_locally(
     cx: &mut ShardContext,
     replicas: &mut ReplicaManager,
@@ -221,33 +227,40 @@ fn check_locally(
     if write.operation != Operation::Add && !cx.config.transactions.is_partition_verification_enabled {
         return VerificationResult::Unchecked;
     }
+
     let Some(partition) = replicas.partition_mut(target.id).filter(|partition| partition.is_leader()) else {
         return VerificationResult::Unchecked;
     };
+
     let producer_id = write.producer_id;
     let producer_epoch = write.producer_epoch;
     match partition.get_or_open_log(cx, now).map(drop) {
-        // The append waits for the job, and then makes the checks that need the log.
+        // It is no error if a job has the log. The append waits for the job, and then makes the checks that
+        // need the log.
         Err(error) if !partition.has_log_job() => return VerificationResult::Rejected(error),
         Ok(()) | Err(_) => {}
     }
+
     if partition.producer_epoch(producer_id).is_some_and(|known| producer_epoch < known) {
         return VerificationResult::Rejected(ErrorCode::INVALID_PRODUCER_EPOCH);
     }
     if partition.has_open_transaction(producer_id, producer_epoch) {
         return VerificationResult::Open;
     }
+
     let adds = write.operation == Operation::Add;
     let request = VerificationRequest { producer_id, producer_epoch, sequence: target.sequence, adds };
     VerificationResult::Verified(partition.verifications_mut().begin(&request, now.wall))
 }
 
+/// Sends the AddPartitionsToTxn for a producer's write in flight, with the partitions that have a guard.
 fn send_request(apis: &mut Apis<'_>, producer_id: ProducerId) {
     let Some(in_flight) =
         apis.state.pending_verifications.0.get(&producer_id).and_then(|producer| producer.in_flight.as_ref())
     else {
         return;
     };
+
     let InFlightVerification { write, verification_results, .. } = in_flight;
     let mut topics = BTreeMap::<String, Vec<i32>>::new();
     for (target, verification_result) in write.targets.iter().zip(verification_results) {
@@ -257,6 +270,7 @@ fn send_request(apis: &mut Apis<'_>, producer_id: ProducerId) {
             topics.entry(partition.topic().to_string()).or_default().push(target.id.partition);
         }
     }
+
     let topics = topics.into_iter().map(|(name, partitions)| AddPartitionsToTxnTopic { name, partitions });
     let transaction = AddPartitionsToTxnTransaction {
         transactional_id: write.transactional_id.clone(),
@@ -265,6 +279,7 @@ fn send_request(apis: &mut Apis<'_>, producer_id: ProducerId) {
         verify_only: write.operation != Operation::Add,
         topics: topics.collect(),
     };
+
     let coordinator = apis.cx.transaction_coordinator(&write.transactional_id);
     let request = AddPartitionsToTxnRequest { transactions: vec![transaction], ..Default::default() };
     match coordinator {
@@ -300,6 +315,7 @@ pub(crate) fn on_response(
     else {
         return;
     };
+
     let InFlightVerification { write, mut verification_results, since } = in_flight;
     let mut is_concurrent = false;
     for (target, verification_result) in write.targets.iter().zip(&mut verification_results) {
@@ -311,6 +327,8 @@ pub(crate) fn on_response(
         is_concurrent |= error == ErrorCode::CONCURRENT_TRANSACTIONS;
         if error != ErrorCode::NONE {
             *verification_result = VerificationResult::Rejected(client_error(error, write.operation));
+
+            // After a transient error the guard remains, because the same write may still succeed.
             if !is_transient(error)
                 && let Some(partition) = apis.replicas.partition_mut(target.id)
             {
@@ -318,10 +336,12 @@ pub(crate) fn on_response(
             }
         }
     }
+
     let transactions = &apis.cx.config.transactions;
     let retry_timeout = millis(transactions.add_partitions_retry_backoff_ms_max);
     if is_concurrent && write.operation == Operation::Add && now.mono < since + retry_timeout {
         // The producer's previous transaction is ending. Retrying here is faster than a retry by the client.
+        // The write stays in flight meanwhile, so that later writes do not overtake it.
         let again = now.mono + millis(transactions.add_partitions_retry_backoff_ms);
         if let Some(producer) = apis.state.pending_verifications.0.get_mut(&producer_id) {
             producer.in_flight = Some(InFlightVerification { write, verification_results, since });
@@ -329,6 +349,7 @@ pub(crate) fn on_response(
         apis.state.purgatory.park(DelayedOperation::Verification(producer_id), again, None);
         return;
     }
+
     finish(apis, write, &verification_results, now);
     process_queue(apis, producer_id, now);
 }
@@ -352,7 +373,8 @@ pub(crate) fn retry(apis: &mut Apis<'_>, producer_id: ProducerId, now: Now) {
     }
 }
 
-/// Returns the coordinator's error code for a partition.
+/// Returns the coordinator's error code for a partition, or the top-level one if the response lacks the
+/// partition.
 fn error_of(response: &AddPartitionsToTxnResponse, topic: &str, index: i32) -> ErrorCode {
     let topics = response.results_by_transaction.iter().flat_map(|result| &result.topic_results);
     let partitions =
@@ -386,6 +408,7 @@ pub(crate) fn is_transient(error: ErrorCode) -> bool {
     )
 }
 
+/// Continues the request of a write, with one result for each of its targets.
 fn finish(apis: &mut Apis<'_>, write: PendingWrite, verification_results: &[VerificationResult], now: Now) {
     match write.work {
         Work::Produce(batches) => super::produce::verified(apis, batches, verification_results, now),

@@ -41,6 +41,8 @@ pub(super) fn partition(topic: &str, partition: i32) -> TopicPartition {
     TopicPartition::new(topic, partition)
 }
 
+/// Sends each valid transaction of a request to its coordinator. A client's request has one transaction, and
+/// a broker's request a list of them.
 pub(super) fn add_partitions(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
@@ -59,14 +61,17 @@ pub(super) fn add_partitions(
             topics: request.v3_and_below_topics,
         }]
     };
+
     let mut entries = Vec::with_capacity(transactions.len());
     let mut requests = Vec::with_capacity(transactions.len());
     for transaction in transactions {
+        // Only a client's request needs a check of its transactional id and its topics.
         let client = (!is_batched).then(|| apis.cx.access(&origin.context));
         if let Some(rejected) = reject(apis.cx, client, &transaction) {
             entries.push(TransactionEntry::Rejected(rejected));
             continue;
         }
+
         let client_transaction_version = if is_batched { 2 } else { 0 };
         requests.push((
             apis.cx.transaction_partition(&transaction.transactional_id),
@@ -74,9 +79,12 @@ pub(super) fn add_partitions(
         ));
         entries.push(TransactionEntry::Sent(transaction));
     }
+
     coordinators::send_to_transactions(apis, origin, MergeState::AddPartitions(entries), requests, now);
 }
 
+/// Returns the request with which the coordinator adds the partitions of `transaction`, or only verifies
+/// them.
 fn coordinator_request(
     transaction: &AddPartitionsToTxnTransaction,
     client_transaction_version: i16,
@@ -88,6 +96,7 @@ fn coordinator_request(
     }
     let partitions =
         topics.iter().flat_map(|(name, indexes)| indexes.iter().map(|index| partition(name, *index)));
+
     let partitions = TxnPartitions {
         transactional_id: transaction.transactional_id.clone(),
         producer_id: ProducerId(transaction.producer_id),
@@ -113,11 +122,14 @@ fn reject(
         if let Err(error) = access.check_transaction(Write, &transaction.transactional_id) {
             return Some(result(transaction, |_, _| error));
         }
+
+        // No client may add an internal topic to its transaction.
         let names = transaction.topics.iter().map(|topic| &topic.name);
         denied.extend(
             names.filter(|name| is_listed_as_internal(name) || access.check_topic(Write, name).is_err()),
         );
     }
+
     let error = |topic: &AddPartitionsToTxnTopic, index: i32| {
         if denied.contains(&topic.name) {
             return Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
@@ -125,6 +137,7 @@ fn reject(
         let partition = cx.image.topics.by_name(&topic.name).and_then(|topic| topic.partition(index));
         partition.is_none().then_some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
     };
+
     let mut topics = transaction.topics.iter();
     let has_error = topics.any(|topic| topic.partitions.iter().any(|index| error(topic, *index).is_some()));
     has_error.then(|| {
@@ -132,6 +145,7 @@ fn reject(
     })
 }
 
+/// Returns the result of a transaction, with the code that `error` returns for each of its partitions.
 fn result(
     transaction: &AddPartitionsToTxnTransaction,
     error: impl Fn(&AddPartitionsToTxnTopic, i32) -> ErrorCode,
@@ -160,6 +174,7 @@ pub(super) fn finish(
     transactions: Vec<TransactionEntry>,
     parts: Vec<TransactionResponse>,
 ) {
+    // Only the transactions that were sent have a part.
     let mut parts = parts.into_iter();
     let results = transactions.into_iter().filter_map(|transaction| match transaction {
         TransactionEntry::Rejected(result) => Some(result),
@@ -170,6 +185,7 @@ pub(super) fn finish(
         }),
     });
     let mut results: Vec<AddPartitionsToTxnResult> = results.collect();
+
     let response = if origin.context.api_version >= BATCHED_FROM {
         AddPartitionsToTxnResponse { results_by_transaction: results, ..Default::default() }
     } else {

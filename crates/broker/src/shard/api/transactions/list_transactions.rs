@@ -33,11 +33,13 @@ pub(crate) struct Filters {
     pattern: String,
 }
 
+/// Sends a ListTransactions, with only its duration filter, to every transaction coordinator on this broker.
 pub(super) fn list(apis: &mut Apis<'_>, origin: RequestOrigin, request: ListTransactionsRequest, now: Now) {
     let part = ListTransactionsRequest { duration_filter: request.duration_filter, ..Default::default() };
     let partitions = apis.cx.led_partitions(TRANSACTION_STATE).into_iter();
     let requests =
-        partitions.map(|at| (Ok(at), TransactionRequest::ListTransactions(part.clone()))).collect();
+        partitions.map(|index| (Ok(index), TransactionRequest::ListTransactions(part.clone()))).collect();
+
     let filters = Filters {
         unknown_states: empty_list_response(&request).unknown_state_filters,
         producer_ids: request.producer_id_filters.into_iter().collect_set(),
@@ -57,11 +59,16 @@ pub(super) fn finish(
 ) {
     let Filters { producer_ids, states, unknown_states, pattern } = filters;
     let access = cx.access(&origin.context);
-    let is_selected = |it: &TransactionState| {
-        (producer_ids.is_empty() || producer_ids.contains(&it.producer_id))
-            && (states.is_empty() || states.contains(&it.transaction_state))
-            && access.allows(AclOperation::Describe, ResourceType::TransactionalId, &it.transactional_id)
+    let is_selected = |transaction: &TransactionState| {
+        (producer_ids.is_empty() || producer_ids.contains(&transaction.producer_id))
+            && (states.is_empty() || states.contains(&transaction.transaction_state))
+            && access.allows(
+                AclOperation::Describe,
+                ResourceType::TransactionalId,
+                &transaction.transactional_id,
+            )
     };
+
     let mut response =
         ListTransactionsResponse { unknown_state_filters: unknown_states, ..Default::default() };
     for part in parts {
@@ -74,10 +81,16 @@ pub(super) fn finish(
             error => return cx.respond_with(origin, &failed(error)),
         }
     }
+
     if pattern.is_empty() {
         return cx.respond_with(origin, &response);
     }
-    let sizes = response.transaction_states.iter().map(|it| size_of_val(it) + it.transactional_id.len());
+
+    // Matching a client's regular expression can take long, so a job does it.
+    let sizes = response
+        .transaction_states
+        .iter()
+        .map(|transaction| size_of_val(transaction) + transaction.transactional_id.len());
     match cx.reserve_response(&cx.tenant(&origin.context), JOB_SIZE + sizes.sum::<usize>()) {
         Ok(_memory) => {
             let listing = TransactionListing { origin: origin.clone(), pattern, response, _memory };

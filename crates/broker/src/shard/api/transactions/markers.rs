@@ -45,6 +45,7 @@ const KAFKA_CLIENT_ID_SUFFIX: &str = "-txn-marker-sender";
 pub(crate) struct DelayedWriteTxnMarkers {
     pub origin: RequestOrigin,
     slots: Vec<Slot>,
+    /// The number of `slots` that are not done.
     waiting: usize,
     /// Indexes of the slots that wait for durability, for each partition in order of offset.
     unsynced: BTreeMap<PartitionId, VecDeque<usize>>,
@@ -69,6 +70,7 @@ enum State {
     Group(TxnMarker),
 }
 
+/// Appends the markers of a request. Responds at once if all have a result, and otherwise parks the request.
 pub(super) fn write(apis: &mut Apis<'_>, origin: RequestOrigin, request: &WriteTxnMarkersRequest, now: Now) {
     let mut slots = Vec::new();
     let mut append_count = 0;
@@ -84,6 +86,7 @@ pub(super) fn write(apis: &mut Apis<'_>, origin: RequestOrigin, request: &WriteT
                 let id = PartitionId { topic_id: topic_id.unwrap_or_default(), partition: *index };
                 let is_online = apis.replicas.partition(id).is_some_and(|partition| partition.is_online());
                 append_count += usize::from(is_online);
+
                 let state = if !is_online {
                     State::Done(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
                 } else if append_count > APPENDS_MAX {
@@ -95,6 +98,7 @@ pub(super) fn write(apis: &mut Apis<'_>, origin: RequestOrigin, request: &WriteT
                 } else {
                     append(apis, id, contents, now)
                 };
+
                 let producer_id = marker.producer_id;
                 let topic = Arc::clone(&name);
                 let index = *index;
@@ -106,6 +110,7 @@ pub(super) fn write(apis: &mut Apis<'_>, origin: RequestOrigin, request: &WriteT
             }
         }
     }
+
     let waiting = slots.iter().filter(|slot| !matches!(slot.state, State::Done(_))).count();
     if waiting == 0 {
         return respond(apis.cx, &origin, slots);
@@ -144,8 +149,8 @@ fn contents(marker: &WritableTxnMarker) -> TxnMarker {
 
 /// Returns `true` if a node has sent the request, and not a command such as `ottla restore`.
 fn is_from_node(origin: &RequestOrigin) -> bool {
-    // The connection does not tell, because a part of a client's request that another shard has passed on
-    // also arrives on the internal one. Its context is still the client's.
+    // The connection does not show the sender: when another shard passes on a part of a client's request,
+    // that part also arrives on the internal connection. But its context still has the client's listener.
     let is_from_this_node = *origin.context.listener == *INTERNAL_LISTENER;
     is_from_this_node || origin.context.client_id.as_deref().is_some_and(is_node_client_id)
 }
@@ -166,8 +171,9 @@ fn append_for_coordinator(apis: &mut Apis<'_>, id: PartitionId, marker: TxnMarke
         return State::Done(ErrorCode::REQUEST_TIMED_OUT);
     }
 
-    // Adopted segments can have later epochs of a producer than its restored coordinator. The transaction has
-    // then ended in this partition, and the error would keep the coordinator from ever completing it.
+    // Segments that were adopted from the bucket can have later epochs of a producer than its restored
+    // coordinator. The transaction has then ended in this partition, and `INVALID_PRODUCER_EPOCH` would keep
+    // the coordinator from ever completing it.
     let state = append(apis, id, marker, now);
     let is_outdated = marker.producer_id < outdated_producer_ids_end(&apis.cx.image);
 
@@ -179,7 +185,8 @@ fn append_for_coordinator(apis: &mut Apis<'_>, id: PartitionId, marker: TxnMarke
     state
 }
 
-/// Returns `true` if a marker could take the offset of a record that only the bucket has.
+/// Returns `true` if a marker must wait for the end of a restore, because it could take the offset of a
+/// record that only the bucket has.
 fn is_held(apis: &mut Apis<'_>, id: PartitionId) -> bool {
     let Some(partition) = apis.replicas.partition_mut(id) else { return false };
     if apis.cx.budgets.service_hold.check_append(&partition.topic_config().topic).is_ok() {
@@ -194,6 +201,7 @@ fn is_held(apis: &mut Apis<'_>, id: PartitionId) -> bool {
     !log.leader_epochs().last().is_some_and(|last| last.epoch == leader_epoch && last.start_offset < end)
 }
 
+/// Appends a marker to the log of a partition, and returns the state of its slot.
 fn append(apis: &mut Apis<'_>, id: PartitionId, marker: TxnMarker, now: Now) -> State {
     if has_bug(Bug::LoseMarker) && id.partition == 1 {
         return State::Done(ErrorCode::NONE);
@@ -202,43 +210,49 @@ fn append(apis: &mut Apis<'_>, id: PartitionId, marker: TxnMarker, now: Now) -> 
         Ok(base_offset) => base_offset,
         Err(error) => return State::Done(error),
     };
+
     apis.replicas.mark_changed(id);
     let end = base_offset.next();
     let is_durable = apis.replicas.partition(id).is_some_and(|partition| partition.acknowledgeable() >= end);
     if is_durable { State::Done(ErrorCode::NONE) } else { State::Durability(end) }
 }
 
+/// Puts a request into the purgatory, makes it wait for its appended markers to be durable, and sends its
+/// markers for `__consumer_offsets` to the group coordinators.
 fn park(apis: &mut Apis<'_>, mut delayed: DelayedWriteTxnMarkers, now: Now) {
     let mut ends = Vec::new();
-    let mut by_group = (Vec::new(), Vec::new());
-    for (at, slot) in delayed.slots.iter().enumerate() {
+    let mut group_slots = Vec::new();
+    let mut group_requests = Vec::new();
+    for (slot_index, slot) in delayed.slots.iter().enumerate() {
         match slot.state {
             State::Done(_) => {}
             State::Durability(end) => {
                 ends.push((slot.id, end));
-                delayed.unsynced.entry(slot.id).or_default().push_back(at);
+                delayed.unsynced.entry(slot.id).or_default().push_back(slot_index);
             }
             State::Group(marker) => {
-                by_group.0.push(at);
-                by_group.1.push((Ok(slot.index), GroupRequest::WriteTxnMarker(marker)));
+                group_slots.push(slot_index);
+                group_requests.push((Ok(slot.index), GroupRequest::WriteTxnMarker(marker)));
             }
         }
     }
+
     let origin = delayed.origin.clone();
     let deadline = now.mono + apis.cx.config.inter_node.request_timeout;
     let connection = Some(origin.request.connection);
     let waiter =
         apis.state.purgatory.park(DelayedOperation::Markers(Box::new(delayed)), deadline, connection);
+
     for (id, end) in ends {
         match apis.replicas.partition_mut(id) {
             Some(partition) if partition.is_online() => partition.await_ack(end, waiter),
             _ => fail(apis, waiter, id, ErrorCode::KAFKA_STORAGE_ERROR),
         }
     }
-    let (slots, requests) = by_group;
-    if !requests.is_empty() {
-        let kind = groups::MergeState::Markers { waiter, slots };
-        coordinators::send_to_groups(apis, origin, kind, requests, now);
+
+    if !group_requests.is_empty() {
+        let kind = groups::MergeState::Markers { waiter, slots: group_slots };
+        coordinators::send_to_groups(apis, origin, kind, group_requests, now);
     }
 }
 
@@ -250,9 +264,10 @@ pub(crate) fn written_by_groups(
     parts: Vec<GroupResponse>,
 ) {
     let Some(DelayedOperation::Markers(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
-    for (at, part) in slots.iter().zip(parts) {
+    for (slot_index, part) in slots.iter().zip(parts) {
         if let GroupResponse::WriteTxnMarker(error) = part {
-            delayed.slots[*at].state = State::Done(error);
+            debug_assert!(matches!(delayed.slots[*slot_index].state, State::Group(_)));
+            delayed.slots[*slot_index].state = State::Done(error);
             delayed.waiting -= 1;
         }
     }
@@ -269,10 +284,12 @@ pub(crate) fn fail(apis: &mut Apis<'_>, waiter: DelayedOperationId, id: Partitio
     complete_marker(apis, waiter, id, error);
 }
 
+/// Stores the result of the request's oldest pending marker in a partition.
 fn complete_marker(apis: &mut Apis<'_>, waiter: DelayedOperationId, id: PartitionId, error: ErrorCode) {
     let Some(DelayedOperation::Markers(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
-    let Some(at) = delayed.unsynced.get_mut(&id).and_then(VecDeque::pop_front) else { return };
-    delayed.slots[at].state = State::Done(error);
+    let Some(slot_index) = delayed.unsynced.get_mut(&id).and_then(VecDeque::pop_front) else { return };
+    debug_assert!(matches!(delayed.slots[slot_index].state, State::Durability(_)));
+    delayed.slots[slot_index].state = State::Done(error);
     delayed.waiting -= 1;
     respond_if_done(apis, waiter);
 }
@@ -294,6 +311,7 @@ fn respond_if_done(apis: &mut Apis<'_>, waiter: DelayedOperationId) {
     }
 }
 
+/// Sends the response, sorted by producer, topic and partition.
 fn respond(cx: &mut ShardContext, origin: &RequestOrigin, slots: Vec<Slot>) {
     let mut producers = BTreeMap::<i64, BTreeMap<Arc<str>, Vec<WritableTxnMarkerPartitionResult>>>::new();
     for slot in slots {
@@ -306,6 +324,7 @@ fn respond(cx: &mut ShardContext, origin: &RequestOrigin, slots: Vec<Slot>) {
         let error_code = error.into();
         partitions.push(WritableTxnMarkerPartitionResult { partition_index, error_code });
     }
+
     let markers = producers.into_iter().map(|(producer_id, topics)| {
         let topics = topics.into_iter().map(|(name, mut partitions)| {
             partitions.sort_by_key(|partition| partition.partition_index);

@@ -39,6 +39,8 @@ pub(crate) struct UnverifiedCommit {
     rejected: RejectedTxnCommits,
 }
 
+/// Handles a TxnOffsetCommit on the shard of its group: removes the partitions that do not exist, and starts
+/// the verification. `body` is the encoded `request`.
 pub(super) fn commit(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
@@ -47,11 +49,14 @@ pub(super) fn commit(
     now: Now,
 ) {
     let id = offsets_partition(apis.cx, &request.group_id);
+
     // Only the partition's shard has the state that shows whether the transaction is open there.
     if let Some(owner) = id.map(|id| apis.cx.owner(id)).filter(|owner| *owner != apis.cx.id) {
         let request = SubRequest::Api { context: origin.context, body: Bytes::copy_from_slice(body) };
         return apis.cx.rpc.send_sub_request(owner, origin.request, request);
     }
+
+    // Unknown partitions get their error here, and only the others go to the coordinator.
     let by_id = origin.context.api_version >= TOPIC_IDS_FROM;
     let mut rejected = RejectedTxnCommits::new();
     let mut known = Vec::new();
@@ -65,6 +70,7 @@ pub(super) fn commit(
         if let Some(found) = found {
             topic.name = found.name.to_string();
         }
+
         let exists = |index: i32| found.is_some_and(|found| found.partition(index).is_some());
         let missing = reject_missing(&topic, error, |index| !exists(index));
         if !missing.partitions.is_empty() {
@@ -75,17 +81,23 @@ pub(super) fn commit(
             known.push(topic);
         }
     }
+
     if known.is_empty() {
         let response = TxnOffsetCommitResponse { topics: rejected, ..TxnOffsetCommitResponse::default() };
         return apis.cx.respond_with(&origin, &response);
     }
+
     request.topics = known;
     let is_led = id.and_then(|id| apis.replicas.partition(id)).is_some_and(|partition| partition.is_leader());
     let pending = UnverifiedCommit { origin, request, rejected };
-    match id.filter(|_| is_led && !pending.request.group_id.is_empty()) {
-        Some(id) => verify(apis, pending, id, now),
+    if let Some(id) = id
+        && is_led
+        && !pending.request.group_id.is_empty()
+    {
+        verify(apis, pending, id, now);
+    } else {
         // No verification is needed, because the group coordinator rejects the request.
-        None => send_to_coordinator(apis, pending, now),
+        send_to_coordinator(apis, pending, now);
     }
 }
 
@@ -113,6 +125,7 @@ fn offsets_partition(cx: &ShardContext, group_id: &str) -> Option<PartitionId> {
     Some(PartitionId { topic_id, partition })
 }
 
+/// Queues a commit until `id`, its partition of `__consumer_offsets`, is known to be part of its transaction.
 fn verify(apis: &mut Apis<'_>, pending: UnverifiedCommit, id: PartitionId, now: Now) {
     let request = &pending.request;
     let write = PendingWrite {
@@ -136,6 +149,7 @@ pub(crate) fn verified(
 ) {
     // Pending markers must be appended first, because they invalidate the guard.
     apis.coordinators.run_groups(apis.cx, apis.replicas, now);
+
     let producer_id = ProducerId(pending.request.producer_id);
     let partition = apis.replicas.partition(target.id);
     let error = match verification_result {
@@ -147,6 +161,7 @@ pub(crate) fn verified(
         }
         VerificationResult::Verified(_) | VerificationResult::Open | VerificationResult::Unchecked => None,
     };
+
     match error {
         Some(error) => {
             let version = pending.origin.context.api_version;
@@ -156,6 +171,7 @@ pub(crate) fn verified(
             finish(apis.cx, &pending.origin, pending.rejected, vec![response]);
         }
         None => {
+            // The coordinator runs at once, so that the commit reaches the log while its guard is valid.
             send_to_coordinator(apis, pending, now);
             apis.coordinators.run_groups(apis.cx, apis.replicas, now);
         }
@@ -182,13 +198,15 @@ pub(crate) fn finish(
             response = part;
         }
     }
+
     let known = response.topics.iter().enumerate();
-    let known = known.map(|(at, topic)| ((topic.name.clone(), topic.topic_id), at)).collect_map();
+    let known = known.map(|(index, topic)| ((topic.name.clone(), topic.topic_id), index)).collect_map();
     for topic in rejected {
         match known.get(&(topic.name.clone(), topic.topic_id)) {
-            Some(at) => response.topics[*at].partitions.extend(topic.partitions),
+            Some(index) => response.topics[*index].partitions.extend(topic.partitions),
             None => response.topics.push(topic),
         }
     }
+
     cx.respond_with(origin, &response);
 }
