@@ -75,10 +75,14 @@ pub(crate) fn expire_all(apis: &mut Apis<'_>, now: Now) {
     }
 }
 
+/// Handles the deadline of one operation.
 fn expire(apis: &mut Apis<'_>, id: DelayedOperationId, now: Now) {
+    // These operations have intermediate deadlines, after which they may keep waiting. Each `is_due` returns
+    // `true` if it has handled such a deadline.
     if produce::is_due(apis, id, now) || share::fetch::is_due(apis, id, now) || fetch::is_due(apis, id, now) {
         return;
     }
+
     match apis.state.purgatory.take(id) {
         Some(DelayedOperation::Produce(delayed)) => produce::expire(apis.cx, *delayed),
         Some(DelayedOperation::Fetch(delayed)) => fetch::finish(apis, *delayed, now),
@@ -124,8 +128,9 @@ pub(super) fn limit_long_polls(apis: &mut Apis<'_>, connection: ConnectionId, de
 
 /// Completes the long polls of clients that a change of ACLs has left without permission for them.
 pub(crate) fn end_revoked_fetches(apis: &mut Apis<'_>, now: Now) {
-    let is_fetch =
-        |it: &DelayedOperation| matches!(it, DelayedOperation::Fetch(_) | DelayedOperation::Share(_));
+    let is_fetch = |operation: &DelayedOperation| {
+        matches!(operation, DelayedOperation::Fetch(_) | DelayedOperation::Share(_))
+    };
     for waiter in apis.state.purgatory.ids_where(is_fetch) {
         fetch::end_if_revoked(apis, waiter, now);
         share::fetch::end_if_revoked(apis, waiter, now);
@@ -174,6 +179,7 @@ pub(crate) fn on_fan_out_completed(
             SubResponse::Group(_) | SubResponse::Transaction(_) | SubResponse::ShareState(_) => {}
         }
     }
+
     if !frames.is_empty() {
         split::finish(apis, waiter, &frames);
     }
@@ -181,7 +187,9 @@ pub(crate) fn on_fan_out_completed(
 
 /// Releases the writes that waited for a flush because of `flush.messages`.
 pub(crate) fn complete_flushed(apis: &mut Apis<'_>, id: PartitionId) {
-    while let Some((end, waiter)) = apis.replicas.partition_mut(id).and_then(|it| it.pop_flushed()) {
+    while let Some((end, waiter)) =
+        apis.replicas.partition_mut(id).and_then(|partition| partition.pop_flushed())
+    {
         produce::flushed(apis, waiter, id, end);
     }
 }
@@ -203,16 +211,19 @@ pub(crate) fn release_waiters(
     error: ErrorCode,
     now: Now,
 ) {
+    // The list does not record the kind of a waiter. Each of these functions ignores the other kinds.
     for (_, waiter) in waiters.produces {
         produce::fail(apis, waiter, id, error);
         transactions::markers::fail(apis, waiter, id, error);
         delete_records::fail(apis, waiter, id, error);
     }
+
     for waiter in waiters.fetches {
         fetch::force_complete(apis, waiter, now);
     }
 }
 
+/// Advances the Produce and WriteTxnMarkers requests whose batches in a partition can be acknowledged.
 fn complete_produces(apis: &mut Apis<'_>, id: PartitionId) {
     while let Some(waiter) = apis.replicas.partition_mut(id).and_then(Partition::pop_acknowledgeable) {
         produce::advance(apis, waiter, id);

@@ -64,7 +64,8 @@ impl<'a> RequestErrors<'a> {
         self.add(Target::Topic { name, id }, code);
     }
 
-    /// Counts the request, unless it has no error.
+    /// Counts the request by the class of its worst error, and each of its unexpected errors in a row of its
+    /// own. Does nothing if the request has no error, or is not from an application.
     pub fn record(self, cx: &mut ShardContext, context: &RequestContext) {
         let api = context.api_key;
         let Some(worst) = self.0.iter().map(|item| ErrorClass::of(api, item.error)).max() else { return };
@@ -222,11 +223,13 @@ pub(super) fn record_response(
     let mut errors = RequestErrors::default();
     errors.add_topics(response);
 
-    // A coordinator repeats an error of the whole group or transaction for each partition.
+    // A coordinator repeats an error of the whole group or transaction for each partition. Such an error is
+    // dropped here, and added below for the group or the transactional id.
     if coordinated.is_some() && !matches!(context.api_key, ApiKey::ShareFetch | ApiKey::ShareAcknowledge) {
         errors.0.retain(|item| is_about_topic(item.error));
     }
 
+    // Every error that no topic has is an error of the request as a whole.
     for &code in codes {
         if errors.0.iter().all(|item| item.error.0 != code) {
             errors.add(Target::Request(coordinated), code);
@@ -316,6 +319,8 @@ pub(super) fn coordinated_resource(api: ApiKey, version: i16, body: &[u8]) -> Op
     }
 }
 
+/// Reads the group or transactional id of a FindCoordinator request. The key type follows the key in versions
+/// 1 to 3, and precedes a list of keys in later versions.
 fn read_coordinator_key(reader: &mut Reader<'_>, version: i16) -> Option<Resource> {
     let of_type = |key_type: i8, key| match key_type {
         0 => Some(Resource::Group(key)),
@@ -384,6 +389,7 @@ fn is_from_application(context: &RequestContext) -> bool {
     }
 }
 
+/// Returns `name`, truncated to [`NAME_SIZE_MAX`].
 fn bounded(name: &str) -> Arc<str> {
     name[..name.floor_char_boundary(NAME_SIZE_MAX)].into()
 }

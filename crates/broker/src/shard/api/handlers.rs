@@ -18,7 +18,7 @@ use super::{
 use crate::message::{NodeMessage, NodeRequest};
 use crate::request::response::{Dispatch, ResponseSink, respond};
 use crate::request::route::ShardApi;
-use crate::request::{RequestBody, RequestOrigin, describe_cluster};
+use crate::request::{RequestBody, RequestContext, RequestOrigin, describe_cluster};
 use crate::security::operations::NOT_REQUESTED;
 use crate::shard::rpc::ShardEffect;
 
@@ -37,6 +37,7 @@ pub(super) fn run(
     let context = &origin.context;
     let version = context.api_version;
     let bytes = body.bytes;
+
     /// Runs a handler that takes `origin`, and returns `None` if it responds later.
     macro_rules! respond_or_defer {
         ($handler:expr) => {{
@@ -44,6 +45,7 @@ pub(super) fn run(
             $handler.map_or(Dispatch::Deferred, |response| respond(sink, &context, response))
         }};
     }
+
     Ok(match api {
         ShardApi::Produce => produce::handle(apis, origin, body, sink, now)?,
         ShardApi::Fetch => fetch::handle(apis, origin, body.as_fetch(version)?, sink, now),
@@ -62,20 +64,12 @@ pub(super) fn run(
         }
         ShardApi::DescribeConfigs => describe_configs::handle(apis, origin, decode(bytes, version)?, sink),
         ShardApi::ApiVersions => {
+            // A follower sends this request to end its own delayed fetch, when it has a partition to add.
             fetch::interrupt_follower(apis, origin.request.connection, now);
             api_versions::handle(apis, context, &decode(bytes, version)?, sink);
             Dispatch::Done
         }
-        ShardApi::Metadata => {
-            let request: MetadataRequest = decode(bytes, version)?;
-            let response = match metadata::is_malformed(version, &request) {
-                true => metadata::malformed(request),
-                false => metadata::handle(apis.cx, context, request),
-            };
-            metadata::count_errors(apis.cx, &response);
-            failures::record_metadata(apis.cx, context, &response);
-            respond(sink, context, response)
-        }
+        ShardApi::Metadata => respond_with_metadata(apis, context, decode(bytes, version)?, sink),
         ShardApi::SaslHandshake => respond(sink, context, sasl::reject_handshake(&decode(bytes, version)?)),
         ShardApi::SaslAuthenticate => {
             respond(sink, context, sasl::reject_authenticate(&decode(bytes, version)?))
@@ -138,6 +132,24 @@ pub(super) fn run(
     })
 }
 
+/// Responds to a Metadata request, and records the errors of the response.
+fn respond_with_metadata(
+    apis: &mut Apis<'_>,
+    context: &RequestContext,
+    request: MetadataRequest,
+    sink: &mut ResponseSink,
+) -> Dispatch {
+    let response = if metadata::is_malformed(context.api_version, &request) {
+        metadata::malformed(request)
+    } else {
+        metadata::handle(apis.cx, context, request)
+    };
+
+    metadata::count_errors(apis.cx, &response);
+    failures::record_metadata(apis.cx, context, &response);
+    respond(sink, context, response)
+}
+
 /// Passes a query to the monitor, which responds later.
 fn send_to_monitor(
     apis: &mut Apis<'_>,
@@ -149,6 +161,7 @@ fn send_to_monitor(
     if body.query.len() > QUERY_SIZE_MAX {
         return respond(sink, &context, OttlaQueryResponse::from_error(ErrorCode::INVALID_REQUEST));
     }
+
     let body = apis.state.request_memory.copy_body(request, &body.query);
     let query = NodeRequest { shard: apis.cx.id, request, context, body, envelope: None };
     apis.cx.rpc.push(ShardEffect::ToMonitor(Box::new(query)));
@@ -164,6 +177,7 @@ pub(super) fn send_to_node(
     if context.api_key == ApiKey::BrokerHeartbeat {
         apis.state.heartbeat_connections.insert(request.connection);
     }
+
     let body = apis.state.request_memory.copy_body(request, body);
     let request = NodeRequest { shard: apis.cx.id, request, context, body, envelope: None };
     apis.cx.rpc.push(ShardEffect::ToNode(NodeMessage::Request(request)));

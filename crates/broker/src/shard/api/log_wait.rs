@@ -57,6 +57,7 @@ pub(super) fn maybe_delay(
     now: Now,
 ) -> Result<bool, DecodeError> {
     let Some(id) = open_logs(apis, api, origin.context.api_version, body, now)? else { return Ok(false) };
+
     let request = WaitingRequest { api, origin: origin.clone(), body: Bytes::copy_from_slice(body) };
     let operation = DelayedOperation::Log(Box::new(request));
     let connection = origin.request.connection;
@@ -69,13 +70,17 @@ pub(super) fn maybe_delay(
 pub(crate) fn resume(apis: &mut Apis<'_>, id: PartitionId, now: Now) {
     produce::resume_appends(apis, id, now);
     for waiter in apis.state.log_waiters.0.remove(&id).unwrap_or_default() {
+        // A waiter that is no `WaitingRequest` is a Fetch, or has already completed.
         let Some(DelayedOperation::Log(request)) = apis.state.purgatory.get_mut(waiter) else {
             fetch::warmed(apis, waiter, now);
             continue;
         };
+
         let api = request.api;
         let version = request.origin.context.api_version;
         let body = request.body.clone();
+
+        // The request may need further logs that jobs have, and then waits for the next one.
         if let Ok(Some(next)) = open_logs(apis, api, version, &body, now) {
             apis.state.log_waiters.add(next, waiter);
         } else if let Some(DelayedOperation::Log(request)) = apis.state.purgatory.take(waiter) {
@@ -110,6 +115,7 @@ fn open_logs(
             awaited = Some(id);
             continue;
         }
+
         let Some(partition) = apis.replicas.partition_mut(id) else { continue };
         if partition.get_or_open_log(apis.cx, now).is_err() && apis.replicas.awaits_log_job(id) {
             awaited = Some(id);
@@ -132,24 +138,25 @@ fn inspected_partitions(
             ids.extend(indexes.map(|partition| PartitionId { topic_id: topic.id, partition }));
         }
     };
+
     match api {
         ShardApi::ListOffsets => {
             let request = decode::<ListOffsetsRequest>(body, version)?;
             needs_leader = request.replica_id != DEBUGGING_REPLICA_ID;
             for topic in request.topics {
-                add(&topic.name, &mut topic.partitions.iter().map(|it| it.partition_index));
+                add(&topic.name, &mut topic.partitions.iter().map(|partition| partition.partition_index));
             }
         }
         ShardApi::OffsetForLeaderEpoch => {
             needs_leader = true;
             for topic in decode::<OffsetForLeaderEpochRequest>(body, version)?.topics {
-                add(&topic.topic, &mut topic.partitions.iter().map(|it| it.partition));
+                add(&topic.topic, &mut topic.partitions.iter().map(|partition| partition.partition));
             }
         }
         ShardApi::DeleteRecords => {
             needs_leader = true;
             for topic in decode::<DeleteRecordsRequest>(body, version)?.topics {
-                add(&topic.name, &mut topic.partitions.iter().map(|it| it.partition_index));
+                add(&topic.name, &mut topic.partitions.iter().map(|partition| partition.partition_index));
             }
         }
         ShardApi::DescribeProducers => {
@@ -158,12 +165,17 @@ fn inspected_partitions(
             }
         }
         ShardApi::DescribeLogDirs => match decode::<DescribeLogDirsRequest>(body, version)?.topics {
-            Some(topics) => topics.into_iter().for_each(|it| add(&it.topic, &mut it.partitions.into_iter())),
+            Some(topics) => {
+                for topic in topics {
+                    add(&topic.topic, &mut topic.partitions.into_iter());
+                }
+            }
             None => return Ok(apis.replicas.partitions().map(|partition| partition.id()).collect()),
         },
         _ => {}
     }
-    // The handler rejects the others without their logs.
+
+    // The handler rejects a partition that this broker does not lead, and needs no log for that.
     ids.retain(|id| {
         !needs_leader || apis.replicas.partition(*id).is_some_and(|partition| partition.is_leader())
     });

@@ -31,15 +31,25 @@ const DECODED_SIZE_MAX: usize = 128 << 10;
 pub(crate) struct MeasuredRequests {
     /// The request in the pipeline, once it has been routed.
     pub(super) current: Option<MeasuredRequest>,
-    /// Each deferred request, with its start and its time in the handler.
-    deferred: BTreeMap<RequestId, (MeasuredRequest, Monotonic, Duration)>,
+    /// The requests whose responses are deferred.
+    deferred: BTreeMap<RequestId, DeferredRequest>,
     /// The deferred requests that have waited for a quota or a budget.
     pub(super) held: BTreeSet<RequestId>,
 }
 
+/// A request that has left the pipeline without a response.
+struct DeferredRequest {
+    request: MeasuredRequest,
+    started_at: Monotonic,
+    /// The time that it has spent in its handler.
+    local_time: Duration,
+}
+
+/// The properties of a request by which it is counted.
 pub(super) struct MeasuredRequest {
     pub kind: RequestKind,
     pub version: i16,
+    /// `true` if the handler counts the error codes, so that the response need not be decoded.
     pub is_counted_by_handler: bool,
     /// The sender, if an error in the decoded response is to be logged.
     pub sender: Option<Box<Sender>>,
@@ -72,8 +82,9 @@ impl MeasuredRequests {
     ) {
         let Some(request) = self.current.take() else { return };
         *cx.metrics.requests.kind_mut(request.kind).versions.entry(request.version).or_default() += 1;
+
         if dispatch == Dispatch::Deferred {
-            self.deferred.insert(id, (request, now, local_time));
+            self.deferred.insert(id, DeferredRequest { request, started_at: now, local_time });
         } else {
             request.complete(cx, (sink, start), (local_time, Duration::ZERO), now);
         }
@@ -87,7 +98,7 @@ impl MeasuredRequests {
         response: &ResponseSink,
         now: Monotonic,
     ) {
-        if let Some((request, started_at, local_time)) = self.deferred.remove(&id) {
+        if let Some(DeferredRequest { request, started_at, local_time }) = self.deferred.remove(&id) {
             let remote_time = now.since(started_at).saturating_sub(local_time);
             if self.held.remove(&id) {
                 let total_time = local_time.saturating_add(remote_time);
@@ -100,7 +111,7 @@ impl MeasuredRequests {
     /// Returns the start of the oldest deferred request of each kind, except for held ones.
     pub fn waiting_since(&self) -> BTreeMap<RequestKind, Monotonic> {
         let mut by_kind = BTreeMap::new();
-        for (id, (request, started_at, _)) in &self.deferred {
+        for (id, DeferredRequest { request, started_at, .. }) in &self.deferred {
             if !self.held.contains(id) {
                 let oldest = by_kind.entry(request.kind).or_insert(*started_at);
                 *oldest = (*oldest).min(*started_at);
@@ -117,6 +128,8 @@ impl MeasuredRequests {
 }
 
 impl MeasuredRequest {
+    /// Records the times of a request, and the error codes of its response, which starts at index `start` of
+    /// the sink's bytes. `local_time` was spent in the handler, and `remote_time` in waiting afterwards.
     fn complete(
         self,
         cx: &mut ShardContext,
@@ -129,6 +142,7 @@ impl MeasuredRequest {
         times.local_time.record(local_time);
         times.remote_time.record(remote_time);
         times.throttle_time.record(sink.muted_until.map_or(Duration::ZERO, |until| until.since(now)));
+
         if !self.is_counted_by_handler
             && let Some(response) = sink.bytes.get(start..).and_then(|frame| self.decode(frame))
         {
@@ -147,6 +161,7 @@ impl MeasuredRequest {
         if frame.len() > DECODED_SIZE_MAX || frame.len() != u32::from_be_bytes(*size) as usize {
             return None;
         }
+
         let mut reader = Reader::new(frame).trusted();
         decode_response_head(&mut reader, self.kind.api, self.version).ok()?;
         ResponseKind::decode(self.kind.api, &mut reader, self.version).ok()

@@ -29,10 +29,14 @@ const HINT_TIME: Duration = Duration::from_secs(60);
 /// The first version of librdkafka that drops unlisted brokers.
 const VERSION_MIN: (u32, u32) = (2, 10);
 
+/// The state of the hint for one connection.
 #[derive(Clone, Copy, Debug)]
 enum Hint {
+    /// No broker has failed since the connection was opened.
     Unneeded,
+    /// A broker has failed, and the next suitable batch starts the hint.
     Due,
+    /// The batches for `partition` are rejected before the time `until`.
     Rejecting { partition: PartitionId, until: Monotonic },
 }
 
@@ -57,8 +61,8 @@ impl RefreshHints {
         self.connections.remove(&connection);
     }
 
-    /// Makes the hints due if `image`, which follows that of `cx`, has fenced another broker against its
-    /// will.
+    /// Makes the hints due if `image`, which follows that of `cx`, has fenced another broker without a
+    /// controlled shutdown.
     pub fn on_metadata(
         &mut self,
         cx: &ShardContext,
@@ -74,6 +78,7 @@ impl RefreshHints {
                     .broker(id)
                     .is_some_and(|broker| broker.fenced && !broker.in_controlled_shutdown)
         };
+
         if cx.config.node.failure_detection.is_some() && changes.brokers.iter().copied().any(has_failed) {
             self.connections.values_mut().for_each(|hint| *hint = Hint::Due);
             self.active_until = now + HINT_TIME;
@@ -95,6 +100,9 @@ impl RefreshHints {
             return false;
         }
         let Some(hint) = self.connections.get_mut(&params.connection) else { return false };
+
+        // The hint starts with a batch of an idempotent producer, other than its first, for a partition that
+        // this broker leads.
         if matches!(hint, Hint::Due)
             && cx.image.topics.partition(id).is_some_and(|partition| partition.leader == cx.identity.node_id)
             && BatchHeader::parse(records)
@@ -102,6 +110,7 @@ impl RefreshHints {
         {
             *hint = Hint::Rejecting { partition: id, until: now + REJECTION_TIME };
         }
+
         matches!(*hint, Hint::Rejecting { partition, until } if partition == id && now < until)
     }
 }

@@ -39,16 +39,16 @@ const MEDIUM_MAX: usize = 8 << 20;
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum time that a request may keep a reservation while memory is short.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(30);
-/// The same for the largest user, once others need the headroom of the budget.
+/// Replaces [`HOLD_TIMEOUT`] for the largest user, once other tenants need the headroom of the budget.
 const YIELD_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of one tenant's requests in the control plane and the monitor. Their queues are first in,
 /// first out, so this bounds the wait of other tenants.
 const CONTROL_REQUESTS_MAX: usize = 16;
 /// Maximum number of array elements in a request of a restricted user. A shard handles a request in one step.
 const RESTRICTED_ELEMENTS_MAX: usize = 100_000;
-/// The same for a request that no ACL of the user could allow.
+/// Maximum number of array elements in a restricted user's request that none of its ACLs could allow.
 const DENIED_ELEMENTS_MAX: usize = 15_000;
-/// Number of elements above which such a user's request is paced, unless it transfers records.
+/// Number of elements above which a restricted user's request is paced, unless it transfers records.
 const PACED_ELEMENTS_MIN: usize = 5_000;
 /// The pace of large requests, in elements and in estimated bytes. They take about a tenth of one thread.
 const ELEMENTS_PER_SECOND: f64 = 20_000.0;
@@ -68,18 +68,22 @@ pub(crate) struct RequestMemory {
     next_retry: Monotonic,
 }
 
+/// The resources that a request holds until its response is built.
 struct Admitted {
     reservation: Arc<Reservation>,
     /// Its place among its tenant's requests in the control plane.
     slot: Option<Arc<Reservation>>,
+    /// The time at which the reservation was made.
     since: Monotonic,
 }
 
+/// A request that has not been admitted yet.
 struct WaitingRequest {
     request: AuthorizedRequest,
     body: Bytes,
+    /// The memory that it needs, in bytes.
     estimate: usize,
-    /// `Some` if it is paced.
+    /// The time that its tenant must let pass after it, or `None` if it is not paced.
     pause: Option<Duration>,
     /// The start of its wait for memory. That is in the future while its client is throttled.
     since: Monotonic,
@@ -123,7 +127,11 @@ impl RequestMemory {
 
     /// Returns a copy of the request's body that keeps the request's reservation alive.
     pub fn copy_body(&self, request: RequestId, body: &[u8]) -> Bytes {
-        match self.admitted.get(&request).map(|it| (Arc::clone(&it.reservation), it.slot.clone())) {
+        match self
+            .admitted
+            .get(&request)
+            .map(|admitted| (Arc::clone(&admitted.reservation), admitted.slot.clone()))
+        {
             Some(_reservations) => Bytes::from_owner(ReservedBody { body: body.to_vec(), _reservations }),
             None => Bytes::copy_from_slice(body),
         }
@@ -153,31 +161,44 @@ pub(super) fn admit(
     let origin = &request.origin;
     let api = origin.context.api_key;
     let connection = origin.request.connection;
-    let (estimate, elements) = measure(api, origin.context.api_version, body)?;
+
+    let Measurement { estimate, elements } = measure(api, origin.context.api_version, body)?;
     let body = body.bytes;
     let limit = apis.cx.budgets.process_memory.for_one_request();
     if estimate > limit {
         return Err(RequestError::TooLarge { api, estimate, limit });
     }
+
+    // The requests of a connection take effect in order, so none may overtake one that waits.
     let is_next = held_until.is_none() && !apis.state.request_memory.waiting.contains_key(&connection);
-    // Most requests are these, and none of the following rules applies to them.
+    // Most requests are small Produce and Fetch requests, to which none of the following rules applies.
     if is_next
         && estimate <= UNRESERVED_MAX
         && matches!(request.handler, Handler::Shard(ShardApi::Produce | ShardApi::Fetch))
     {
         return Ok(Admission::Admitted(request));
     }
-    let is_restricted = || !request.is_from_node && apis.cx.authorizer.is_restricted(&request.origin.context);
-    let pause = pause_after(api, body.len(), estimate, elements).filter(|_| is_restricted());
+
+    let mut pause = pause_after(api, body.len(), estimate, elements);
+    if pause.is_some() {
+        // Only the requests of restricted users are paced.
+        let is_restricted =
+            !request.is_from_node && apis.cx.authorizer.is_restricted(&request.origin.context);
+        if !is_restricted {
+            pause = None;
+        }
+    }
     if pause.is_some() && elements > DENIED_ELEMENTS_MAX {
         check_large(apis.cx, &request, elements)?;
     }
+
     if is_next && try_start(apis, &request, estimate, pause, now) {
         return Ok(Admission::Admitted(request));
     }
     if apis.cx.is_stopping {
         return Ok(Admission::Stopping);
     }
+
     apis.state.measured.held.insert(request.origin.request);
     let state = &mut apis.state.request_memory;
     let since = held_until.unwrap_or(now.mono);
@@ -191,26 +212,39 @@ pub(super) fn admit(
 /// `None` if the request is not paced.
 fn pause_after(api: ApiKey, size: usize, estimate: usize, elements: usize) -> Option<Duration> {
     let is_change = api.is_forwardable();
-    let has_records = || matches!(api, ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch);
-    (is_change || estimate > MEDIUM_MAX || (elements > PACED_ELEMENTS_MIN && !has_records())).then(|| {
-        let work = (elements as f64 / ELEMENTS_PER_SECOND).max(estimate as f64 / BYTES_PER_SECOND);
-        let change = 1.0 / CHANGES_PER_SECOND + size as f64 / CHANGED_BYTES_PER_SECOND;
-        // A request that is larger is rejected unread.
-        Duration::from_secs_f64(if is_change { work.max(change.min(2.0)) } else { work })
-    })
+    let has_records = matches!(api, ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch);
+    let is_paced = is_change || estimate > MEDIUM_MAX || (elements > PACED_ELEMENTS_MIN && !has_records);
+    if !is_paced {
+        return None;
+    }
+
+    let work_seconds = (elements as f64 / ELEMENTS_PER_SECOND).max(estimate as f64 / BYTES_PER_SECOND);
+    if !is_change {
+        return Some(Duration::from_secs_f64(work_seconds));
+    }
+
+    // The pause for a change is at most two seconds, because a request that would need more is rejected
+    // unread.
+    let change_seconds = 1.0 / CHANGES_PER_SECOND + size as f64 / CHANGED_BYTES_PER_SECOND;
+    Some(Duration::from_secs_f64(work_seconds.max(change_seconds.min(2.0))))
 }
 
-/// Errors: a large request of a restricted user has too many `elements`, or all of them would be denied. Even
-/// the error response to such a request would delay other clients.
+/// Checks a large request of a restricted user.
+///
+/// Errors: it has too many `elements`, or all of them would be denied. Even the error response to such a
+/// request would delay other clients.
 fn check_large(cx: &ShardContext, request: &AuthorizedRequest, elements: usize) -> Result<(), RequestError> {
     let context = &request.origin.context;
     let api = request.origin.context.api_key;
     if elements > RESTRICTED_ELEMENTS_MAX {
         return Err(RequestError::TooManyItems { api, count: elements, limit: RESTRICTED_ELEMENTS_MAX });
     }
-    let types = route(api).permissions(Listener::Broker).iter().map(|it| it.resource_type);
+
+    let types = route(api).permissions(Listener::Broker).iter().map(|permission| permission.resource_type);
     if matches!(request.authorization, Authorization::Denied(_))
-        || !types.chain([ResourceType::Cluster]).any(|it| cx.authorizer.has_any_right(context, it))
+        || !types
+            .chain([ResourceType::Cluster])
+            .any(|resource_type| cx.authorizer.has_any_right(context, resource_type))
     {
         return Err(RequestError::LargeAndDenied(api));
     }
@@ -231,13 +265,18 @@ fn try_start(
     if estimate <= UNRESERVED_MAX && !needs_slot && pause.is_none() {
         return true;
     }
+
     let cx = &*apis.cx;
     let state = &mut apis.state.request_memory;
     let tenant = if request.is_from_node { Tenant::Cluster } else { cx.tenant(&request.origin.context) };
+
+    // The slot is taken before the limit is checked. It is released again if the request does not start.
     let slot = needs_slot.then(|| Arc::new(cx.budgets.control_requests.of(&tenant).reserve(1)));
     if slot.as_ref().is_some_and(|slot| slot.budget().own() > CONTROL_REQUESTS_MAX) {
         return false;
     }
+
+    // A small request that is here only for its slot or its pace reserves no memory.
     let start = || {
         let bytes = if estimate <= UNRESERVED_MAX { 0 } else { estimate };
         let reserved = cx.budgets.request_bytes.of(&tenant).try_reserve(bytes, limit_for(cx, bytes));
@@ -245,6 +284,7 @@ fn try_start(
         state.admitted.insert(request.origin.request, Admitted { reservation, slot, since: now.mono });
         true
     };
+
     match pause {
         Some(pause) => cx.budgets.client_quotas.pace(&tenant, pause, now.mono, start),
         None => start(),
@@ -252,7 +292,7 @@ fn try_start(
 }
 
 /// Replaces the reservation of a request by one of `bytes`. Returns `false`, and keeps the old one, if the
-/// budget is exhausted. For fetches, whose size depends on their session.
+/// budget is exhausted. A fetch needs this, because its size depends on its session, and not on its request.
 pub(crate) fn reserve(
     apis: &mut Apis<'_>,
     request: RequestId,
@@ -265,9 +305,11 @@ pub(crate) fn reserve(
         state.release(request);
         return true;
     }
+
     let more = bytes.saturating_sub(state.reservation(request).map_or(0, |reserved| reserved.amount()));
     let budget = apis.cx.budgets.request_bytes.of(tenant);
     let Some(mut reservation) = budget.try_reserve(more, limit_for(apis.cx, bytes)) else { return false };
+
     state.release(request);
     reservation.resize(bytes);
     state
@@ -276,30 +318,37 @@ pub(crate) fn reserve(
     true
 }
 
-/// Returns the limit of the budget for a request of `bytes`. Large requests cannot starve medium ones.
+/// Returns the limit of the budget for a request of `bytes`. A request up to [`MEDIUM_MAX`] may use an eighth
+/// more, so that large requests cannot starve it.
 fn limit_for(cx: &ShardContext, bytes: usize) -> usize {
     let large = cx.budgets.process_memory.for_requests();
     if bytes > MEDIUM_MAX { large } else { large + large / 8 }
 }
 
-/// Handles the waiting requests of one connection, the oldest for which there is memory. Other connections
-/// are served before the next one.
+/// Handles the waiting requests of one connection: of those that can proceed, the one that has waited
+/// longest. The next connection follows in a later step, so that the shard can do other work in between.
+///
+/// Closes each connection on the way whose request has waited for longer than [`WAIT_TIMEOUT`].
 pub(crate) fn retry_waiting(apis: &mut Apis<'_>, now: Now) {
     if apis.state.request_memory.next_deadline() > now.mono {
         return;
     }
+
     let waiting = apis.state.request_memory.waiting.iter();
     let mut oldest_first: Vec<_> = waiting.map(|(connection, queue)| (queue[0].since, *connection)).collect();
     oldest_first.sort_unstable();
+
     let first = oldest_first.first().map_or(now.mono, |(since, _)| *since);
     apis.state.request_memory.next_retry = first.max(now.mono + RETRY_INTERVAL);
+
     for (_, connection) in oldest_first {
         if resume(apis, connection, now) {
             apis.state.request_memory.next_retry = now.mono + Duration::from_micros(1);
             return;
         }
+
         let front = apis.state.request_memory.waiting.get(&connection).and_then(VecDeque::front);
-        if let Some(waiting) = front.filter(|it| now.mono.since(it.since) > WAIT_TIMEOUT) {
+        if let Some(waiting) = front.filter(|waiting| now.mono.since(waiting.since) > WAIT_TIMEOUT) {
             let context = &waiting.request.origin.context;
             tracing::warn!(
                 api = %context.api_key,
@@ -317,14 +366,16 @@ pub(crate) fn retry_waiting(apis: &mut Apis<'_>, now: Now) {
 fn resume(apis: &mut Apis<'_>, connection: ConnectionId, now: Now) -> bool {
     let Some(mut queue) = apis.state.request_memory.waiting.remove(&connection) else { return false };
     let count = queue.len();
-    while let Some(next) = queue.pop_front_if(|it| {
-        is_due(apis.cx, it, now) && try_start(apis, &it.request, it.estimate, it.pause, now)
+    while let Some(next) = queue.pop_front_if(|waiting| {
+        is_due(apis.cx, waiting, now)
+            && try_start(apis, &waiting.request, waiting.estimate, waiting.pause, now)
     }) {
         if !pipeline::resume(apis, next.request, &next.body, now) {
             close(apis, connection);
             return true;
         }
     }
+
     let has_handled = queue.len() < count;
     if !queue.is_empty() {
         apis.state.request_memory.waiting.insert(connection, queue);
@@ -334,6 +385,8 @@ fn resume(apis: &mut Apis<'_>, connection: ConnectionId, now: Now) -> bool {
 
 /// Returns `true` unless the request's client is still throttled.
 fn is_due(cx: &ShardContext, waiting: &mut WaitingRequest, now: Now) -> bool {
+    // A request that is not charged to its quota yet is checked again when its time comes, and may be held
+    // for longer.
     if waiting.since <= now.mono && waiting.request.uncharged_size.is_some() {
         let end = throttling::hold_again(cx, &waiting.request.origin.context, now.mono);
         waiting.since = end.unwrap_or(waiting.since);
@@ -341,8 +394,8 @@ fn is_due(cx: &ShardContext, waiting: &mut WaitingRequest, now: Now) -> bool {
     waiting.since <= now.mono
 }
 
-/// Closes the connections of the largest user's delayed large requests, if they may keep others waiting. A
-/// client chooses the timeout of its request, and can choose weeks.
+/// Closes the connections on which the largest user has held request memory for too long, if more than half
+/// of the budget is in use. A client chooses the timeout of its request, and can choose weeks.
 pub(crate) fn evict_overdue(apis: &mut Apis<'_>, now: Now) {
     let budget = &apis.cx.budgets.request_bytes;
     let Some(tenant) = budget.yielding(apis.cx.budgets.process_memory.for_requests() / 2) else { return };
@@ -353,6 +406,7 @@ pub(crate) fn evict_overdue(apis: &mut Apis<'_>, now: Now) {
                 && *reservation.budget().tenant() == tenant
                 && now.mono.since(*since) > timeout
         });
+
     for connection in overdue.map(|(request, _)| request.connection).collect::<Vec<_>>() {
         tracing::warn!(
             ?connection,
@@ -378,15 +432,24 @@ fn close(apis: &mut Apis<'_>, connection: ConnectionId) {
 /// Estimates the peak memory for handling a request, in bytes. It does not include the frame, which the
 /// connection accounts for, or the part of a response that depends on the size of the cluster alone.
 pub(crate) fn estimate(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, DecodeError> {
-    Ok(measure(api, version, &mut RequestBody::new(body))?.0)
+    Ok(measure(api, version, &mut RequestBody::new(body))?.estimate)
 }
 
-/// Returns the [`estimate`] of a request, and the number of its array elements.
-fn measure(api: ApiKey, version: i16, body: &mut RequestBody<'_>) -> Result<(usize, usize), DecodeError> {
+/// The size of a request, as far as it is known without decoding it.
+struct Measurement {
+    /// The result of [`estimate`], in bytes.
+    estimate: usize,
+    /// The number of its array elements.
+    elements: usize,
+}
+
+/// Measures a request. Errors: the body is malformed.
+fn measure(api: ApiKey, version: i16, body: &mut RequestBody<'_>) -> Result<Measurement, DecodeError> {
     if api == ApiKey::PushTelemetry {
         // Its handler copies the payload at most once, and accepts a null one, which cannot be measured.
-        return Ok((body.bytes.len(), 0));
+        return Ok(Measurement { estimate: body.bytes.len(), elements: 0 });
     }
+
     let Footprint { elements, text_bytes, repeated_text_bytes } = body.footprint(api, version)?;
     let bytes_per_element = match api {
         // Their state for one element passes through several queues, or is a large struct.
@@ -402,9 +465,11 @@ fn measure(api: ApiKey, version: i16, body: &mut RequestBody<'_>) -> Result<(usi
         ApiKey::AlterClientQuotas => 3 * BYTES_PER_ELEMENT,
         _ => BYTES_PER_ELEMENT,
     };
+
     // A string is decoded, copied into the response and into its error message, and encoded twice.
     let content = elements * bytes_per_element + 4 * text_bytes;
     let content = content.saturating_add(repeated_text_bytes.saturating_mul(3));
+
     let copies = 2 * body.bytes.len();
     let estimate = match api {
         // Records are appended from the frame.
@@ -413,7 +478,7 @@ fn measure(api: ApiKey, version: i16, body: &mut RequestBody<'_>) -> Result<(usi
         ApiKey::Envelope => enclosed_estimate(body.bytes).unwrap_or(0).max(content + copies),
         _ => content.saturating_add(copies),
     };
-    Ok((estimate, elements))
+    Ok(Measurement { estimate, elements })
 }
 
 /// Returns the estimate for the request in an Envelope. If there is none, the controller responds with an

@@ -108,6 +108,7 @@ pub(super) fn begin(
     for_request_of!(api, send_parts(apis, api, origin, body, now))
 }
 
+/// Implements [`begin`] for requests of type `R`.
 fn send_parts<R: Split>(
     apis: &mut Apis<'_>,
     api: SplitApi,
@@ -126,6 +127,7 @@ fn send_parts<R: Split>(
     let deadline = now.mono + request.timeout();
     let connection = Some(origin.request.connection);
     let waiter = apis.state.purgatory.park(DelayedOperation::Split(Box::new(delayed)), deadline, connection);
+
     let sub_request =
         |part: R| SubRequest::Api { context: origin.context.clone(), body: part.to_vec(version).into() };
     let requests = parts.into_iter().map(|(owner, part)| (owner, sub_request(part))).collect();
@@ -144,6 +146,7 @@ pub(super) fn finish(apis: &mut Apis<'_>, waiter: DelayedOperationId, frames: &[
     }
 }
 
+/// Implements [`finish`] for requests of type `R`. Errors: the response to a sub-request is malformed.
 fn merge<R: Split>(
     cx: &mut ShardContext,
     delayed: &DelayedSplit,
@@ -152,6 +155,7 @@ fn merge<R: Split>(
     let context = &delayed.origin.context;
     let version = context.api_version;
     let request: R = decode(&delayed.body, version)?;
+
     let mut parts = Vec::with_capacity(frames.len());
     for part in frames {
         let mut reader = Reader::new(&part.bytes).trusted();
@@ -159,6 +163,7 @@ fn merge<R: Split>(
         frame::decode_response_head(&mut reader, context.api_key, version)?;
         parts.push(<R::Response as Message>::decode(&mut reader, version)?);
     }
+
     cx.respond_with(&delayed.origin, &request.merge(parts));
     Ok(())
 }

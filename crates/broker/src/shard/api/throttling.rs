@@ -57,7 +57,9 @@ struct MeteredRequest {
 /// Returns `true` if any client quota is configured.
 pub(super) fn is_enabled(cx: &ShardContext) -> bool {
     use ClientQuotaType::{ControllerMutation, Fetch, Produce, Request};
-    [Produce, Fetch, Request, ControllerMutation].into_iter().any(|it| cx.image.client_quotas.has(it))
+    [Produce, Fetch, Request, ControllerMutation]
+        .into_iter()
+        .any(|quota_type| cx.image.client_quotas.has(quota_type))
 }
 
 /// Records the time that this shard has spent on a sub-request. The request's own shard applies the throttle
@@ -69,8 +71,9 @@ pub(crate) fn record_sub_request(cx: &ShardContext, account: QuotaAccount, time:
 /// Returns the time until which a request must wait because another connection of its client was throttled,
 /// and mutes its connection for as long.
 ///
-/// A connection that a quota has been applied to gets mutes of its own. It waits only if the client is ahead
-/// of its quota by more than all windows, which those mutes would forget.
+/// The first request of a connection under a quota waits for the client's whole throttle time. After that,
+/// the connection is muted because of its own requests. So it waits here only if the client is ahead of its
+/// quota by more than the [`tolerance`], which those mutes would forget.
 pub(super) fn hold(
     cx: &ShardContext,
     connection: &mut ConnectionState,
@@ -78,6 +81,7 @@ pub(super) fn hold(
     sink: &mut ResponseSink,
     now: Monotonic,
 ) -> Option<Monotonic> {
+    // The filter also records each quota in the connection, whether or not the request has to wait for it.
     let ends = throttle_ends(cx, context, now).filter(|&(end, quota_type)| {
         let bit = 1 << quota_type as u8;
         let is_new = connection.charged_quotas & bit == 0;
@@ -85,6 +89,7 @@ pub(super) fn hold(
         end > now + if is_new { Duration::ZERO } else { tolerance(cx) }
     });
     let (end, quota_type) = ends.max_by_key(|(end, _)| *end)?;
+
     sink.muted_until = sink.muted_until.max(Some(end));
     sink.muted_by = Some(quota_type);
     Some(end)
@@ -96,6 +101,7 @@ pub(super) fn hold_again(cx: &ShardContext, context: &RequestContext, now: Monot
     throttle_ends(cx, context, now).map(|(end, _)| end).max().filter(|end| *end > now + tolerance(cx))
 }
 
+/// Returns the length of all quota windows together.
 fn tolerance(cx: &ShardContext) -> Duration {
     cx.config.quotas.client_windows.size * cx.config.quotas.client_windows.count
 }
@@ -138,15 +144,23 @@ impl MeteredRequests {
         let quota = route(context.api_key).quota;
         let account = |quota_type| QuotaAccount::find(&cx.image.client_quotas, quota_type, context);
         let account_if = |own: Quota, quota_type| if quota == own { account(quota_type) } else { None };
+
+        // A Produce with `acks=0` has no response, and is exempt from the request time quota.
         let has_response =
-            || api != ApiKey::Produce || ProduceView::new(body, 0, version).is_ok_and(|it| it.acks != 0);
-        let time_account = account(ClientQuotaType::Request).filter(|_| has_response());
+            || api != ApiKey::Produce || ProduceView::new(body, 0, version).is_ok_and(|view| view.acks != 0);
+        let mut time_account = account(ClientQuotaType::Request);
+        if time_account.is_some() && !has_response() {
+            time_account = None;
+        }
         let fetch_account = account_if(Quota::Fetch, ClientQuotaType::Fetch);
+
         // Produce requests overlap. If they were charged when they complete, the connection would start
         // many more before it is muted.
         let throttle = account_if(Quota::Produce, ClientQuotaType::Produce)
             .map(|account| meter(cx, now).record_produce(account, frame_size as u64))
             .filter(|throttle| !throttle.is_zero());
+
+        // The request is tracked only if its response may need a throttle time.
         if time_account.is_some() || fetch_account.is_some() || throttle.is_some() || quota == Quota::Mutation
         {
             let throttled_until = now + throttle.unwrap_or_default();
@@ -217,6 +231,7 @@ impl MeteredRequests {
             let throttle = metered.request_time_throttle(cx, elapsed, now);
             metered.throttle(ClientQuotaType::Request, throttle, now);
         }
+
         if dispatch == Dispatch::Deferred {
             metered.mute(sink, now);
         } else if let Some(metered) = self.requests.remove(&request) {
@@ -275,13 +290,15 @@ impl MeteredRequest {
                 let size = u64::from(u32::from_be_bytes(*size));
                 let rest = size.saturating_sub(self.fetched_records_size.unwrap_or(0));
                 let throttle = meter(cx, now).record_fetch(account, rest);
-                // The headers around the records of a Fetch throttle only the next one.
+                // If the records of a Fetch were charged already, the headers around them throttle only the
+                // next request.
                 if self.fetched_records_size.is_none() {
                     self.throttle(ClientQuotaType::Fetch, throttle, now);
                 }
             }
-            // The controller and a throttled Fetch have set a throttle time already. Finding the field in a
-            // Produce response takes decoding it.
+
+            // The controller, or the handler of a throttled Fetch, may have set a throttle time already. A
+            // Produce response never has one yet, and finding the field in it would require decoding it.
             if self.api != ApiKey::Produce
                 && let Some(ms @ 1..) = throttle_time::read(frame, self.api, self.version)
             {
@@ -292,14 +309,21 @@ impl MeteredRequest {
                 };
                 let throttle = Duration::from_millis(ms.unsigned_abs().into());
                 self.throttle(quota_type, throttle, now);
-                if let Some(account) = self.time_account.filter(|_| self.api.is_forwardable()) {
+
+                // The controller's throttle time for a forwarded request also applies to the client's
+                // request time on this broker.
+                if let Some(account) = self.time_account
+                    && self.api.is_forwardable()
+                {
                     meter(cx, now).record_controller_throttle(account, throttle);
                 }
             }
+
             if self.throttled_until > now {
                 throttle_time::write(frame, self.api, self.version, millis(self.throttled_until - now));
             }
         }
+
         self.mute(sink, now);
     }
 }

@@ -27,6 +27,7 @@ impl Split for WriteTxnMarkersRequest {
                     topics.entry(owner).or_default().push(WritableTxnMarkerTopic { name, partition_indexes });
                 }
             }
+
             for (owner, topics) in topics {
                 parts.entry(owner).or_default().markers.push(WritableTxnMarker { topics, ..marker.clone() });
             }
@@ -43,6 +44,7 @@ impl Split for WriteTxnMarkersRequest {
                 topics.entry(topic.name).or_default().extend(topic.partitions);
             }
         }
+
         let markers = producers.into_iter().map(|(producer_id, topics)| {
             let topics = topics.into_iter().map(|(name, mut partitions)| {
                 partitions.sort_by_key(|partition| partition.partition_index);

@@ -24,7 +24,7 @@ pub(super) trait Topic: Default {
 }
 
 macro_rules! topic {
-    ($topic:ty, $name:ident, $partitions:ident: $partition:ty, |$it:ident| $index:expr) => {
+    ($topic:ty, $name:ident, $partitions:ident: $partition:ty, |$argument:ident| $index:expr) => {
         impl Topic for $topic {
             type Partition = $partition;
 
@@ -36,7 +36,7 @@ macro_rules! topic {
                 &self.$partitions
             }
 
-            fn index($it: &$partition) -> i32 {
+            fn index($argument: &$partition) -> i32 {
                 $index
             }
 
@@ -48,23 +48,23 @@ macro_rules! topic {
 }
 
 topic!(list_offsets_request::ListOffsetsTopic, name, partitions: list_offsets_request::ListOffsetsPartition,
-    |it| it.partition_index);
+    |partition| partition.partition_index);
 topic!(list_offsets_response::ListOffsetsTopicResponse, name,
-    partitions: list_offsets_response::ListOffsetsPartitionResponse, |it| it.partition_index);
+    partitions: list_offsets_response::ListOffsetsPartitionResponse, |partition| partition.partition_index);
 topic!(offset_for_leader_epoch_request::OffsetForLeaderTopic, topic,
-    partitions: offset_for_leader_epoch_request::OffsetForLeaderPartition, |it| it.partition);
+    partitions: offset_for_leader_epoch_request::OffsetForLeaderPartition, |partition| partition.partition);
 topic!(offset_for_leader_epoch_response::OffsetForLeaderTopicResult, topic,
-    partitions: offset_for_leader_epoch_response::EpochEndOffset, |it| it.partition);
+    partitions: offset_for_leader_epoch_response::EpochEndOffset, |partition| partition.partition);
 topic!(delete_records_request::DeleteRecordsTopic, name,
-    partitions: delete_records_request::DeleteRecordsPartition, |it| it.partition_index);
+    partitions: delete_records_request::DeleteRecordsPartition, |partition| partition.partition_index);
 topic!(delete_records_response::DeleteRecordsTopicResult, name,
-    partitions: delete_records_response::DeleteRecordsPartitionResult, |it| it.partition_index);
-topic!(describe_producers_request::TopicRequest, name, partition_indexes: i32, |it| *it);
+    partitions: delete_records_response::DeleteRecordsPartitionResult, |partition| partition.partition_index);
+topic!(describe_producers_request::TopicRequest, name, partition_indexes: i32, |partition| *partition);
 topic!(describe_producers_response::TopicResponse, name,
-    partitions: describe_producers_response::PartitionResponse, |it| it.partition_index);
-topic!(describe_log_dirs_request::DescribableLogDirTopic, topic, partitions: i32, |it| *it);
+    partitions: describe_producers_response::PartitionResponse, |partition| partition.partition_index);
+topic!(describe_log_dirs_request::DescribableLogDirTopic, topic, partitions: i32, |partition| *partition);
 topic!(describe_log_dirs_response::DescribeLogDirsTopic, name,
-    partitions: describe_log_dirs_response::DescribeLogDirsPartition, |it| it.partition_index);
+    partitions: describe_log_dirs_response::DescribeLogDirsPartition, |partition| partition.partition_index);
 
 /// Groups topics and their partitions by shard, in request order.
 pub(super) fn split<T: Topic>(topics: &[T], shards: &Shards<'_>) -> BTreeMap<ShardId, Vec<T>> {
@@ -90,13 +90,20 @@ fn merge<A: Topic, T: Topic>(requested: &[A], parts: impl Iterator<Item = Vec<T>
     for topic in &parts {
         responses.entry(topic.name()).or_default().extend(topic.partitions());
     }
-    // The sort is stable. The counter at the first response for an index is the number of those responses
-    // used.
-    responses.values_mut().for_each(|partitions| partitions.sort_by_key(|partition| T::index(partition)));
+
+    // The sort is stable, so the responses for a duplicate partition keep their order.
+    for partitions in responses.values_mut() {
+        partitions.sort_by_key(|partition| T::index(partition));
+    }
+
+    // Each topic also gets a list of counters. The counter at the position of a partition's first response is
+    // the number of its responses that were used. For example, with the sorted partitions 0, 0, 1, the first
+    // counter selects the first or the second response for partition 0.
     let mut responses: BTreeMap<_, _> = responses
         .into_iter()
         .map(|(name, partitions)| (name, (vec![0; partitions.len()], partitions)))
         .collect_map();
+
     let topics = requested.iter().map(|topic| {
         let mut of_topic = responses.get_mut(topic.name());
         let partitions = topic.partitions().iter().filter_map(|partition| {
