@@ -176,10 +176,12 @@ pub(crate) fn tick(apis: &mut Apis<'_>, now: Now) {
 pub(crate) fn evict_idle(apis: &mut Apis<'_>, now: Now) {
     request_memory::evict_overdue(apis, now);
     apis.state.sessions.evict_idle(now.mono);
+
     let sessions_max = usize::try_from(apis.cx.config.share_groups.sessions_max).unwrap_or(0);
     for member in apis.state.share_sessions.evict(sessions_max) {
         share::fetch::close_session(apis.cx, &member);
     }
+
     let purgatory = &apis.state.purgatory;
     apis.cx.rpc.retain_fan_outs(|waiter| purgatory.contains(waiter));
 }
@@ -201,6 +203,7 @@ pub(crate) fn on_disconnected(apis: &mut Apis<'_>, connection: ConnectionId, now
     apis.state.measured.disconnected(connection);
     apis.state.refresh_hints.disconnected(connection);
     apis.state.traced_requests.extract_if(connection.requests(), |_, _| true).for_each(drop);
+
     on_broker_disconnected(apis, connection, now);
     for member in apis.state.share_sessions.disconnected(connection) {
         share::fetch::close_session(apis.cx, &member);

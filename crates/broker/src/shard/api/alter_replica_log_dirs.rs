@@ -22,9 +22,11 @@ use crate::shard::replica::ReplicaManager;
 /// Maximum length of a directory name, in bytes.
 const DIR_NAME_MAX: usize = 255;
 
-/// The result for each partition.
+/// The error code for each partition, by topic name and partition index.
 pub(super) type PartitionResults = BTreeMap<(String, i32), ErrorCode>;
 
+/// Starts the requested moves, and records one audit event for each topic with a replica whose destination
+/// has changed. The response does not wait for the copies.
 pub(crate) fn handle(
     cx: &mut ShardContext,
     replicas: &mut ReplicaManager,
@@ -58,6 +60,7 @@ pub(crate) fn handle(
         event.detail = Some(format!("on broker {}", cx.identity.node_id));
         cx.record_change(context, event, now);
     }
+
     response(results)
 }
 
@@ -68,6 +71,7 @@ pub(super) fn response(results: PartitionResults) -> AlterReplicaLogDirsResponse
         let result = AlterReplicaLogDirPartitionResult { partition_index, error_code: error.into() };
         topics.entry(topic).or_default().push(result);
     }
+
     let topic =
         |(topic_name, partitions): (String, _)| AlterReplicaLogDirTopicResult { topic_name, partitions };
     AlterReplicaLogDirsResponse {
@@ -86,39 +90,43 @@ fn alter(
     path: &str,
     now: Now,
 ) -> Result<Option<usize>, ErrorCode> {
+    // A move creates a future replica, whose directory name is longer than the replica's own.
     let name = TopicPartition::new(topic, partition);
     let copy = ReplicaDirName::suffixed(name, ReplicaDirKind::Future, Uuid::from_u128(u128::MAX));
     if copy.as_str().len() > DIR_NAME_MAX {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
-    let at = replicas.log_dirs().iter().position(|dir| dir.path == Path::new(path));
-    let at = at.ok_or(ErrorCode::LOG_DIR_NOT_FOUND)?;
-    if replicas.log_dirs().get(at).is_offline {
+
+    let dir_index = replicas.log_dirs().iter().position(|dir| dir.path == Path::new(path));
+    let dir_index = dir_index.ok_or(ErrorCode::LOG_DIR_NOT_FOUND)?;
+    if replicas.log_dirs().get(dir_index).is_offline {
         return Err(ErrorCode::KAFKA_STORAGE_ERROR);
     }
-    if replicas.log_dirs().get(at).is_cordoned {
+    if replicas.log_dirs().get(dir_index).is_cordoned {
         return Err(ErrorCode::INVALID_REPLICA_ASSIGNMENT);
     }
+
     let Some(topic_id) = cx.image.topics.by_name(topic).map(|topic| topic.id) else {
-        replicas.prefer_log_dir(topic, partition, at);
+        replicas.prefer_log_dir(topic, partition, dir_index);
         return Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
     };
     let id = PartitionId { topic_id, partition };
     let Some(replica) = replicas.partition(id) else {
         // The replica is created in this directory if it is assigned to this broker later.
-        replicas.prefer_log_dir(topic, partition, at);
+        replicas.prefer_log_dir(topic, partition, dir_index);
         return Err(match cx.missing_partition_error(id) {
             ErrorCode::NOT_LEADER_OR_FOLLOWER => ErrorCode::REPLICA_NOT_AVAILABLE,
             error => error,
         });
     };
+
     // An offline directory may already contain a future replica.
     let has_offline = replicas.log_dirs().iter().any(|dir| dir.is_offline);
-    if !replica.is_online() || (has_offline && replica.log_dir() != at) {
+    if !replica.is_online() || (has_offline && replica.log_dir() != dir_index) {
         return Err(ErrorCode::KAFKA_STORAGE_ERROR);
     }
 
     let previous = replicas.destination(id);
-    replicas.move_replica(cx, id, at, now);
+    replicas.move_replica(cx, id, dir_index, now);
     Ok(if replicas.destination(id) == previous { None } else { previous })
 }

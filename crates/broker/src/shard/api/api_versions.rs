@@ -28,6 +28,8 @@ const TELEMETRY_APIS: &[ApiKey] = &[ApiKey::GetTelemetrySubscriptions, ApiKey::P
 #[derive(Default)]
 pub(crate) struct ApiVersionsCache(Vec<CachedResponse>);
 
+/// An encoded response `body`. The other fields are the key: everything besides the image on which it
+/// depends.
 struct CachedResponse {
     listener: Listener,
     version: i16,
@@ -43,6 +45,7 @@ impl ApiVersionsCache {
     }
 }
 
+/// Writes the response to `sink`. It is encoded only if the cache lacks it.
 pub(crate) fn handle(
     apis: &mut Apis<'_>,
     context: &RequestContext,
@@ -54,32 +57,42 @@ pub(crate) fn handle(
         let response = ApiVersionsResponse::from_error(error);
         return response::encode(sink, context, &response);
     }
+
     let listener = listener_kind(apis.cx, &context.listener);
     let kraft_version = apis.cx.identity.kraft_version.get();
-    // Other clients have no use for Ottla's own APIs, and some size a table by the highest key.
+    // Other clients have no use for Ottla's own APIs, and some allocate a table that is as large as the
+    // highest API key.
     let has_extensions = request.client_software_name == "ottla-client";
+
     let is_match = |cached: &CachedResponse| {
         (cached.listener, cached.version, cached.kraft_version) == (listener, version, kraft_version)
             && cached.has_extensions == has_extensions
     };
-    let index = apis.state.api_versions.0.iter().position(is_match).unwrap_or_else(|| {
-        let mut body = Writer::new();
+    let index = if let Some(index) = apis.state.api_versions.0.iter().position(is_match) {
+        index
+    } else {
         let mut response = describe(&apis.cx.image, listener, version, kraft_version, has_extensions);
         if !apis.state.telemetry.is_advertised() {
-            response.api_keys.retain(|it| !TELEMETRY_APIS.iter().any(|api| it.api_key == *api as i16));
+            response.api_keys.retain(|entry| !TELEMETRY_APIS.iter().any(|api| entry.api_key == *api as i16));
         }
+
+        let mut body = Writer::new();
         response.encode(&mut body, version);
         let cached =
             CachedResponse { listener, version, kraft_version, has_extensions, body: body.into_vec() };
         apis.state.api_versions.0.push(cached);
         apis.state.api_versions.0.len() - 1
-    });
+    };
+
     let mut frame = FrameWriter::begin(sink, context);
     frame.writer.raw(&apis.state.api_versions.0[index].body);
     frame.end();
 }
 
-/// Errors: the error code of the response, for invalid client software or for another cluster or node.
+/// Checks the client's software, and the cluster and the node that the client expects to reach.
+///
+/// Errors: `INVALID_REQUEST` for an invalid software name or version; `REBOOTSTRAP_REQUIRED` if the client
+/// expects another cluster or node.
 pub(super) fn check(cx: &ShardContext, version: i16, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
     if version >= 3
         && !(ClientSoftware::is_valid(&request.client_software_name)
@@ -87,15 +100,19 @@ pub(super) fn check(cx: &ShardContext, version: i16, request: &ApiVersionsReques
     {
         return Err(ErrorCode::INVALID_REQUEST);
     }
+
     let identity = &cx.identity;
     let is_other_cluster = request.cluster_id.as_ref().is_some_and(|id| *id != identity.cluster_id);
     let is_other_node = request.node_id >= 0 && request.node_id != identity.node_id.0;
     if version >= 5 && (is_other_cluster || is_other_node) {
         return Err(ErrorCode::REBOOTSTRAP_REQUIRED);
     }
+
     Ok(())
 }
 
+/// Builds the response of `version` for a listener. It lists Ottla's own APIs only if `has_extensions` is
+/// set.
 fn describe(
     image: &MetadataImage,
     listener: Listener,
@@ -105,7 +122,10 @@ fn describe(
 ) -> ApiVersionsResponse {
     let apis = ApiKey::ALL.iter().filter(|api| is_served(**api, listener));
     let apis = apis.filter(|api| has_extensions || !api.is_extension());
+
+    // Before version 4, a response must not list a feature whose minimum version is 0.
     let supported = supported_features().into_iter().filter(|(_, range)| version >= 4 || range.min > 0);
+
     ApiVersionsResponse {
         api_keys: apis.map(|api| advertised_with(image, *api)).collect(),
         supported_features: supported
@@ -152,8 +172,11 @@ fn advertised(api: ApiKey) -> ApiVersion {
     }
 }
 
-/// After a takeover from ZooKeeper, a producer may still have metadata without topic ids. Java's would send
-/// zero ids, fail to match the response, and leave the batches in flight until they time out.
+/// Returns the version range of `api`. While a rollback to ZooKeeper is enabled, the range of Produce lacks
+/// the versions with topic ids.
+///
+/// After a takeover from ZooKeeper, a producer may still have metadata without topic ids. The Java producer
+/// would send zero ids, fail to match the response, and leave the batches in flight until they time out.
 fn advertised_with(image: &MetadataImage, api: ApiKey) -> ApiVersion {
     match api {
         ApiKey::Produce if image.is_zookeeper_rollback_enabled() => {

@@ -39,7 +39,9 @@ const LOCAL_SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 /// The sender of a deletion.
 #[derive(Clone, Copy)]
 enum Deleter {
-    /// The synchronizer of a mirror, which deletes the released records of a delay topic's copy.
+    /// The synchronizer of a mirror, which deletes the released records of a delay topic's copy. `fence` is
+    /// the request's `timeout_ms`, which must be the [`deletion_fence`] of the topic's id: the request names
+    /// the topic only by name, and must not affect a later copy with that name.
     Mirror { fence: i32 },
     /// The scheduler of a delay topic, which deletes the records that it has released.
     Scheduler,
@@ -76,13 +78,18 @@ pub(crate) fn handle(
 
     let mut response = DeleteRecordsResponse::default();
     let mut waiting = BTreeMap::new();
-    let mut needs = Vec::new();
+    let mut awaited_log_starts = Vec::new();
     let mut timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     for topic in request.topics {
         let topic_id = apis.cx.image.topics.by_name(&topic.name).map(|topic| topic.id);
+
         // If a partition is listed twice, the last offset wins.
-        let requested: BTreeMap<i32, i64> =
-            topic.partitions.iter().map(|p| (p.partition_index, p.offset)).collect_map();
+        let requested: BTreeMap<i32, i64> = topic
+            .partitions
+            .iter()
+            .map(|partition| (partition.partition_index, partition.offset))
+            .collect_map();
+
         let mut partitions = Vec::with_capacity(requested.len());
         let mut changes = Vec::new();
         for (partition, offset) in requested {
@@ -90,6 +97,7 @@ pub(crate) fn handle(
             let result = topic_id
                 .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
                 .and_then(|_| delete(apis, &topic.name, id, offset, deleter, now));
+
             let mut error = result.err().unwrap_or(ErrorCode::NONE);
             let mut low_watermark = -1;
             if let Ok(LogStarts { before, after: log_start }) = result {
@@ -102,14 +110,17 @@ pub(crate) fn handle(
                     ));
                 }
 
+                // The low watermark is the log start offset that all replicas have reached. Until it is the
+                // new one, the result is a timeout, which `complete_partition` replaces.
                 let reached = apis.replicas.partition(id).map_or(Offset::UNKNOWN, Partition::low_watermark);
                 low_watermark = reached.0;
                 if reached < log_start {
                     error = ErrorCode::REQUEST_TIMED_OUT;
                     waiting.insert(id, (response.topics.len(), partitions.len()));
-                    needs.push((id, log_start));
+                    awaited_log_starts.push((id, log_start));
                 }
             }
+
             partitions.push(DeleteRecordsPartitionResult {
                 partition_index: partition,
                 low_watermark,
@@ -128,18 +139,26 @@ pub(crate) fn handle(
             response.topics.push(DeleteRecordsTopicResult { partitions, name: topic.name });
         }
     }
+
     if waiting.is_empty() {
         return Some(response);
     }
-    if waiting.keys().all(|id| apis.replicas.partition(*id).is_some_and(|it| it.replicas().is_none())) {
+
+    // Without followers, the request waits only for this broker's sync, which a short timeout must not fail.
+    if waiting
+        .keys()
+        .all(|id| apis.replicas.partition(*id).is_some_and(|partition| partition.replicas().is_none()))
+    {
         timeout = timeout.max(LOCAL_SYNC_TIMEOUT);
     }
+
     let connection = origin.request.connection;
     let deadline = now.mono + timeout;
     let delayed = Box::new(DelayedDeleteRecords { origin, response, waiting });
     let waiter =
         apis.state.purgatory.park(DelayedOperation::DeleteRecords(delayed), deadline, Some(connection));
-    for (id, log_start) in needs {
+
+    for (id, log_start) in awaited_log_starts {
         if let Some(partition) = apis.replicas.partition_mut(id) {
             partition.await_deletion(log_start, waiter, |other| apis.state.purgatory.contains(other));
         }
@@ -169,6 +188,7 @@ pub(crate) fn fail(apis: &mut Apis<'_>, waiter: DelayedOperationId, id: Partitio
     complete_partition(apis, waiter, id, -1, error);
 }
 
+/// Stores the result of one partition, and sends the response after the last one.
 fn complete_partition(
     apis: &mut Apis<'_>,
     waiter: DelayedOperationId,
@@ -181,6 +201,7 @@ fn complete_partition(
     let slot = &mut delayed.response.topics[topic].partitions[partition];
     slot.low_watermark = low_watermark;
     slot.error_code = error.into();
+
     if delayed.waiting.is_empty()
         && let Some(DelayedOperation::DeleteRecords(delayed)) = apis.state.purgatory.take(waiter)
     {
@@ -208,7 +229,7 @@ pub(crate) fn delete_in_epoch(
     delete(apis, &topic, id, offset.0, Deleter::Scheduler, now).map(|log_starts| log_starts.after)
 }
 
-/// Raises the log start offset of one partition.
+/// Raises the log start offset of one partition to `offset`, or to the high watermark for [`HIGH_WATERMARK`].
 fn delete(
     apis: &mut Apis<'_>,
     topic: &str,
@@ -222,6 +243,9 @@ fn delete(
     if !partition.is_leader() {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
+
+    // Only its mirror deletes records of a mirror topic. A protected topic allows no deletion, except that of
+    // the released records of a delay topic.
     let is_protected = partition.topic_config().topic.delete_protection;
     let is_allowed = match deleter {
         Deleter::Mirror { fence } => {
@@ -233,6 +257,7 @@ fn delete(
     if !is_allowed {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
+
     if topic_name::is_listed_as_internal(topic) || topic == topic_name::REMOTE_LOG_METADATA {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
@@ -240,6 +265,7 @@ fn delete(
     if policy.compact && !policy.delete {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
+
     // Opening the log initializes the high watermark.
     partition.get_or_open_log(apis.cx, now)?;
     let high_watermark = partition.high_watermark();
@@ -253,6 +279,8 @@ fn delete(
     // An offset below the log start offset is not an error: the response reports the current one.
     let before = log.deleted_end();
     let log_start = offset.max(before);
+
+    // Only committed records may be deleted, so an offset above the high watermark is an error.
     let Some(deleted) = DeletedPrefix::by_order(role, log_start, high_watermark) else {
         return Err(apis.cx.beyond_log_end_error(now).unwrap_or(ErrorCode::OFFSET_OUT_OF_RANGE));
     };

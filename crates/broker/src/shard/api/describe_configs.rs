@@ -14,7 +14,7 @@ use crate::shard::rpc::ShardEffect;
 /// Maximum number of resources and keys in a request that is handled on the shard.
 const INLINE_ELEMENTS_MAX: usize = 64;
 
-/// Response bytes for a topic or group with synonyms and documentation.
+/// Estimated size in bytes of the response for one topic or group, with synonyms and documentation.
 const BYTES_PER_RESOURCE: usize = 16 << 10;
 
 /// Responds to a small request at once, and to a large one from a job.
@@ -26,6 +26,7 @@ pub(crate) fn handle(
 ) -> Dispatch {
     let keys = request.resources.iter().filter_map(|resource| resource.configuration_keys.as_ref());
     let elements = request.resources.len() + keys.map(Vec::len).sum::<usize>();
+
     let job = DescribeConfigsJob {
         _reservation: apis.state.request_memory.reservation(origin.request),
         origin,
@@ -35,10 +36,12 @@ pub(crate) fn handle(
         authorizer: apis.cx.authorizer.clone(),
         node_id: apis.cx.identity.node_id,
     };
+
     if elements <= INLINE_ELEMENTS_MAX {
         job.encode(sink, RESPONSE_BYTES_MAX);
         return Dispatch::Done;
     }
+
     apis.cx.rpc.push(ShardEffect::Run(Job::DescribeConfigs(Box::new(job))));
     Dispatch::Deferred
 }

@@ -15,11 +15,13 @@ use crate::shard::replica::ReplicaManager;
 use crate::shard::replica::future_replicas::CopyState;
 use crate::shard::replica::partition::{LogState, Partition};
 
+/// Describes every log directory, with this shard's replicas and future replicas of the requested partitions.
 pub(crate) fn handle(
     cx: &ShardContext,
     replicas: &ReplicaManager,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
+    // A request without a list of topics is for all partitions.
     let requested = request.topics.map(|topics| {
         let mut by_name = BTreeMap::<String, BTreeSet<i32>>::new();
         for topic in topics {
@@ -33,26 +35,32 @@ pub(crate) fn handle(
             .get(&**partition.topic())
             .is_some_and(|indexes| indexes.contains(&partition.id().partition)),
     };
+
     // The request has waited for its logs to be opened; see `log_wait`.
     let mut topics = BTreeMap::<(usize, &str), Vec<DescribeLogDirsPartition>>::new();
     for partition in replicas.partitions().filter(|partition| is_requested(partition)) {
         topics.entry((partition.log_dir(), &**partition.topic())).or_default().push(describe(partition));
     }
-    for (id, at, copy) in replicas.copies() {
+    for (id, dir_index, copy) in replicas.copies() {
         let Some(partition) = replicas.partition(id).filter(|partition| is_requested(partition)) else {
             continue;
         };
-        topics.entry((at, &**partition.topic())).or_default().push(describe_copy(partition, &copy));
+        topics.entry((dir_index, &**partition.topic())).or_default().push(describe_copy(partition, &copy));
     }
-    let results = replicas.log_dirs().iter().enumerate().map(|(at, dir)| {
+
+    let results = replicas.log_dirs().iter().enumerate().map(|(dir_index, dir)| {
         let log_dir = dir.path.display().to_string();
         if dir.is_offline {
             let error_code = ErrorCode::KAFKA_STORAGE_ERROR.into();
             return DescribeLogDirsResult { error_code, log_dir, ..DescribeLogDirsResult::default() };
         }
-        let in_dir = topics.range((at, "")..(at + 1, ""));
-        let space = (!dir.is_stalled).then(|| replicas.log_dirs().space(&cx.disk, at).ok()).flatten();
+
+        let in_dir = topics.range((dir_index, "")..(dir_index + 1, ""));
+
+        // A stalled disk would block the shard's thread, so its space is reported as unknown.
+        let space = if dir.is_stalled { None } else { replicas.log_dirs().space(&cx.disk, dir_index).ok() };
         let bytes = |value: Option<u64>| value.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
+
         DescribeLogDirsResult {
             error_code: ErrorCode::NONE.into(),
             log_dir,
@@ -89,6 +97,8 @@ fn describe_copy(partition: &Partition, copy: &CopyState) -> DescribeLogDirsPart
     }
 }
 
+/// Describes a current replica. Its lag is the number of offsets by which its log ends below the high
+/// watermark.
 fn describe(partition: &Partition) -> DescribeLogDirsPartition {
     let (size, offset_lag) = match partition.log_state() {
         LogState::Open(log) => {

@@ -16,6 +16,7 @@ use ottla_protocol::types::PartitionId;
 use crate::shard::context::ShardContext;
 use crate::shard::replica::ReplicaManager;
 
+/// Describes the active producers of each requested partition. Only a partition's leader has them.
 pub(crate) fn handle(
     cx: &mut ShardContext,
     replicas: &mut ReplicaManager,
@@ -28,11 +29,13 @@ pub(crate) fn handle(
         let topic_id = cx.image.topics.by_name(&topic.name).map(|topic| topic.id);
         let invalid = topic_name::validate(&topic.name).err();
         let seen = seen.entry(topic.name.clone()).or_default();
+
         let mut partitions = Vec::new();
         for partition in topic.partition_indexes {
             if !seen.insert(partition) {
                 continue;
             }
+
             let result = match (&invalid, topic_id) {
                 (Some(_), _) => Err(ErrorCode::INVALID_TOPIC_EXCEPTION),
                 (None, None) => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
@@ -43,6 +46,7 @@ pub(crate) fn handle(
                 (None, None) => Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.message().to_owned()),
                 (None, Some(_)) => None,
             };
+
             partitions.push(PartitionResponse {
                 partition_index: partition,
                 error_code: result.as_ref().err().copied().unwrap_or(ErrorCode::NONE).into(),
@@ -52,6 +56,7 @@ pub(crate) fn handle(
         }
         TopicResponse { partitions, name: topic.name }
     });
+
     DescribeProducersResponse { topics: topics.collect(), ..DescribeProducersResponse::default() }
 }
 
@@ -66,6 +71,7 @@ fn producers(
     if !partition.is_leader() {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
+
     let producers = partition.get_or_open_log(cx, now)?.producers();
     let states = producers.into_iter().map(|producer| ProducerState {
         producer_id: producer.producer_id.0,

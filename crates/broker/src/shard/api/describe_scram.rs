@@ -11,6 +11,7 @@ use ottla_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResponse, DescribeUserScramCredentialsResult,
 };
 
+/// Describes the requested users in the order of their names, or all users if the request names none.
 pub(crate) fn handle(
     scram: &ScramImage,
     request: DescribeUserScramCredentialsRequest,
@@ -20,6 +21,7 @@ pub(crate) fn handle(
         let info = CredentialInfo { mechanism: mechanism.0, iterations: credential.iterations };
         known.entry(user).or_default().push(info);
     }
+
     let mut requested = BTreeSet::new();
     let mut duplicates = BTreeSet::new();
     for user in request.users.into_iter().flatten() {
@@ -30,15 +32,16 @@ pub(crate) fn handle(
     if requested.is_empty() {
         requested.extend(known.keys().map(|user| (*user).to_owned()));
     }
+
     let results = requested.into_iter().map(|user| {
-        let problem = if duplicates.contains(&user) {
+        let credentials = if duplicates.contains(&user) {
             let text = "Cannot describe SCRAM credentials for the same user twice in a single request: ";
             Err((ErrorCode::DUPLICATE_RESOURCE, text))
         } else {
             let text = "Attempt to describe a user credential that does not exist: ";
             known.remove(&*user).ok_or((ErrorCode::RESOURCE_NOT_FOUND, text))
         };
-        match problem {
+        match credentials {
             Ok(credential_infos) => {
                 DescribeUserScramCredentialsResult { user, credential_infos, ..Default::default() }
             }

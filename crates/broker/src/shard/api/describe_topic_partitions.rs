@@ -40,6 +40,9 @@ fn distinct(request: &DescribeTopicPartitionsRequest) -> BTreeSet<&str> {
     request.topics.iter().map(|topic| topic.name.as_str()).collect_set()
 }
 
+/// Returns the page that starts at the request's cursor, with the topics in the order of their names.
+///
+/// Errors: `INVALID_REQUEST` if the cursor has a negative partition, or a topic that the request lacks.
 fn page(
     cx: &ShardContext,
     context: &RequestContext,
@@ -54,6 +57,7 @@ fn page(
         Some(cursor) => (cursor.topic_name.as_str(), cursor.partition_index),
         None => ("", 0),
     };
+
     let limit = request.response_partition_limit.min(cx.config.network.describe_partitions_max).max(1);
     let access = cx.access(context);
     let mut page = Page {
@@ -62,6 +66,9 @@ fn page(
         remaining: usize::try_from(limit).unwrap_or(1),
         response: DescribeTopicPartitionsResponse::default(),
     };
+
+    // A request for all topics omits the denied ones, so that the client does not learn their names. A denied
+    // topic that the request names gets an error, after the others.
     if named.is_empty() {
         let topics = cx.image.topics.iter_from(first_topic).filter(|topic| access.sees_topic(&topic.name));
         let topics = topics.map(|topic| (&*topic.name, Some(&**topic)));
@@ -69,16 +76,19 @@ fn page(
     } else {
         let (allowed, denied): (Vec<&str>, Vec<&str>) = (named.range(first_topic..).copied())
             .partition(|name| access.check_topic(AclOperation::Describe, name).is_ok());
-        let topics = allowed.into_iter().map(|name| (name, cx.image.topics.by_name(name).map(|t| &**t)));
+        let topics =
+            allowed.into_iter().map(|name| (name, cx.image.topics.by_name(name).map(|topic| &**topic)));
         page.fill(topics, first_topic, first_partition);
         page.response.topics.extend(denied.into_iter().map(|name| DescribeTopicPartitionsResponseTopic {
             is_internal: false,
             ..rejected(name, ErrorCode::TOPIC_AUTHORIZATION_FAILED)
         }));
     }
+
     Ok(page.response)
 }
 
+/// A response that is being filled, up to its limit of partitions.
 struct Page<'a> {
     image: &'a MetadataImage,
     access: Access<'a>,
@@ -88,6 +98,8 @@ struct Page<'a> {
 }
 
 impl Page<'_> {
+    /// Adds `topics` until the page is full, and then sets the cursor of the next page. A topic without an
+    /// image is unknown. `first_topic` starts at `first_partition`, and every other topic at partition 0.
     fn fill<'t>(
         &mut self,
         topics: impl Iterator<Item = (&'t str, Option<&'t TopicImage>)>,
@@ -100,6 +112,7 @@ impl Page<'_> {
                 self.stop_at(name, from);
                 return;
             }
+
             let Some(topic) = topic else {
                 self.response.topics.push(unknown(self.access, name));
                 continue;
@@ -122,6 +135,7 @@ impl Page<'_> {
             topic_authorized_operations: self.access.operations(ResourceType::Topic, &topic.name),
             ..DescribeTopicPartitionsResponseTopic::default()
         };
+
         let mut next = None;
         for (index, partition) in topic.partitions.range(from..) {
             if self.remaining == 0 {
@@ -129,6 +143,7 @@ impl Page<'_> {
                 break;
             }
             self.remaining -= 1;
+
             let leader =
                 self.image.cluster.broker(partition.leader).map_or(BrokerId::NONE, |leader| leader.id);
             entry.partitions.push(DescribeTopicPartitionsResponsePartition {
@@ -143,6 +158,7 @@ impl Page<'_> {
                 offline_replicas: offline_replicas(self.image, &self.access.context.listener, partition),
             });
         }
+
         self.response.topics.push(entry);
         next
     }

@@ -19,6 +19,8 @@ const ALL: [ConfigResourceType; 5] = [
     ConfigResourceType::Group,
 ];
 
+/// Lists the resources of the requested types, or of all types if the request names none. Version 0 lists
+/// only the subscriptions to client metrics.
 pub(crate) fn handle(
     cx: &ShardContext,
     version: i16,
@@ -32,6 +34,7 @@ pub(crate) fn handle(
         Ok(types) if types.is_empty() => BTreeSet::from(ALL),
         Ok(types) => types,
     };
+
     let resources = types.into_iter().flat_map(|kind| {
         names(cx, kind)
             .into_iter()
@@ -43,6 +46,7 @@ pub(crate) fn handle(
     }
 }
 
+/// Returns the names of all topics or brokers, or of the groups or subscriptions that have a config.
 fn names(cx: &ShardContext, kind: ConfigResourceType) -> Vec<String> {
     let image = &cx.image;
     match kind {

@@ -42,10 +42,12 @@ pub(crate) fn handle(
         controller_id: image.cluster.unfenced_brokers().next().map_or(BrokerId::NONE, |broker| broker.id).0,
         ..MetadataResponse::default()
     };
+
     let access = Access::new(&authorizer, context);
     if request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = access.cluster_operations();
     }
+
     let includes_operations = request.include_topic_authorized_operations;
     let view = View { image: &image, context, access, includes_operations };
     response.topics = match requested_topics(context.api_version, request.topics) {
@@ -59,20 +61,22 @@ pub(crate) fn handle(
             view.by_name(cx, names, may_create)
         }
     };
+
     response
 }
 
 /// Counts the error codes of a response, which may be too large to decode for that purpose.
 pub(super) fn count_errors(cx: &mut ShardContext, response: &MetadataResponse) {
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-    let codes = response.topics.iter().map(|it| it.error_code).chain(partitions.map(|it| it.error_code));
+    let topic_codes = response.topics.iter().map(|topic| topic.error_code);
+    let codes = topic_codes.chain(partitions.map(|partition| partition.error_code));
     cx.metrics.requests.count_errors(ApiKey::Metadata, codes);
 }
 
 /// Returns `true` if the request identifies a topic by id in a version that does not allow it.
 pub(crate) fn is_malformed(version: i16, request: &MetadataRequest) -> bool {
-    let bad = |topic: &MetadataRequestTopic| topic.name.is_none() || !topic.topic_id.is_zero();
-    version < 12 && request.topics.iter().flatten().any(bad)
+    let uses_id = |topic: &MetadataRequestTopic| topic.name.is_none() || !topic.topic_id.is_zero();
+    version < 12 && request.topics.iter().flatten().any(uses_id)
 }
 
 /// Builds the response to a malformed request: `INVALID_REQUEST` for every topic.
@@ -93,9 +97,12 @@ enum RequestedTopics {
     Ids(BTreeSet<TopicId>),
 }
 
+/// Returns the distinct topics that a request is for. If it has any id, its names are ignored.
 fn requested_topics(version: i16, topics: Option<Vec<MetadataRequestTopic>>) -> RequestedTopics {
     match topics {
         None => RequestedTopics::All,
+
+        // Version 0 has no null list, and requests all topics with an empty one.
         Some(topics) if topics.is_empty() && version == 0 => RequestedTopics::All,
         Some(topics) if topics.iter().any(|topic| !topic.topic_id.is_zero()) => {
             let ids = topics.into_iter().filter(|topic| !topic.topic_id.is_zero());
@@ -134,6 +141,7 @@ fn denied_topic(name: Option<String>, id: TopicId) -> MetadataResponseTopic {
     }
 }
 
+/// The metadata image as the client of one request sees it.
 struct View<'a> {
     image: &'a MetadataImage,
     context: &'a RequestContext,
@@ -151,9 +159,11 @@ impl View<'_> {
             topic_id: id.0,
             ..MetadataResponseTopic::default()
         });
+
         let found = ids.iter().filter_map(|id| self.image.topics.by_id(*id));
         let (allowed, denied): (Vec<_>, Vec<_>) =
             found.partition(|topic| self.access.check_topic(Describe, &topic.name).is_ok());
+
         let allowed = allowed.into_iter().map(|topic| self.topic(topic));
         unknown.chain(allowed).chain(denied.into_iter().map(|topic| denied_topic(None, topic.id))).collect()
     }
@@ -173,6 +183,8 @@ impl View<'_> {
         let mut denied = Vec::new();
         for name in names {
             let topic = self.image.topics.by_name(&name);
+
+            // Every check counts as usage, but only the first missing topics of a request may do so.
             let is_counted = topic.is_some() || missing.len() + denied.len() < COUNTED_MISSING_TOPICS_MAX;
             let access = if is_counted { self.access } else { Access::new(&authorizer, &uncounted) };
 
@@ -189,6 +201,7 @@ impl View<'_> {
         found
     }
 
+    /// Returns the entry of a topic that does not exist, and starts its creation if `may_create` is set.
     fn missing_topic(&self, cx: &mut ShardContext, name: String, may_create: bool) -> MetadataResponseTopic {
         let error = if topic_name::validate(&name).is_err() {
             ErrorCode::INVALID_TOPIC_EXCEPTION
@@ -208,9 +221,10 @@ impl View<'_> {
     }
 
     fn operations(&self, topic: &str) -> i32 {
-        match self.includes_operations {
-            true => self.access.operations(ResourceType::Topic, topic),
-            false => NOT_REQUESTED,
+        if self.includes_operations {
+            self.access.operations(ResourceType::Topic, topic)
+        } else {
+            NOT_REQUESTED
         }
     }
 
@@ -229,14 +243,18 @@ impl View<'_> {
         }
     }
 
+    /// Describes a partition. It has a leader only if that broker has the client's listener.
     fn partition(&self, index: i32, partition: &PartitionRegistration) -> MetadataResponsePartition {
         let version = self.context.api_version;
         let mut replicas = partition.replicas.clone();
         let mut isr = partition.isr.clone();
+
+        // Version 0 lists only the reachable replicas, and reports the others with `REPLICA_NOT_AVAILABLE`.
         if version == 0 {
             replicas.retain(|id| self.is_reachable(*id));
             isr.retain(|id| self.is_reachable(*id));
         }
+
         let leader = self.image.cluster.broker(partition.leader);
         let (error, leader_id) = match leader {
             None => (ErrorCode::LEADER_NOT_AVAILABLE, BrokerId::NONE),
@@ -253,6 +271,7 @@ impl View<'_> {
             }
             Some(_) => (ErrorCode::NONE, partition.leader),
         };
+
         MetadataResponsePartition {
             error_code: error.into(),
             partition_index: index,

@@ -86,6 +86,7 @@ impl Telemetry {
         }
     }
 
+    /// Handles a GetTelemetrySubscriptions. A client without an instance id gets a new one.
     pub(super) fn get_subscriptions(
         &mut self,
         cx: &mut ShardContext,
@@ -98,13 +99,14 @@ impl Telemetry {
             // A client that could predict the id of another could get that one throttled.
             id = Uuid::from_random_bits(u128::from_be_bytes(cx.secrets.bytes())).unwrap_or(Uuid::ZERO);
         }
+
         let response = self.subscription_of(cx, origin, id).and_then(|subscription| {
             cx.budgets.client_instances.update(
                 id,
                 origin.request.connection,
                 &subscription,
                 now.mono,
-                |it| it.on_get(subscription.interval(), now.mono),
+                |instance| instance.on_get(subscription.interval(), now.mono),
             )?;
             Ok(GetTelemetrySubscriptionsResponse {
                 client_instance_id: id,
@@ -132,6 +134,9 @@ impl Telemetry {
         )
     }
 
+    /// Validates a push, and queues it for the monitor.
+    ///
+    /// Errors: the error code of the response, if the push is invalid or not due.
     fn accept(
         &mut self,
         cx: &ShardContext,
@@ -141,31 +146,40 @@ impl Telemetry {
     ) -> Result<(), ErrorCode> {
         let &PushView { instance_id, payload, .. } = request;
         let connection = origin.request.connection;
-        // Kafka's `Uuid.RESERVED`.
+
+        // Kafka reserves the ids 0 and 1 (`Uuid.RESERVED`).
         if instance_id.as_u128() <= 1 {
             return Err(ErrorCode::INVALID_REQUEST);
         }
+
         let subscription = self.subscription_of(cx, origin, instance_id)?;
         let validity = request.validate(&subscription, cx.config.monitor.telemetry_bytes_max);
-        let compression =
-            cx.budgets.client_instances.update(instance_id, connection, &subscription, now.mono, |it| {
-                it.on_push(request.is_terminating, validity, subscription.interval(), now.mono)
-            })?;
+        let compression = cx.budgets.client_instances.update(
+            instance_id,
+            connection,
+            &subscription,
+            now.mono,
+            |instance| instance.on_push(request.is_terminating, validity, subscription.interval(), now.mono),
+        )?;
+
         if payload.is_empty() || subscription.metrics.is_empty() {
             return Ok(());
         }
+
         let expiry = subscription.expiry();
         let context = origin.context.clone();
+
         // Only the latest values are kept, so this push replaces the connection's previous one.
         self.queue.pushes.remove(&connection);
         let size = PUSH_OVERHEAD + payload.len() + context.client_id.as_deref().map_or(0, str::len);
-        // An error would make the client stop pushing for good, so a full queue is not reported.
+        // An error would make the client stop pushing permanently, so a full queue is not reported to it.
         let Some(_memory) =
             cx.budgets.telemetry_bytes.of(&cx.tenant(&context)).try_reserve(size, QUEUE_BYTES_MAX)
         else {
             self.queue.dropped_count += 1;
             return Ok(());
         };
+
         let payload = Bytes::copy_from_slice(payload);
         let received_at = now.wall;
         let push = TelemetryPush { context, instance_id, received_at, expiry, compression, payload, _memory };
@@ -184,6 +198,7 @@ impl Telemetry {
         if let Some(previous) = sender.instance_id.replace(instance_id).filter(|id| *id != instance_id) {
             cx.budgets.client_instances.release(previous, request.connection);
         }
+
         let client_id = context.client_id.as_deref();
         let software = &sender.software;
         let address = sender.address;
@@ -223,6 +238,7 @@ impl<'a> PushView<'a> {
     }
 }
 
+/// Reads the subscriptions from the metadata image. All shards do so, and only the first logs the problems.
 fn load(cx: &ShardContext) -> Subscriptions {
     let subscriptions = Subscriptions::new(&cx.image);
     if cx.id.0 == 0 {
