@@ -1,7 +1,6 @@
 //! The state that every component of a shard needs: identity, configuration, metadata image, budgets and
 //! [`Rpc`].
 
-use crate::schemas::SchemaValidator;
 use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +33,7 @@ use crate::peer::{PeerAddress, PeerBody, PeerChannel};
 use crate::request::rejection_log::RejectionLog;
 use crate::request::response::{self, ResponseSink};
 use crate::request::{RequestContext, RequestId, RequestOrigin, ShardId};
+use crate::schemas::SchemaValidator;
 use crate::security::access::Access;
 use crate::security::authorizer::Authorizer;
 use crate::shard::rpc::Rpc;
@@ -56,9 +56,9 @@ const SMALL_RESPONSE_SIZE: usize = 16 << 10;
 /// The identity of a broker, which never changes while it runs.
 #[derive(Clone, Debug)]
 pub struct Identity {
-    /// `cluster.id`.
+    /// The `cluster.id`, which all nodes of the cluster share.
     pub cluster_id: String,
-    /// `node.id`.
+    /// The `node.id`, which is also the broker's id.
     pub node_id: BrokerId,
     /// Level of `kraft.version`, which the metadata image does not have.
     pub kraft_version: KRaftLevel,
@@ -83,7 +83,7 @@ pub(crate) struct ShardContext {
     pub source: ConfigResolver,
     pub config: Arc<BrokerConfig>,
     pub image: Arc<MetadataImage>,
-    /// Has the ACLs of `image`.
+    /// The authorizer, with the ACLs of `image`.
     pub authorizer: Authorizer,
     pub budgets: BrokerBudgets,
     pub rpc: Rpc,
@@ -132,6 +132,7 @@ impl ShardContext {
         self.owner(id) == self.id
     }
 
+    /// Returns the shards that own partitions, except this one.
     pub fn other_shards(&self) -> impl Iterator<Item = ShardId> + use<> {
         let own = self.id;
         (0..self.shard_count).map(ShardId).filter(move |shard| *shard != own)
@@ -195,6 +196,7 @@ impl ShardContext {
         self.partition_for(SHARE_GROUP_STATE, &key.to_string())
     }
 
+    /// Returns the partition of the internal `topic` whose coordinator has `key`.
     fn partition_for(&self, topic: &str, key: &str) -> Result<i32, ErrorCode> {
         let topic = self.image.topics.by_name(topic).ok_or(ErrorCode::NOT_COORDINATOR)?;
         let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
@@ -295,6 +297,7 @@ impl ShardContext {
 /// Returns the shard that owns a partition's replica on a broker with `shard_count` data shards.
 #[must_use]
 pub fn owner_of(topic: &str, partition: i32, shard_count: u16) -> ShardId {
+    // The hash selects the shard of partition 0, and the other partitions follow in turn.
     let index = (FxBuildHasher.hash_one(topic) >> 32) + u64::from(partition.cast_unsigned());
     ShardId((index % u64::from(shard_count.max(1))) as u16)
 }

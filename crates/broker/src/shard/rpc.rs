@@ -38,7 +38,7 @@ pub(crate) mod share;
 pub enum ShardEffect {
     /// Send the response to an earlier request.
     Respond {
-        /// The request.
+        /// The request that `Shard::request` has deferred.
         request: RequestId,
         /// The response; empty for a Produce with acks=0.
         response: ResponseSink,
@@ -55,9 +55,9 @@ pub enum ShardEffect {
     /// Deliver a message to another shard as `ShardInput::FromShard`, after all earlier messages to that
     /// shard.
     ToShard {
-        /// The receiver.
+        /// The shard that receives the message.
         shard: ShardId,
-        /// The message.
+        /// The message, which the host passes on unchanged.
         message: InterShardEnvelope,
     },
     /// Run a job on another thread, and deliver its result as `ShardInput::JobDone`.
@@ -131,7 +131,7 @@ pub(crate) enum InterShardMessage {
     CleanerThreadFree,
 }
 
-/// Something that has arrived for one of the shard's components.
+/// An event that has arrived for one of the shard's components.
 pub(crate) enum RpcEvent {
     /// A message from another shard or from this one. Never `Response` or `Close`, which [`Rpc`] handles.
     Message { from: ShardId, message: InterShardMessage },
@@ -231,6 +231,9 @@ impl Rpc {
             return self
                 .send_to_shard(shard, InterShardMessage::Response { id, response: Box::new(response) });
         }
+
+        // The internal connection carries both outbound requests and sub-requests. They are numbered from one
+        // counter, so the sequence number shows which of them this is.
         match response {
             SubResponse::Api(response) if !id.connection.is_internal() => {
                 self.push(ShardEffect::Respond { request: id, response });

@@ -89,6 +89,7 @@ impl ShardContext {
         self.pauses.check(self.session.lease_expires_at, heartbeat_due_at, now.mono);
     }
 
+    /// Returns the time by which the next heartbeat should have succeeded.
     fn heartbeat_due_at(&self, now: Now) -> Monotonic {
         if self.session == Session::ENDLESS {
             return Monotonic::NEVER;

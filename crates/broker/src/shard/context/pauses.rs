@@ -14,7 +14,8 @@ const SHORT_PAUSE_MIN: Duration = Duration::from_millis(250);
 
 /// The pauses of one shard since the controller last confirmed the broker.
 pub(crate) struct PauseDetector {
-    /// The time of the next check for a long pause, or `None` if there was one since the last heartbeat.
+    /// The time of the next check for a long pause, or `None` if a long pause has occurred since the last
+    /// heartbeat.
     long_check_at: Option<Monotonic>,
     /// The time of the next check for a short pause: at most [`SHORT_PAUSE_MIN`] before the lease ends.
     short_check_at: Monotonic,
@@ -82,6 +83,7 @@ impl PauseDetector {
     }
 }
 
+/// Returns `true` if a timer for `due_at` is overdue by at least `delay_min`.
 fn is_late(due_at: Monotonic, delay_min: Duration, now: Monotonic) -> bool {
     now > due_at && now.since(due_at) >= delay_min
 }

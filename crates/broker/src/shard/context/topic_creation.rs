@@ -29,7 +29,7 @@ const FAILURES_MAX: usize = 1_000;
 #[derive(Default)]
 pub(crate) struct TopicCreation {
     in_flight: BTreeMap<String, Reservation>,
-    /// The number of `in_flight`, by tenant.
+    /// The budget that counts the entries of `in_flight` by tenant.
     slots: Budget,
     /// Expiry and error message, by topic name.
     failures: BTreeMap<String, (Monotonic, String)>,
@@ -61,14 +61,17 @@ impl TopicCreation {
     ) {
         self.in_flight.remove(&creation.topic);
         let result = response.and_then(|response| response.topics.into_iter().next());
-        let error = result.as_ref().map_or(ErrorCode::REQUEST_TIMED_OUT, |it| it.error_code.into());
+        let error = result.as_ref().map_or(ErrorCode::REQUEST_TIMED_OUT, |topic| topic.error_code.into());
         if matches!(error, ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS) {
             return;
         }
-        let ttl = creation.failure_ttl.filter(|_| result.is_some());
+
+        // A failure is cached only if the controller has responded.
+        let ttl = if result.is_some() { creation.failure_ttl } else { None };
         let message = result.and_then(|result| result.error_message).filter(|text| !text.is_empty());
         let message = message.unwrap_or_else(|| error.message().to_owned());
         self.log_failure(&creation.topic, error, &message, now);
+
         let Some(ttl) = ttl else { return };
         self.expire_failures(now);
         if self.failures.len() < FAILURES_MAX {
@@ -78,6 +81,8 @@ impl TopicCreation {
 
     /// Logs a failed creation. Its client sees only a retriable error, and so appears to hang.
     fn log_failure(&mut self, topic: &str, error: ErrorCode, reason: &str, now: Monotonic) {
+        // Each internal topic has a rate limit of its own, so that failures of other topics cannot hide its
+        // line.
         let [offsets, transactions, share_states, remote, others] = &mut self.failure_logs;
         let (log, users, key) = match topic {
             CONSUMER_OFFSETS => (offsets, "groups", "offsets.topic.replication.factor"),
@@ -99,6 +104,7 @@ impl TopicCreation {
                 return;
             }
         };
+
         let Some(suppressed) = log.allow(now) else { return };
         let remedy = match error {
             ErrorCode::INVALID_REPLICATION_FACTOR => Some(format!("start more brokers, or lower {key}")),
@@ -127,6 +133,7 @@ impl ShardContext {
         if self.creation_slot(client, name).is_none() {
             return;
         }
+
         let mut topic = match name {
             CONSUMER_OFFSETS => internal_topics::consumer_offsets(&self.config),
             TRANSACTION_STATE => internal_topics::transaction_state(&self.config),
@@ -134,10 +141,13 @@ impl ShardContext {
             topic_name::REMOTE_LOG_METADATA => internal_topics::remote_log_metadata(&self.config),
             _ => internal_topics::auto_created(name, &self.config),
         };
+
+        // With the replication factor -1, the controller chooses it.
         let internal = topic_name::INTERNAL_TOPICS.iter().position(|internal| *internal == name);
         if internal.is_some_and(|index| self.config.topics.has_automatic_replication_factor[index]) {
             topic.replication_factor = -1;
         }
+
         self.create_topic(client, topic, None);
     }
 
@@ -151,6 +161,7 @@ impl ShardContext {
     ) {
         let Some(slot) = self.creation_slot(client, &topic.name) else { return };
         self.topic_creation.in_flight.insert(topic.name.clone(), slot);
+
         let kind = OutboundRequestKind::CreateTopic(Creation { topic: topic.name.clone(), failure_ttl });
         let timeout_ms =
             i32::try_from(self.config.inter_node.request_timeout.as_millis()).unwrap_or(i32::MAX);
@@ -159,10 +170,12 @@ impl ShardContext {
         self.rpc.send_to_controller_as(client, &request, kind);
     }
 
-    /// Returns `None` if the creation is already in flight, or too many others are. The client retries then.
+    /// Reserves a slot for the creation of the topic `name`. Returns `None` if its creation is already in
+    /// flight, or too many others are. The client retries then.
     fn creation_slot(&self, client: Option<&RequestContext>, name: &str) -> Option<Reservation> {
         let TopicCreation { in_flight, slots, .. } = &self.topic_creation;
         let tenant = client.map_or(Tenant::Cluster, |client| self.tenant(client));
-        slots.of(&tenant).try_reserve(1, CREATIONS_MAX).filter(|_| !in_flight.contains_key(name))
+        let slot = slots.of(&tenant).try_reserve(1, CREATIONS_MAX)?;
+        if in_flight.contains_key(name) { None } else { Some(slot) }
     }
 }

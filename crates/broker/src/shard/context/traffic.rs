@@ -65,6 +65,8 @@ impl ShardContext {
     }
 
     #[cold]
+    /// Counts a write of this node: for the mirror if the topic is a mirror topic, and otherwise for the
+    /// broker.
     fn count_own_write(&self, transfer: Transfer) {
         let Some(topic) = self.image.topics.by_id(transfer.topic_id) else { return };
         let service = match self.image.configs.mirror_topics().get(&topic.name) {

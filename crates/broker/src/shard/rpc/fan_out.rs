@@ -118,7 +118,9 @@ pub(crate) enum FanOutPurpose {
 /// A fan-out in flight.
 pub(super) struct FanOut {
     purpose: FanOutPurpose,
+    /// One entry for each sub-request, in the order of their sequence numbers.
     responses: Vec<Option<SubResponse>>,
+    /// The number of `responses` that are `None`.
     missing: usize,
 }
 
@@ -130,6 +132,7 @@ impl Rpc {
         purpose: FanOutPurpose,
         count: usize,
     ) -> (u64, impl Iterator<Item = RequestId> + use<>) {
+        // A fan-out without sub-requests still needs an id of its own, and completes at once.
         let id = self.allocate(count.max(1));
         if count == 0 {
             self.events.push_back(RpcEvent::FanOutCompleted { id, purpose, responses: Vec::new() });
@@ -137,6 +140,7 @@ impl Rpc {
             let responses = (0..count).map(|_| None).collect();
             self.fan_outs.insert(id, FanOut { purpose, responses, missing: count });
         }
+
         let first = self.request_id(id);
         (id, (id..).take(count).map(move |sequence| RequestId { sequence, ..first }))
     }
@@ -164,12 +168,16 @@ impl Rpc {
 
     /// Stores the response to the sub-request `sequence`, unless its fan-out was dropped.
     pub(super) fn collect(&mut self, sequence: u64, response: SubResponse) {
+        // The id of a fan-out is the sequence number of its first sub-request. If the fan-out was dropped,
+        // this finds an earlier one, for which the index is out of range.
         let Some((&id, fan_out)) = self.fan_outs.range_mut(..=sequence).next_back() else { return };
         let index = usize::try_from(sequence - id).unwrap_or(usize::MAX);
         let Some(slot) = fan_out.responses.get_mut(index) else { return };
+
         debug_assert!(slot.is_none(), "a sub-request got two responses");
         *slot = Some(response);
         fan_out.missing -= 1;
+
         if fan_out.missing == 0
             && let Some(FanOut { purpose, responses, .. }) = self.fan_outs.remove(&id)
         {

@@ -51,7 +51,7 @@ impl TopicKey {
 /// One partition of a Fetch request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FetchTarget {
-    /// The topic.
+    /// The topic's name or id, depending on the request's version.
     pub topic: TopicKey,
     /// Index of the partition.
     pub partition: i32,
@@ -72,9 +72,9 @@ pub(crate) struct FetchTarget {
 /// The isolation level of a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Isolation {
-    /// All below the high watermark.
+    /// All records below the high watermark.
     ReadUncommitted,
-    /// All below the last stable offset.
+    /// All records below the last stable offset.
     ReadCommitted,
 }
 
@@ -95,8 +95,11 @@ pub(crate) struct FetchParams {
     pub tenant: Tenant,
     /// `true` on the first attempt: a follower's position is recorded only once.
     pub is_new: bool,
+    /// Maximum time to wait for `bytes_min`.
     pub wait_ms_max: i32,
+    /// Size of the records with which the fetch completes before its deadline.
     pub bytes_min: i32,
+    /// Maximum size of the records of all partitions. The first batch may exceed it.
     pub bytes_max: i32,
     pub isolation: Isolation,
 }
@@ -137,8 +140,8 @@ impl RepairScope {
     }
 }
 
-/// The offset with which such a broker probes a replica. One with a corrupt range returns CORRUPT_MESSAGE.
-/// Any other returns OFFSET_OUT_OF_RANGE, and so does Apache Kafka.
+/// The offset with which a broker that repairs its log probes another replica. A replica with a corrupt range
+/// returns `CORRUPT_MESSAGE`. Any other returns `OFFSET_OUT_OF_RANGE`, and so does Apache Kafka.
 pub(crate) const PROBE_OFFSET: Offset = Offset(-2);
 
 /// Partitions of another shard to read.
@@ -151,9 +154,11 @@ pub(crate) struct ShardRead {
 /// The result of reading one partition.
 #[derive(Debug, Default)]
 pub(crate) struct Fetched {
+    /// The partition's part of the response, without its records.
     pub partition: PartitionData,
     /// The topic, unless the partition is unknown or denied.
     pub topic_id: Option<TopicId>,
+    /// The records, as a range of a file.
     pub region: Option<Region>,
     /// Bytes within the request's limits that are left out because they are only part of a batch. They count
     /// towards `min_bytes`, as in Kafka's `DelayedFetch`: waiting would not make the batch fit.

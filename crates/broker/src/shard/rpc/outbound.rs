@@ -39,7 +39,8 @@ pub(crate) enum OutboundRequestKind {
     AlterPartition,
     /// CreateTopics: automatic creation of a topic.
     CreateTopic(Creation),
-    /// DeleteTopics: the trash gives way on a full disk. The next check repeats a request that has failed.
+    /// DeleteTopics: purges topics in the trash, because a disk is full. The next check repeats a request
+    /// that has failed.
     PurgeTrash,
     /// WriteTxnMarkers: a transaction coordinator of this shard ends a transaction.
     WriteMarkers(MarkerPart),
@@ -116,6 +117,7 @@ impl Rpc {
             context.client_address = client.client_address;
             context.client_id = client.client_id.clone();
         }
+
         let forwarded = NodeRequest { shard: self.shard, request, context, body, envelope: None };
         self.push(ShardEffect::ToNode(NodeMessage::Request(forwarded)));
         request.sequence
@@ -160,12 +162,14 @@ impl Rpc {
         }
     }
 
+    /// Adds a request to the table of those in flight, and returns its sequence number.
     fn register(&mut self, api_key: ApiKey, kind: OutboundRequestKind) -> u64 {
         let sequence = self.allocate(1);
         self.outbound.insert(sequence, Outbound { kind, api_key });
         sequence
     }
 
+    /// Registers a request that does not use the network, and returns its origin and its encoded body.
     fn register_internal<R: Request>(
         &mut self,
         request: &R,

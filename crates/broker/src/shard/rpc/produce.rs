@@ -39,7 +39,9 @@ pub(crate) struct ShardAppend {
     pub batches: Vec<ShardBatch>,
 }
 
+/// The records of a Produce for one partition.
 pub(crate) struct ShardBatch {
+    /// The partition's index in the request.
     pub index: usize,
     pub id: PartitionId,
     pub records: Bytes,

@@ -81,9 +81,9 @@ impl SharePartitionId {
 /// The part of a persister call that is sent to one broker.
 #[derive(Debug)]
 pub(crate) struct CallPart {
-    /// The id of the call.
+    /// The id with which the persister finds the call when this part has its response.
     pub call: u64,
-    /// Indexes of the requests.
+    /// The indexes of this part's requests among those of the call.
     pub indexes: Vec<usize>,
 }
 
