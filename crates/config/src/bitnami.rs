@@ -80,9 +80,11 @@ pub(super) fn is_zookeeper_variable(name: &str) -> bool {
 /// Errors: the password is missing or unreadable.
 pub(super) fn zookeeper_user(environment: &Environment) -> anyhow::Result<Option<User>> {
     let name = environment.secret("KAFKA_ZOOKEEPER_USER")?;
-    let Some(name) = name.filter(|_| zookeeper_protocol(environment).starts_with("SASL")) else {
+    let Some(name) = name else { return Ok(None) };
+    if !zookeeper_protocol(environment).starts_with("SASL") {
         return Ok(None);
-    };
+    }
+
     let password = environment.secret("KAFKA_ZOOKEEPER_PASSWORD")?;
     Ok(Some(User {
         name,
@@ -99,10 +101,12 @@ pub(super) fn set_zookeeper_tls(environment: &Environment, settings: &mut Settin
         "PLAINTEXT" | "SASL" | "SASL_PLAINTEXT" => return Ok(()),
         other => bail!("{ZOOKEEPER_PROTOCOL} must be PLAINTEXT, SASL, SSL or SASL_SSL, not {other}"),
     }
+
     let mut set = |key: &str, value: String, name: &str| {
         set_default(settings, &format!("zookeeper.ssl.{key}"), value, &variable(name));
     };
     set("client.enable", "true".to_owned(), ZOOKEEPER_PROTOCOL);
+
     let kind = environment.get("KAFKA_ZOOKEEPER_TLS_TYPE").unwrap_or("JKS").to_lowercase();
     for store in ["keystore", "truststore"] {
         let prefix = format!("KAFKA_ZOOKEEPER_TLS_{}", store.to_uppercase());
@@ -111,11 +115,13 @@ pub(super) fn set_zookeeper_tls(environment: &Environment, settings: &mut Settin
         if let Some(path) = environment.get(&format!("{prefix}_FILE")).map(str::to_owned).or(mounted) {
             set(&format!("{store}.location"), path, ZOOKEEPER_PROTOCOL);
         }
+
         let name = format!("{prefix}_PASSWORD");
         if let Some(password) = environment.secret(&name)? {
             set(&format!("{store}.password"), password, &name);
         }
     }
+
     let name = "KAFKA_ZOOKEEPER_TLS_VERIFY_HOSTNAME";
     if environment.get(name).and_then(parse_boolean) == Some(false) {
         set("endpoint.identification.algorithm", String::new(), name);
@@ -144,10 +150,15 @@ pub(super) fn apply(
 ) -> anyhow::Result<Vec<(ScramMechanism, User)>> {
     let protocols = listeners::protocols(settings);
     if environment.get("ALLOW_PLAINTEXT_LISTENER").and_then(parse_boolean) == Some(false)
-        && let Some((name, _)) = protocols.iter().find(|it| !it.1.ends_with("SSL") && !is_sasl(&it.1))
+        && let Some((name, _)) =
+            protocols.iter().find(|(_, protocol)| !protocol.ends_with("SSL") && !is_sasl(protocol))
     {
         bail!("ALLOW_PLAINTEXT_LISTENER forbids the plaintext listener {name}: secure it, or set it to yes");
     }
+
+    // The images of Bitnami and wurstmeister bring a `server.properties` with which a single broker works.
+    // Its values apply if the variables show that the setup was written for one of these images, and if no
+    // file replaces that one.
     let has_file = settings.iter().any(|(_, setting)| matches!(setting.source, Source::File(..)));
     let is_from = |key: &str, name: &str| settings.source(key) == Some(&variable(name));
     let is_bitnami = is_from("process.roles", "KAFKA_CFG_PROCESS_ROLES")
@@ -160,29 +171,39 @@ pub(super) fn apply(
         let source = if is_bitnami { DEFAULT } else { Source::Default("default of wurstmeister's image") };
         SINGLE_BROKER_KEYS.into_iter().for_each(|key| settings.set(key, "1", &source));
     }
+
     if !is_used(environment) {
         return Ok(Vec::new());
     }
+
     set_client_auth(environment, settings)?;
     if protocols.iter().any(|(_, protocol)| protocol.ends_with("SSL")) {
         set_stores(environment, settings)?;
     }
-    let listeners: Vec<_> = protocols.into_iter().filter(|it| is_sasl(&it.1)).map(|it| it.0).collect();
+
+    let sasl_protocols = protocols.into_iter().filter(|(_, protocol)| is_sasl(protocol));
+    let listeners: Vec<_> = sasl_protocols.map(|(name, _)| name).collect();
     let users = Users::read(environment)?;
     if !users.clients.is_empty() && listeners.is_empty() && settings.has_role("broker") {
         let reason = "no listener requires a login; map one to SASL_PLAINTEXT or SASL_SSL in \
                       KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP";
         warnings.push(Warning::new(NO_EFFECT, "", &variable(CLIENT_USERS), reason));
     }
+
     if !listeners.is_empty() || !users.clients.is_empty() {
         set_default(settings, MECHANISMS, "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512", &DEFAULT);
     }
-    for listener in listeners.iter().filter(|_| !has_jaas_file) {
-        users.set_jaas_configs(settings, listener)?;
+    if !has_jaas_file {
+        for listener in &listeners {
+            users.set_jaas_configs(settings, listener)?;
+        }
     }
+
     Ok(users.of_scram(settings))
 }
 
+/// Returns `true` if a variable follows the image's conventions: it starts with `KAFKA_CFG_`, or it is one of
+/// the image's own.
 fn is_used(environment: &Environment) -> bool {
     let is_own = |name: &str| is_variable(name) || name.strip_suffix("_FILE").is_some_and(is_variable);
     environment.iter().any(|(name, _)| name.starts_with("KAFKA_CFG_") || is_own(name))
@@ -233,6 +254,7 @@ fn set_stores(environment: &Environment, settings: &mut Settings) -> anyhow::Res
     let has = |keys: [&str; 2]| settings.iter().any(|(key, _)| keys.iter().any(|end| key.ends_with(end)));
     let has_key_store = has(["ssl.keystore.location", "ssl.keystore.key"]);
     let has_trust_store = has(["ssl.truststore.location", "ssl.truststore.certificates"]);
+
     // The image applies no defaults to a mounted file, and the secure mode has its own.
     let is_complete = settings.iter().any(|(key, setting)| {
         key.contains("ssl.keystore.") && !matches!(setting.source, Source::Variable(_))
@@ -240,9 +262,11 @@ fn set_stores(environment: &Environment, settings: &mut Settings) -> anyhow::Res
     if !is_complete {
         set_default(settings, "ssl.client.auth", "required", &DEFAULT);
     }
+
     let kind = environment.secret("KAFKA_TLS_TYPE")?.unwrap_or_else(|| "JKS".into()).to_uppercase();
     ensure!(kind == "JKS" || kind == "PEM", "KAFKA_TLS_TYPE must be JKS or PEM, not {kind}");
     let file = |name: &str| mounted_file(environment, &format!("certs/kafka.{name}")).display().to_string();
+
     let mut password_keys = vec!["ssl.key.password"];
     if !has_key_store {
         set_default(settings, "ssl.keystore.type", &kind, &DEFAULT);
@@ -256,6 +280,9 @@ fn set_stores(environment: &Environment, settings: &mut Settings) -> anyhow::Res
             }
         }
     }
+
+    // The default trust store belongs to the default key store. With the operator's own key store, it is used
+    // only if the file exists.
     let name = "KAFKA_TLS_TRUSTSTORE_FILE";
     let default = file(&format!("truststore.{}", kind.to_lowercase()));
     let trust_store = match environment.get(name) {
@@ -263,17 +290,25 @@ fn set_stores(environment: &Environment, settings: &mut Settings) -> anyhow::Res
         None if has_key_store && !Path::new(&default).exists() => None,
         None => Some((default, DEFAULT)),
     };
-    if let Some((path, source)) = trust_store.filter(|_| !has_trust_store) {
+    if let Some((path, source)) = trust_store
+        && !has_trust_store
+    {
         set_default(settings, "ssl.truststore.type", &kind, &DEFAULT);
         settings.set("ssl.truststore.location", path, &source);
     }
+
     if kind == "JKS" {
         let stores = [
             ("ssl.keystore.location", "ssl.keystore.password"),
             ("ssl.truststore.location", "ssl.truststore.password"),
         ];
-        password_keys.extend(stores.into_iter().filter(|it| settings.get(it.0).is_some()).map(|it| it.1));
+        for (location_key, password_key) in stores {
+            if settings.get(location_key).is_some() {
+                password_keys.push(password_key);
+            }
+        }
     }
+
     if let Some(password) = environment.secret(CERTIFICATE_PASSWORD)? {
         for key in password_keys {
             set_default(settings, key, &password, &variable(CERTIFICATE_PASSWORD));
@@ -290,11 +325,13 @@ struct Users {
 }
 
 impl Users {
+    /// Reads the users. A password without a name belongs to the image's default user of that role.
     fn read(environment: &Environment) -> anyhow::Result<Self> {
         let list = |name| -> anyhow::Result<Vec<String>> {
             let text = environment.secret(name)?.unwrap_or_default();
             Ok(text.split([',', ';', ' ']).filter(|item| !item.is_empty()).map(str::to_owned).collect())
         };
+
         let mut names = list(CLIENT_USERS)?;
         let passwords = list(CLIENT_PASSWORDS)?;
         if names.is_empty() && !passwords.is_empty() {
@@ -304,10 +341,12 @@ impl Users {
             names.len() == passwords.len(),
             "{CLIENT_PASSWORDS} must have one password for each user in {CLIENT_USERS}"
         );
+
         let user = |role: &str, default_name: &str| -> anyhow::Result<Option<User>> {
             let name = environment.secret(&format!("KAFKA_{role}_USER"))?.unwrap_or(default_name.to_owned());
             Ok(environment.secret(&format!("KAFKA_{role}_PASSWORD"))?.map(|password| User { name, password }))
         };
+
         Ok(Self {
             clients: names
                 .into_iter()
@@ -325,7 +364,10 @@ impl Users {
         let is_named = |key| settings.list(key).any(|name| name.eq_ignore_ascii_case(listener));
         let is_inter_broker =
             is_named("inter.broker.listener.name") || is_named("security.inter.broker.protocol");
-        let (own, clients, name) = if is_named("controller.listener.names") {
+
+        // The listener's role selects the user with which the node itself logs in (`own`), the clients that
+        // may log in, and the variable that must hold a password.
+        let (own, clients, password_variable) = if is_named("controller.listener.names") {
             if let Some(mechanism) = settings.get("sasl.mechanism.controller.protocol").map(str::to_owned) {
                 set_default(settings, &format!("{prefix}.{MECHANISMS}"), mechanism, &DEFAULT);
             }
@@ -335,19 +377,26 @@ impl Users {
         } else {
             (None, &self.clients[..], CLIENT_PASSWORDS)
         };
-        let is_missing = if name == CLIENT_PASSWORDS { clients.is_empty() } else { own.is_none() };
+
+        // Without a password, the listener is usable only with a JAAS entry that the operator has written.
+        let is_missing =
+            if password_variable == CLIENT_PASSWORDS { clients.is_empty() } else { own.is_none() };
         let enabled = settings.get(&format!("{prefix}.{MECHANISMS}")).or(settings.get(MECHANISMS));
         let enabled = enabled.unwrap_or_default().to_lowercase();
         let key = |mechanism: &str| format!("{prefix}.{}.sasl.jaas.config", mechanism.trim());
         let has_entry = enabled.split(',').any(|mechanism| settings.get(&key(mechanism)).is_some());
         ensure!(
             !is_missing || has_entry,
-            "listener {listener} uses SASL, and Ottla has no default password: set {name}"
+            "listener {listener} uses SASL, and Ottla has no default password: set {password_variable}"
         );
-        let login = own.map(|it| format!(" username={} password={}", quoted(&it.name), quoted(&it.password)));
+
+        let login =
+            own.map(|user| format!(" username={} password={}", quoted(&user.name), quoted(&user.password)));
         let login = login.unwrap_or_default();
-        let entry = |it: &User| format!(" {}={}", quoted(&format!("user_{}", it.name)), quoted(&it.password));
+        let entry =
+            |user: &User| format!(" {}={}", quoted(&format!("user_{}", user.name)), quoted(&user.password));
         let users: String = clients.iter().chain(own).map(entry).collect();
+
         for mechanism in enabled.split(',').map(str::trim) {
             let config = match mechanism {
                 "plain" => format!("{PLAIN_MODULE} required{login}{users};"),
@@ -358,7 +407,7 @@ impl Users {
                 settings,
                 &key(mechanism),
                 config,
-                &if is_missing { DEFAULT } else { variable(name) },
+                &if is_missing { DEFAULT } else { variable(password_variable) },
             );
         }
         Ok(())
@@ -371,6 +420,7 @@ impl Users {
             (self.inter_broker.as_slice(), "sasl.mechanism.inter.broker.protocol"),
             (self.controller.as_slice(), "sasl.mechanism.controller.protocol"),
         ];
+
         let mut users = Vec::new();
         for (group, key) in groups {
             let of_listeners = settings.iter().map(|(other, _)| other).filter(|other| other.ends_with(key));
@@ -378,6 +428,8 @@ impl Users {
                 of_listeners.flat_map(|key| settings.list(key)).filter_map(ScramMechanism::from_name)
             {
                 for user in group {
+                    // A later user of the same name replaces the earlier one, so that each has one credential
+                    // for a mechanism.
                     users.retain(|(other, known): &(_, User)| *other != mechanism || known.name != user.name);
                     users.push((mechanism, user.clone()));
                 }

@@ -45,15 +45,17 @@ pub(super) fn apply(
         }
         return Ok(());
     }
+
     for (name, key) in VARIABLES {
         let Some(file) = environment.get(name) else { continue };
         let path = Path::new(SECRETS_DIR).join(file);
         let is_location = key.ends_with(".location");
-        // The images ignore these variables unless a listener's name ends in `SSL`, so some files name both a
-        // missing file and the value itself.
+        // The images ignore these variables unless a listener's name ends in `SSL`. So some Compose files
+        // name a file that does not exist, and also set the key itself. The key then stays.
         if settings.is_explicit(key) && !path.exists() {
             continue;
         }
+
         let value = if is_location {
             path.display().to_string()
         } else {

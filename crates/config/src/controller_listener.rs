@@ -34,13 +34,20 @@ pub(super) fn complete(
     let mut listeners = bound(settings)?;
     let mut advertised = entries(settings, ADVERTISED)?;
     let model = inter_broker_listener(settings, &listeners)?;
+
     let named = settings.list(CONTROLLER_NAMES).next().map(str::to_owned);
     let name = named.unwrap_or_else(|| unused_name(settings));
     settings.set(CONTROLLER_NAMES, &name, &DEFAULT);
     let existing = listeners.iter().position(|listener| listener.is_named(&name));
-    // Containers that bind the same port are told apart by the published port that they advertise.
-    let published = advertised.iter().find(|it| it.is_named(&model.name)).map(|it| it.port);
-    let published = published.filter(|port| *port != model.port && model.port != 0 && existing.is_none());
+
+    // Containers that bind the same port are told apart by the published port that they advertise. For
+    // example, two brokers that bind 9092 and advertise 19092 and 29092 get the controller ports 20092 and
+    // 30092.
+    let advertised_port = advertised.iter().find(|entry| entry.is_named(&model.name)).map(|entry| entry.port);
+    let published = match advertised_port {
+        Some(port) if port != model.port && model.port != 0 && existing.is_none() => Some(port),
+        _ => None,
+    };
     if existing.is_none() {
         let port = default_port(settings, published.unwrap_or(model.port), &listeners);
         listeners.push(Entry::new(&name, &model.host, port));
@@ -51,16 +58,24 @@ pub(super) fn complete(
 
     let index = existing.unwrap_or(listeners.len() - 1);
     let before = listeners[index].clone();
-    flags.controller_listen.iter().for_each(|given| listeners[index].move_to(&given.value));
+    if let Some(given) = &flags.controller_listen {
+        listeners[index].move_to(&given.value);
+    }
     let own = listeners[index].clone();
+
+    // Advertise the controller listener under the model's host, unless it is bound to an address of its own.
+    // An entry that the operator has written only follows a port that the flag has changed.
     let is_wildcard = own.host.is_empty() || ip(&own.host).is_some_and(|ip| ip.is_unspecified());
-    let model_host = advertised.iter().find(|it| it.is_named(&model.name)).map(|it| it.host.clone());
-    let host = model_host.filter(|_| is_wildcard || own.host == model.host || flags.advertise.is_some());
+    let model_host =
+        advertised.iter().find(|entry| entry.is_named(&model.name)).map(|entry| entry.host.clone());
+    let uses_model_host = is_wildcard || own.host == model.host || flags.advertise.is_some();
+    let host = if uses_model_host { model_host } else { None };
     match (advertised.iter_mut().find(|entry| entry.is_named(&name)), host) {
         (Some(entry), _) if own.port != before.port => entry.port = own.port,
         (None, Some(host)) => advertised.push(Entry::new(&name, &host, own.port)),
         _ => {}
     }
+
     if published.is_some() && own.port == before.port {
         let reason = format!(
             "listener {} is advertised with another port than it binds. If the cluster has several nodes, \
@@ -69,6 +84,7 @@ pub(super) fn complete(
         );
         warnings.push(Warning::new("controller port may be unreachable", ADVERTISED, &DEFAULT, reason));
     }
+
     extend(settings, LISTENERS, joined(&listeners));
     settings.amend(ADVERTISED, joined(&advertised));
     Ok(existing.is_none().then_some(model.name))
@@ -82,6 +98,8 @@ pub(super) fn inherit(settings: &mut Settings, model: Option<&str>, key: &str) {
         None if key == INTER_BROKER_MECHANISM => CONTROLLER_MECHANISM.to_owned(),
         None => return,
     };
+
+    // Only a value that was copied from `key` is replaced. The operator's own value stays.
     if matches!(settings.source(&own), Some(Source::Translated(origin, _)) if origin == key) {
         settings.remove(&own);
     }
@@ -102,8 +120,10 @@ pub(super) fn set_port(settings: &mut Settings, port: u16) {
 fn inter_broker_listener(settings: &Settings, listeners: &[Entry]) -> anyhow::Result<Entry> {
     let key = "inter.broker.listener.name";
     let name = settings.get(key).or(settings.get("security.inter.broker.protocol")).unwrap_or("PLAINTEXT");
-    let has_protocol = |it: &&Entry| settings.get(key).is_none() && protocol(settings, &it.name) == name;
-    let found = listeners.iter().find(|it| it.is_named(name)).or_else(|| listeners.iter().find(has_protocol));
+    let has_protocol =
+        |entry: &&Entry| settings.get(key).is_none() && protocol(settings, &entry.name) == name;
+    let found =
+        listeners.iter().find(|entry| entry.is_named(name)).or_else(|| listeners.iter().find(has_protocol));
     found.cloned().with_context(|| {
         format!("the inter-broker listener {name} is not in listeners: set {key} to one of their names")
     })
@@ -114,7 +134,8 @@ fn unused_name(settings: &Settings) -> String {
     let known = super::listeners::known_names(settings);
     let is_used = |name: &str| {
         let prefix = format!("listener.name.{name}.");
-        known.iter().any(|it| it == name) || settings.iter().any(|(key, _)| key.starts_with(&prefix))
+        known.iter().any(|known_name| known_name == name)
+            || settings.iter().any(|(key, _)| key.starts_with(&prefix))
     };
     let mut name = "controller".to_owned();
     while is_used(&name) {
@@ -126,23 +147,32 @@ fn unused_name(settings: &Settings) -> String {
 /// Returns the first port from `PORT_DISTANCE` above `port` that the settings do not use, or else the first
 /// one below `port`. Port 0, which selects a free port, stays.
 fn default_port(settings: &Settings, port: u16, listeners: &[Entry]) -> u16 {
+    if port == 0 {
+        return 0;
+    }
+
     let http = settings.get("ottla.http.listener").unwrap_or(":9404");
     let http_port = http.rsplit(':').next().and_then(|port| port.parse().ok());
-    let is_free = |it: &u16| Some(*it) != http_port && listeners.iter().all(|listener| listener.port != *it);
+    let is_free = |candidate: &u16| {
+        Some(*candidate) != http_port && listeners.iter().all(|listener| listener.port != *candidate)
+    };
+
     let above = port.checked_add(PORT_DISTANCE).into_iter().flat_map(|first| first..=u16::MAX);
     let below = (1..=port.saturating_sub(PORT_DISTANCE)).rev();
-    above.chain(below).find(is_free).filter(|_| port != 0).unwrap_or(0)
+    above.chain(below).find(is_free).unwrap_or(0)
 }
 
 /// Gives the listener `name` the protocol and the keys of the listener `model`, unless it has its own.
 fn copy_security(settings: &mut Settings, model: &str, name: &str) {
     let map = settings.get(PROTOCOL_MAP).unwrap_or(DEFAULT_PROTOCOL_MAP).trim_end_matches(',');
-    let is_mapped =
-        |item: &str| item.split(':').next().is_some_and(|it| it.trim().eq_ignore_ascii_case(name));
+    let is_mapped = |item: &str| {
+        item.split(':').next().is_some_and(|listener| listener.trim().eq_ignore_ascii_case(name))
+    };
     if !map.split(',').any(is_mapped) {
         let map = format!("{map},{name}:{}", protocol(settings, model));
         extend(settings, PROTOCOL_MAP, map);
     }
+
     let [old, new] = [model, name].map(|name| format!("listener.name.{}.", name.to_lowercase()));
     let keys = settings.iter().filter_map(|(key, _)| key.strip_prefix(&old).map(str::to_owned));
     // The limits of the inter-broker listener are meant for its clients, and must not lock out a voter.
@@ -153,8 +183,11 @@ fn copy_security(settings: &mut Settings, model: &str, name: &str) {
     }
 }
 
+/// Copies the value of the key `from` to the key `to`, unless that has one.
 fn copy(settings: &mut Settings, from: &str, to: &str) {
-    if let Some(value) = settings.get(from).map(str::to_owned).filter(|_| settings.get(to).is_none()) {
+    if settings.get(to).is_none()
+        && let Some(value) = settings.get(from).map(str::to_owned)
+    {
         let original = settings.clone();
         settings.set_translated(to, &value, from, &original);
     }

@@ -17,19 +17,24 @@ pub(super) const VARIABLES: [&str; 2] = ["KAFKA_CREATE_TOPICS", "KAFKA_CREATE_TO
 /// Returns the declared topics. An omitted number is -1, which selects the broker's default. A malformed
 /// entry gets a warning, because the broker of that image starts with it too.
 pub(super) fn parse(environment: &Environment, warnings: &mut Vec<Warning>) -> Vec<CreatableTopic> {
-    let [topics, separators] = VARIABLES.map(|name| environment.raw(name).filter(|it| !it.is_empty()));
+    let [topics, separators] = VARIABLES.map(|name| environment.raw(name).filter(|value| !value.is_empty()));
     // The image's documentation writes a line break in the notation of the shell.
     let separators = separators.unwrap_or(",").replace(r"$'\n'", "");
     let text = topics.unwrap_or_default().trim_matches(['"', '\'']);
+
+    // The comma also occurs in the policy `compact,delete`. A policy that follows an entry with all four
+    // fields therefore continues that entry: `a:1:1:compact,delete` is one topic.
     let mut entries = Vec::<String>::new();
-    for entry in text.split(|it| it == '\n' || separators.contains(it)).map(str::trim) {
+    for entry in text.split(|character| character == '\n' || separators.contains(character)).map(str::trim) {
         match entries.last_mut() {
             Some(last) if POLICIES.contains(&entry) && last.matches(':').count() == 3 => {
                 *last += &format!(",{entry}")
             }
-            _ => entries.extend((!entry.is_empty()).then(|| entry.to_owned())),
+            _ if entry.is_empty() => {}
+            _ => entries.push(entry.to_owned()),
         }
     }
+
     let mut warn = |entry: &str, error| {
         let reason = format!(
             "`{entry}`: {error}; write NAME:PARTITIONS:REPLICAS[:POLICY], such as orders:3:1,prices:1:1:compact"
@@ -48,26 +53,36 @@ fn parse_entry(entry: &str) -> anyhow::Result<CreatableTopic> {
     let mut fields = entry.splitn(4, ':').map(str::trim);
     let name = fields.next().unwrap_or_default();
     topic_name::validate(name).map_err(|reason| anyhow!(reason))?;
+
     let mut count = || match fields.next().unwrap_or_default() {
         "" | "-1" => Ok(-1),
-        text => text.parse::<i16>().ok().filter(|it| *it > 0).context("a count must be a positive number"),
+        text => {
+            text.parse::<i16>().ok().filter(|count| *count > 0).context("a count must be a positive number")
+        }
     };
     let num_partitions = count()?.into();
     let replication_factor = count()?;
+
     // The image's script passes the policy to kafka-topics unquoted, so people append options to it.
     let mut options =
-        fields.next().unwrap_or_default().split("--config").map(|it| it.trim_matches([' ', '=']));
+        fields.next().unwrap_or_default().split("--config").map(|option| option.trim_matches([' ', '=']));
     let policy = options.next().filter(|policy| !policy.is_empty());
     ensure!(
-        policy.is_none_or(|policy| policy.split(',').all(|it| POLICIES.contains(&it.trim()))),
+        policy.is_none_or(|policy| policy.split(',').all(|name| POLICIES.contains(&name.trim()))),
         "the cleanup policy must be compact or delete"
     );
-    let pairs =
-        policy.map(|it| Some(("cleanup.policy", it))).into_iter().chain(options.map(|it| it.split_once('=')));
+
     let config =
-        |(name, value): (&str, &str)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) };
-    let configs =
-        pairs.map(|it| it.map(config)).collect::<Option<_>>().context("--config needs KEY=VALUE")?;
+        |name: &str, value: &str| CreatableTopicConfig { name: name.into(), value: Some(value.into()) };
+    let mut configs = Vec::new();
+    if let Some(policy) = policy {
+        configs.push(config("cleanup.policy", policy));
+    }
+    for option in options {
+        let (name, value) = option.split_once('=').context("--config needs KEY=VALUE")?;
+        configs.push(config(name, value));
+    }
+
     Ok(CreatableTopic {
         name: name.to_owned(),
         num_partitions,

@@ -38,6 +38,7 @@ pub(super) fn set_data_dir(
         return Ok(());
     }
     let mount_points: Vec<_> = mounts::of_process().into_iter().map(|mount| mount.point).collect();
+
     // `KAFKA_LOG_DIR` does not move the data in every image: in Bitnami's it is the directory of the
     // application log, and Confluent's presets `log.dirs`, which takes precedence.
     if !settings.is_explicit("log.dirs")
@@ -49,10 +50,12 @@ pub(super) fn set_data_dir(
         warnings.push(Warning::new(NO_EFFECT, "log.dir", source, reason));
         settings.remove("log.dir");
     }
+
     if !settings.is_explicit("log.dirs") && !settings.is_explicit("log.dir") {
         let dir = select(&candidates, &mount_points)?;
         settings.set("log.dirs", dir.display().to_string(), &Source::Default(DATA_DIRS));
     }
+
     settings.list("log.dirs").chain(settings.list("log.dir")).map(Path::new).try_for_each(check_owner)
 }
 
@@ -74,6 +77,7 @@ fn preferred_to<'a>(
     let others = candidates.iter().copied().filter(|dir| resolve(dir) != resolve(named));
     // The first candidate is always on a volume, so only its data counts.
     let others = others.filter(|dir| *dir != candidates[0] || has_data(dir));
+
     let dir = select(&[named].into_iter().chain(others).collect::<Vec<_>>(), mount_points)?;
     Ok((dir != named && (has_data(dir) || !is_on_volume(named, mount_points))).then_some(dir))
 }

@@ -20,7 +20,7 @@ pub fn parse_http_listener(text: &str) -> anyhow::Result<(&str, u16)> {
 
 /// Like [`parse_http_listener`], for the value of `key`.
 pub fn parse_listener<'a>(key: &str, text: &'a str) -> anyhow::Result<(&'a str, u16)> {
-    let parts = text.rsplit_once(':').filter(|_| !text.contains('/'));
+    let parts = if text.contains('/') { None } else { text.rsplit_once(':') };
     let address = parts.and_then(|(host, port)| Some((host.trim_matches(['[', ']']), port.parse().ok()?)));
     address.with_context(|| format!("{key} must be HOST:PORT or empty, not `{text}`"))
 }
@@ -57,9 +57,10 @@ pub fn advertised_host(listener: &Listener) -> String {
 /// Returns the name of the first address of `name`, if that is not a loopback address, and if the name
 /// resolves to it again.
 fn reverse_lookup(name: &str) -> Option<String> {
-    let addresses = |name: &str| (name, 0).to_socket_addrs().into_iter().flatten().map(|it| it.ip());
-    let address = addresses(name).min_by_key(IpAddr::is_ipv6).filter(|it| !it.is_loopback())?;
-    dns_lookup::lookup_addr(&address).ok().filter(|full| addresses(full).any(|it| it == address))
+    let addresses =
+        |name: &str| (name, 0).to_socket_addrs().into_iter().flatten().map(|address| address.ip());
+    let address = addresses(name).min_by_key(IpAddr::is_ipv6).filter(|address| !address.is_loopback())?;
+    dns_lookup::lookup_addr(&address).ok().filter(|full| addresses(full).any(|resolved| resolved == address))
 }
 
 /// Returns the machine's name without a lookup in DNS: the canonical name if `/etc/hosts` has one.

@@ -60,19 +60,22 @@ pub(super) fn properties(
         let text = environment.secret(variable)?.unwrap_or_default();
         let properties = jvm::parse(variable, &text);
         let source = Source::Variable(variable.to_owned());
+
         for option in jvm::options(variable, &text) {
             // The arguments of an agent may be secrets.
             let agent = option.trim_matches(['"', '\'']).split('=').next().unwrap_or_default();
-            if ["-javaagent:", "-agentlib:", "-agentpath:"].iter().any(|it| agent.starts_with(it)) {
+            if ["-javaagent:", "-agentlib:", "-agentpath:"].iter().any(|prefix| agent.starts_with(prefix)) {
                 let reason = "Ottla serves Prometheus metrics itself, and has no JMX";
                 warnings.push(Warning::new("Java agent is not loaded", agent, &source, reason));
             }
         }
+
         ensure!(
-            !properties.get("com.sun.net.ssl.checkRevocation").is_some_and(|it| is_true(it)),
+            !properties.get("com.sun.net.ssl.checkRevocation").is_some_and(|value| is_true(value)),
             "-Dcom.sun.net.ssl.checkRevocation in {variable} is not supported: Ottla would accept revoked \
              certificates. Deny their principals with ACLs, and remove the property"
         );
+
         let mut warn = |is_affected: &dyn Fn(&str) -> bool, reason: &str| {
             let names = properties.keys().filter(|name| is_affected(name)).map(|name| format!("-D{name}"));
             let names = names.collect::<Vec<_>>().join(", ");
@@ -92,8 +95,10 @@ pub(super) fn properties(
             &|name| has_store && (name == TRUST_STORE || name.ends_with(".proxyHost")),
             "the object store does not use it; set HTTPS_PROXY, or SSL_CERT_FILE to a PEM file",
         );
+
         all.extend(properties);
     }
+
     if let Some(path) = bitnami::mounted_jaas_file(environment) {
         all.entry(JAAS_FILE.to_owned()).or_insert(path.display().to_string());
     }

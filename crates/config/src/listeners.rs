@@ -59,16 +59,20 @@ impl FromStr for HostPort {
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
         let error = || anyhow!("`{text}` is not HOST:PORT, HOST or PORT; an IPv6 address needs [brackets]");
-        let (host, port) = match text.rsplit_once(':').filter(|_| !text.ends_with(']')) {
+        // The colons of an IPv6 address without a port, such as `[::1]`, do not separate a port.
+        let parts = if text.ends_with(']') { None } else { text.rsplit_once(':') };
+        let (host, port) = match parts {
             Some((host, port)) => (Some(host), Some(port)),
             None if text.bytes().all(|byte| byte.is_ascii_digit()) => (None, Some(text)),
             None => (Some(text), None),
         };
+
         let is_host = |host: &str| match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
             Some(address) => address.contains(':'),
             None => !host.contains(|c: char| c.is_whitespace() || ":/,[]".contains(c)),
         };
         ensure!(host.is_none_or(is_host), error());
+
         let port = port.map(str::parse).transpose().map_err(|_| error())?;
         Ok(Self { host: host.map(str::to_owned), port })
     }
@@ -118,24 +122,32 @@ pub(super) fn complete(
     if defaults != Defaults::Secure {
         derive_from_advertised(settings)?;
     }
+
     if !settings.is_explicit(LISTENERS) && is_partial {
         let name = if defaults == Defaults::Secure { CLIENT_LISTENER } else { "PLAINTEXT" };
         let mut client = Entry::new(name, "localhost", DEFAULT_PORT);
-        flags.default_listen.iter().for_each(|given| client.move_to(&given.value));
+        if let Some(given) = &flags.default_listen {
+            client.move_to(&given.value);
+        }
         let source = Source::Default("zero-configuration default");
         settings.set(LISTENERS, client.to_string(), &source);
+
         let is_alone = flags.seeds.is_none() && !super::zookeeper::is_selected(settings);
         if flags.listen.is_none() && is_alone && advertise.is_none() {
             advertise = flags.default_advertise.clone().map(|given| Given { source, ..given });
         }
     }
-    // A flag completes a list of its own layer or a lower one.
+
+    // A flag or its variable changes only a list from its own layer or a lower one. For example, `--listen`
+    // changes the `listeners` of the file, but not those of `--set`.
     let applies = |settings: &Settings, key, given: &&Given<HostPort>| {
         !settings.source(key).is_some_and(|source| source.overrides(&given.source))
     };
     let listen = flags.listen.as_ref().filter(|given| applies(settings, LISTENERS, given));
-    let controller_listen = flags.controller_listen.as_ref().filter(|it| applies(settings, LISTENERS, it));
+    let controller_listen =
+        flags.controller_listen.as_ref().filter(|given| applies(settings, LISTENERS, given));
     let advertise = advertise.as_ref().filter(|given| applies(settings, ADVERTISED, given));
+
     let before = bound(settings)?;
     if let Some(given) = listen {
         let mut listeners = before.clone();
@@ -148,10 +160,13 @@ pub(super) fn complete(
         listeners[index].move_to(&given.value);
         settings.set(LISTENERS, joined(&listeners), &given.source);
     }
+
     if is_partial {
         add_controller_listener(settings)?;
     }
-    if let Some(given) = controller_listen.filter(|_| defaults != Defaults::ZooKeeper) {
+    if let Some(given) = controller_listen
+        && defaults != Defaults::ZooKeeper
+    {
         move_controller_listener(settings, given)?;
     }
     if defaults == Defaults::Secure {
@@ -160,6 +175,7 @@ pub(super) fn complete(
     if let Some(given) = advertise {
         set_advertised(settings, given)?;
     }
+
     warn_if_misdirected(settings, &before, advertise, warnings)
 }
 
@@ -185,6 +201,8 @@ pub(super) fn protocols(settings: &Settings) -> Vec<(String, String)> {
     names.into_iter().map(|name| (name.clone(), protocol(settings, &name))).collect()
 }
 
+/// Returns the security protocol of the listener `name`, in upper case. A name that the protocol map lacks is
+/// its own protocol.
 pub(super) fn protocol(settings: &Settings, name: &str) -> String {
     let mut map = settings.list(PROTOCOL_MAP).filter_map(|item| item.rsplit_once(':'));
     let mapped = map.find(|(listener, _)| listener.trim().eq_ignore_ascii_case(name));
@@ -208,21 +226,25 @@ fn add_controller_listener(settings: &mut Settings) -> anyhow::Result<()> {
     let mut listeners = bound(settings)?;
     let name = settings.list(CONTROLLER_NAMES).next().unwrap_or_default().to_owned();
     let has_one = listeners.iter().any(|listener| listener.is_named(&name));
-    let Some(first) = listeners.first().filter(|_| !has_one && settings.has_role("controller")) else {
+    let Some(first) = listeners.first() else { return Ok(()) };
+    if has_one || !settings.has_role("controller") {
         return Ok(());
-    };
+    }
+
+    // The protocol equals the name if the protocol map has no entry for the listener.
     let mut host = first.host.as_str();
     if protocol(settings, &name) == name.to_uppercase() {
         // An unprotected controller must not give access to a node whose other listeners are protected.
         let is_secured = listeners.iter().any(|listener| protocol(settings, &listener.name) != "PLAINTEXT");
-        host = if is_secured { "localhost" } else { host };
         if is_secured {
+            host = "localhost";
             settings.set(PROTOCOL_MAP, DEFAULT_PROTOCOL_MAP, &Source::Default("zero-configuration default"));
         }
         if let Some(map) = settings.get(PROTOCOL_MAP) {
             settings.amend(PROTOCOL_MAP, format!("{map},{name}:PLAINTEXT"));
         }
     }
+
     listeners.push(Entry::new(&name, host, next_port(first.port, &listeners)?));
     settings.amend(LISTENERS, joined(&listeners));
     Ok(())
@@ -230,13 +252,18 @@ fn add_controller_listener(settings: &mut Settings) -> anyhow::Result<()> {
 
 fn move_controller_listener(settings: &mut Settings, given: &Given<HostPort>) -> anyhow::Result<()> {
     let Given { value, source } = given;
-    let name = settings.list(CONTROLLER_NAMES).next().filter(|_| settings.has_role("controller"));
+    let name = if settings.has_role("controller") { settings.list(CONTROLLER_NAMES).next() } else { None };
     let name = name.with_context(|| format!("{source} needs the controller role and {CONTROLLER_NAMES}"))?;
+
     let mut listeners = bound(settings)?;
     if !listeners.iter().any(|listener| listener.is_named(name)) {
         listeners.push(Entry::new(name, "localhost", DEFAULT_PORT + 1));
     }
-    listeners.iter_mut().filter(|listener| listener.is_named(name)).for_each(|it| it.move_to(value));
+    listeners
+        .iter_mut()
+        .filter(|listener| listener.is_named(name))
+        .for_each(|listener| listener.move_to(value));
+
     // `--listen` may have raised the list to a layer above that of `OTTLA_CONTROLLER_LISTEN`.
     settings.amend(LISTENERS, joined(&listeners));
     settings.set(LISTENERS, joined(&listeners), source);
@@ -248,10 +275,11 @@ fn complete_secure_listeners(settings: &mut Settings) -> anyhow::Result<()> {
     let mut listeners = bound(settings)?;
     let is_missing = settings.get("inter.broker.listener.name") == Some(INTERNAL_LISTENER)
         && !listeners.iter().any(|listener| listener.is_named(INTERNAL_LISTENER));
-    if let Some(last) = listeners.last().filter(|_| is_missing) {
+    if is_missing && let Some(last) = listeners.last() {
         listeners.push(Entry::new(INTERNAL_LISTENER, &last.host, next_port(last.port, &listeners)?));
         settings.amend(LISTENERS, joined(&listeners));
     }
+
     if let [client] = &entries(settings, ADVERTISED)?[..] {
         let others = listeners.iter().filter(|listener| !listener.is_named(&client.name));
         let others = others.map(|listener| Entry::new(&listener.name, &client.host, listener.port));
@@ -267,8 +295,11 @@ fn set_advertised(settings: &mut Settings, given: &Given<HostPort>) -> anyhow::R
     let Some(host) = value.host.as_deref().filter(is_routable) else {
         bail!("invalid {source}: it takes the HOST or HOST:PORT that clients connect to");
     };
+
     let listeners = bound(settings)?;
     let mut advertised = entries(settings, ADVERTISED)?;
+
+    // Without a list, all listeners are advertised. The operator's list only gains the controller listeners.
     let has_list = !advertised.is_empty();
     for listener in &listeners {
         let is_listed = advertised.iter().any(|other| other.is_named(&listener.name));
@@ -276,12 +307,16 @@ fn set_advertised(settings: &mut Settings, given: &Given<HostPort>) -> anyhow::R
             advertised.push(listener.clone());
         }
     }
+
+    // A controller listener on a loopback address cannot be reached under the new host, and keeps its own.
     for entry in &mut advertised {
-        let is_local = listeners.iter().any(|it| it.is_named(&entry.name) && is_loopback(&it.host));
+        let is_local =
+            listeners.iter().any(|listener| listener.is_named(&entry.name) && is_loopback(&listener.host));
         if !(is_local && is_controller(settings, entry)) {
             host.clone_into(&mut entry.host);
         }
     }
+
     let index = client_index(settings, &advertised).unwrap_or(0);
     if let (Some(port), Some(client)) = (value.port, advertised.get_mut(index)) {
         client.port = port;
@@ -291,6 +326,7 @@ fn set_advertised(settings: &mut Settings, given: &Given<HostPort>) -> anyhow::R
 }
 
 /// Warns if a flag has left a listener and its advertised address apart.
+/// `before` holds the listeners as they were before the flags were applied.
 fn warn_if_misdirected(
     settings: &Settings,
     before: &[Entry],
@@ -320,7 +356,7 @@ fn warn_if_misdirected(
 /// brokers, or else the inter-broker listener.
 fn client_index(settings: &Settings, listeners: &[Entry]) -> Option<usize> {
     let inter_broker = settings.get("inter.broker.listener.name").unwrap_or_default();
-    let candidates = listeners.iter().enumerate().filter(|(_, it)| !is_controller(settings, it));
+    let candidates = listeners.iter().enumerate().filter(|(_, listener)| !is_controller(settings, listener));
     candidates.min_by_key(|(_, listener)| listener.is_named(inter_broker)).map(|(index, _)| index)
 }
 

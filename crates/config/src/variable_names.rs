@@ -45,10 +45,14 @@ pub(super) fn key_of(name: &str, listeners: &[String]) -> String {
     {
         return key;
     }
+
     let dotted = words.join(".");
     if broker_def(&dotted).is_some() {
         return dotted;
     }
+
+    // An unknown key is read in the spelling of Apache's image. The NUL character keeps the underscore of
+    // `__` from becoming a dot.
     name.replace("___", "-").replace("__", "\0").replace('_', ".").replace('\0', "_")
 }
 
@@ -65,7 +69,8 @@ pub(super) fn is_irrelevant(name: &str) -> bool {
 /// Source: Kubernetes, "Service", section "Environment variables".
 pub(super) fn is_service_variable(name: &str, value: &str) -> bool {
     let is_port = |word: &str| word.parse::<u16>().is_ok();
-    let is_protocol = |word: &str| ["TCP", "UDP", "SCTP"].iter().any(|it| it.eq_ignore_ascii_case(word));
+    let is_protocol =
+        |word: &str| ["TCP", "UDP", "SCTP"].iter().any(|protocol| protocol.eq_ignore_ascii_case(word));
     let words: Vec<_> = name.split('_').collect();
     match words[..] {
         [.., "SERVICE", "HOST"] => true,
@@ -87,20 +92,28 @@ pub(super) fn variable_of(prefix: &str, key: &str) -> String {
 /// Returns `listener.name.<listener>.[<mechanism>.]<key>` for the words after `listener.name`.
 fn listener_key(rest: &[&str], listeners: &[String]) -> Option<String> {
     let known = |scope: &[&str]| listeners.iter().find(|name| words(name) == scope).cloned();
+
+    // The variable does not show where the listener's name ends. Every split that leaves a known key is a
+    // candidate, and the first one with a known listener is preferred. For example,
+    // `sasl_ssl_ssl_client_auth` splits into the listener `sasl_ssl` and the key `ssl.client.auth`.
     let candidates = (1..rest.len()).filter_map(|index| {
         let (scope, key) = rest.split_at(index);
         let key = broker_def(&key.join("."))?.name;
         let of_mechanism = MECHANISMS.into_iter().find_map(|mechanism| {
-            let listener = scope.strip_suffix(&words(mechanism)[..]).filter(|it| !it.is_empty())?;
+            let listener =
+                scope.strip_suffix(&words(mechanism)[..]).filter(|listener| !listener.is_empty())?;
             Some((listener, format!("{mechanism}.{key}")))
         });
+
         let (listener, key) = match of_mechanism {
-            // A listener may be named `SASL_PLAIN`.
+            // A listener may be named `SASL_PLAIN`. Its last word then counts as a mechanism only if a
+            // listener `SASL` exists too, and the key needs a mechanism.
             Some(split) if known(scope).is_none() || known(split.0).is_some() && is_of_mechanism(key) => {
                 split
             }
             _ => (scope, key.to_owned()),
         };
+
         let name = known(listener);
         Some((name.is_none(), format!("listener.name.{}.{key}", name.unwrap_or_else(|| listener.join("_")))))
     });

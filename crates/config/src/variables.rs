@@ -26,6 +26,7 @@ pub(super) fn apply(
 ) -> anyhow::Result<()> {
     let mut variables: Vec<_> = environment.iter().filter(|(name, value)| is_config(name, value)).collect();
     variables.retain(|(name, _)| !(has_zookeeper && bitnami::is_zookeeper_variable(name)));
+
     let plugin_keys = plugin_keys(environment, settings);
     // Without ZooKeeper, its keys are reported together with those of the file.
     let is_accepted = |key: &str| {
@@ -33,11 +34,15 @@ pub(super) fn apply(
             || plugin_keys.get(key).is_some()
             || if has_zookeeper { old_key(key).is_some() } else { key.starts_with("zookeeper.") }
     };
-    // The keys of a listener come last, because they need the listeners' names.
+
+    // A later variable overrides an earlier one, so `KAFKA_CFG_*` follows `KAFKA_*`. The keys of a listener
+    // come last, because they need the listeners' names.
     variables.sort_by_key(|(name, _)| (split(name).1.starts_with("LISTENER_NAME_"), split(name).0.len()));
     for (name, value) in variables {
         let (prefix, rest) = split(name);
         let names = listeners::known_names(settings);
+
+        // A variable that ends with `_FILE` names a file with the value, unless its whole name is a key.
         let of_file = rest.strip_suffix("_FILE").map(|rest| key_of(rest, &names));
         let (key, value) = match (key_of(rest, &names), of_file) {
             (key, _) if is_accepted(&key) => (key, unescape(name, value)?),
@@ -50,9 +55,11 @@ pub(super) fn apply(
                 continue;
             }
         };
+
         if value.is_empty() && !has_empty_value(&key) {
             continue;
         }
+
         if let Some(other @ Source::Variable(_)) = settings.source(&key)
             && settings.get(&key) != Some(&value)
         {
@@ -60,6 +67,7 @@ pub(super) fn apply(
         }
         settings.set(&key, value, &Source::Variable(name.to_owned()));
     }
+
     warnings.extend(environment.iter().filter_map(|(name, value)| misspelled_flag(name, value)));
     Ok(())
 }
@@ -68,7 +76,7 @@ pub(super) fn apply(
 fn plugin_keys(environment: &Environment, settings: &Settings) -> PluginKeys {
     let prefix = |(key, _)| {
         let of_variable =
-            [BITNAMI_PREFIX, PREFIX].iter().find_map(|it| environment.get(&variable_of(it, key)));
+            [BITNAMI_PREFIX, PREFIX].iter().find_map(|prefix| environment.get(&variable_of(prefix, key)));
         Some((key, of_variable.or(settings.get(key))?))
     };
     PluginKeys::of(&PREFIXES.into_iter().filter_map(prefix).collect())
@@ -90,6 +98,7 @@ fn is_config(name: &str, value: &str) -> bool {
     })
 }
 
+/// Returns the prefix of a variable that starts with `KAFKA_`, and the rest of its name.
 fn split(name: &str) -> (&'static str, &str) {
     let prefix = if name.starts_with(BITNAMI_PREFIX) { BITNAMI_PREFIX } else { PREFIX };
     (prefix, &name[prefix.len()..])
@@ -112,7 +121,7 @@ fn unescape(name: &str, value: &str) -> anyhow::Result<String> {
     let line_end = |line| if is_continued(line) { "\n" } else { "\\n" };
     let text: String = value.trim().lines().flat_map(|line| [line, line_end(line)]).collect();
     let properties =
-        parse_properties(&format!("key={text}")).map_err(|it| anyhow!("{name}: {}", it.reason))?;
+        parse_properties(&format!("key={text}")).map_err(|error| anyhow!("{name}: {}", error.reason))?;
     Ok(properties.first().map(|(_, value)| value.trim().to_owned()).unwrap_or_default())
 }
 
@@ -132,10 +141,12 @@ fn misspelled_flag(name: &str, value: &str) -> Option<Warning> {
     if !name.starts_with("OTTLA_") || flags::VARIABLES.contains(&name) || is_service_variable(name, value) {
         return None;
     }
+
     let key = key_of(name, &[]);
     let of_key = [&key[..], &key["ottla.".len()..]].into_iter().find(|key| broker_def(key).is_some());
     let of_flag = flags::VARIABLES.into_iter().find(|known| strsim::damerau_levenshtein(name, known) == 1);
     let intended = of_key.map(|key| variable_of(PREFIX, key)).or(of_flag.map(str::to_owned))?;
+
     let reason = format!("the variable is unknown; did you mean {intended}?");
     Some(Warning::new(NO_EFFECT, &key, &Source::Variable(name.to_owned()), reason))
 }
