@@ -29,6 +29,8 @@ impl Configuration {
     pub fn check_identities(&self, config: &BrokerConfig) -> anyhow::Result<()> {
         let metadata_dir = &config.node.metadata_log_dir;
         ensure!(is_writable(metadata_dir.as_ref()), "{metadata_dir} is not a writable directory");
+
+        // The first directory is that of the metadata log. All others must have its identity.
         let mut first: Option<format::StoredIdentity> = None;
         for (index, dir) in directories(config).enumerate().filter(|(_, dir)| is_writable(dir)) {
             let path = dir.display();
@@ -40,8 +42,11 @@ impl Configuration {
             if dir != Path::new(metadata_dir) && log.is_dir() {
                 bail!(BootError::UnexpectedMetadataLog { found: log, configured: metadata_dir.into() });
             }
+
             let found = stored.node_id;
             let expected = config.node.id;
+
+            // A node with `--join` and without a configured id accepts the stored id.
             ensure!(
                 found == expected || self.seeds.is_some() && !self.is_node_id_set(),
                 "{path} belongs to node {found}, and this is node {expected}: set node.id={found}, or use \
@@ -61,12 +66,19 @@ impl Configuration {
 
 /// Checks that every listener has an address of this machine, and a port of its own.
 pub fn check_addresses(config: &BrokerConfig) -> anyhow::Result<()> {
-    let listeners = config.node.listeners.iter().map(|it| (it.name.as_str(), it.host.as_str(), it.port));
+    let listeners = config
+        .node
+        .listeners
+        .iter()
+        .map(|listener| (listener.name.as_str(), listener.host.as_str(), listener.port));
     let mut listeners: Vec<_> = listeners.collect();
-    if let Some(text) = config.monitor.listener.as_ref().filter(|_| !config.monitor.is_default_listener) {
+    if let Some(text) = &config.monitor.listener
+        && !config.monitor.is_default_listener
+    {
         let (host, port) = parse_http_listener(text)?;
         listeners.push(("ottla.http.listener", host, port));
     }
+
     for (key, text) in [
         ("ottla.registry.listener", &config.registry.listener),
         ("ottla.rest.listener", &config.registry.rest_listener),
@@ -77,6 +89,7 @@ pub fn check_addresses(config: &BrokerConfig) -> anyhow::Result<()> {
             listeners.push((key, host, port));
         }
     }
+
     let is_wildcard = |host: &str| matches!(host, "" | "0.0.0.0" | "::");
     for (index, &(name, host, port)) in listeners.iter().enumerate() {
         ensure!(

@@ -92,7 +92,11 @@ impl Configuration {
     pub fn parse(options: &Options) -> anyhow::Result<Self> {
         let mut rejected = Vec::new();
         let parsed = Self::parse_without_rejected(options, &mut rejected);
-        rejected.into_iter().next().map_or(parsed, |first| Err(first.error))
+
+        match rejected.into_iter().next() {
+            Some(first) => Err(first.error),
+            None => parsed,
+        }
     }
 
     /// Like [`Self::parse`], but moves each setting that is invalid by itself to `rejected`, and continues.
@@ -101,6 +105,7 @@ impl Configuration {
         let options = &*options;
         let environment = &options.environment;
         let flags = Flags::parse(options)?;
+
         let mut warnings = Vec::new();
         let (mut settings, is_kafka_configuration) = merge(options, &flags, &mut warnings)?;
         ensure!(
@@ -108,10 +113,14 @@ impl Configuration {
             "--join cannot be combined with a configuration that sets process.roles: remove that key, or \
              name the controllers in controller.quorum.bootstrap.servers instead"
         );
+
         let mut resolved = settings.to_static();
         rejected.extend(providers::resolve(&mut resolved, |name| environment.raw(name).map(str::to_owned)));
         settings.adopt_resolved(&resolved);
-        rejected.iter().for_each(|it| settings.remove(&it.key));
+        for setting in rejected.iter() {
+            settings.remove(&setting.key);
+        }
+
         let has_zookeeper = zookeeper::is_selected(&settings);
         if has_zookeeper {
             zookeeper::translate_settings(
@@ -142,10 +151,14 @@ impl Configuration {
             None if is_kafka_configuration => Defaults::Kafka,
             None => Defaults::Plaintext,
         };
+
+        // This must be determined before the defaults add a controller listener.
         let names_controller_port = listeners::has_controller_listener(&settings)
             || flags.controller_listen.as_ref().is_some_and(|given| given.value.has_port());
         listeners::complete(&mut settings, &flags, defaults, &mut warnings)?;
 
+        // The conventions of other images depend on the complete listeners. An added controller listener
+        // copies the security that they set up, so it comes after them.
         let mut jvm_properties = jvm_options::properties(environment, &settings, &mut warnings)?;
         confluent::apply(environment, &mut settings, &mut warnings)?;
         let has_jaas_file = jvm_properties.contains_key(jvm::JAAS_FILE);
@@ -156,19 +169,27 @@ impl Configuration {
             }
             _ => None,
         };
+
         let zookeeper = has_zookeeper.then(|| ZooKeeperSettings::new(environment, &settings));
         review::review(&mut settings, has_zookeeper, &mut warnings, rejected);
 
         let declared_topics = declared_topics::parse(environment, &mut warnings);
-        let default_cluster_id = flags::variable(environment, "OTTLA_DEFAULT_CLUSTER_ID");
-        default_cluster_id.iter().try_for_each(flags::check_cluster_id)?;
+
+        let mut default_cluster_id = flags::variable(environment, "OTTLA_DEFAULT_CLUSTER_ID");
+        if let Some(given) = &default_cluster_id {
+            flags::check_cluster_id(given)?;
+        }
+        if !is_kafka_configuration || has_zookeeper {
+            default_cluster_id = None;
+        }
+
         Ok(Self {
             settings,
             warnings,
             is_kafka_configuration,
             format_flags: format_flags(options),
             cluster_id: flags.cluster_id,
-            default_cluster_id: default_cluster_id.filter(|_| is_kafka_configuration && !has_zookeeper),
+            default_cluster_id,
             initial_controllers: InitialController::of_environment(environment)?,
             scram_users,
             seeds: flags.seeds,
@@ -198,7 +219,8 @@ impl Configuration {
     /// Returns `true` if a layer names a file, a directory, the roles or ZooKeeper.
     #[must_use]
     pub fn describes_node(&self) -> bool {
-        let is_from_file = self.settings.iter().any(|(_, it)| matches!(it.source, Source::File(..)));
+        let is_from_file =
+            self.settings.iter().any(|(_, setting)| matches!(setting.source, Source::File(..)));
         let keys = ["process.roles", "zookeeper.connect", "log.dirs", "log.dir"];
         is_from_file || keys.into_iter().any(|key| self.settings.is_explicit(key))
     }
@@ -245,6 +267,7 @@ impl Configuration {
             let key = Some(key.as_str()).filter(|key| !key.is_empty());
             tracing::warn!(key, source = source.as_ref().map(Source::to_string), reason, "{event}");
         }
+
         let keys = self.settings.iter().map(|(key, _)| key).filter(|key| review::is_tuning_key(key));
         if let keys @ [_, ..] = &keys.collect::<Vec<_>>()[..] {
             tracing::info!(keys = keys.join(","), "tuning keys of the Java broker are not needed");
@@ -269,7 +292,8 @@ impl Configuration {
     }
 }
 
-/// Returns the settings that name their keys, and `true` if they are a Kafka configuration.
+/// Merges the defaults, the files, the variables and the flags that each set a known key. Returns the
+/// settings, and `true` if they are a Kafka configuration.
 fn merge(options: &Options, flags: &Flags, warnings: &mut Vec<Warning>) -> anyhow::Result<(Settings, bool)> {
     let mut settings = Settings::default();
     if let Some(path) = options.environment.get("OTTLA_DEFAULTS") {
@@ -278,20 +302,26 @@ fn merge(options: &Options, flags: &Flags, warnings: &mut Vec<Warning>) -> anyho
     if let Some(path) = &flags.config {
         settings.read_file(path, Source::File)?;
     }
-    // The kind of configuration decides which variables have a key, and is known only after all layers.
+
+    // The keys that variables may set differ in a ZooKeeper configuration, and any layer can select that
+    // kind. So a trial merge determines the kind first.
     let mut trial = settings.clone();
     variables::apply(&options.environment, &mut trial, false, &mut Vec::new())?;
     apply_flags(options, flags, &mut trial)?;
     variables::apply(&options.environment, &mut settings, zookeeper::is_selected(&trial), warnings)?;
+
+    // Only the file and the environment can make a Kafka configuration, so this precedes the flags.
     let is_kafka_configuration = settings.is_explicit("process.roles") || zookeeper::is_selected(&settings);
     apply_flags(options, flags, &mut settings)?;
     zookeeper::check_options(&settings, flags)?;
+
     if !is_kafka_configuration {
         for (key, value) in ZERO_CONFIGURATION.into_iter().chain(REPLICATION_DEFAULTS) {
             settings.set(key, value, &Source::Default("zero-configuration default"));
         }
     }
     discovery::set_data_dir(&options.environment, &mut settings, warnings)?;
+
     if options.ephemeral {
         ephemeral::DEFAULTS.into_iter().for_each(|(key, value)| settings.set(key, value, &EPHEMERAL));
         settings.set("log.dirs", TemporaryDirectory::placeholder().to_string_lossy(), &EPHEMERAL);
@@ -330,11 +360,13 @@ fn set_secure_defaults(mode: &SecureMode, settings: &mut Settings) {
     settings.amend("super.users", format!("{super_users};{}", SecureMode::node_principal()));
 }
 
+/// Returns the flags, quoted for a shell, with which `ottla storage format` builds the same configuration.
 fn format_flags(options: &Options) -> Vec<String> {
     let quoted = |text: String| {
         let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-=,:@".contains(c));
         if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
     };
+
     let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
     let flags = [
         ("--config", path(&options.config)),
@@ -342,6 +374,7 @@ fn format_flags(options: &Options) -> Vec<String> {
         ("--node-id", options.node_id.map(|id| id.to_string())),
         ("--release-version", options.release_version.clone()),
     ];
+
     // Other keys do not affect formatting, and may be secrets.
     let relevant =
         ["node.id", "broker.id", "log.dir", "metadata.log.dir", "controller.", "process.", "listeners"];

@@ -68,6 +68,7 @@ pub(crate) fn complete(options: &Options) -> anyhow::Result<(Cow<'_, Options>, V
         );
         return Ok((Cow::Borrowed(options), Vec::new()));
     }
+
     check_conflicts(options)?;
     let completed = Options {
         controller_listen: options.controller_listen.clone().or(Some(FREE_PORT.to_owned())),
@@ -87,6 +88,7 @@ fn check_conflicts(options: &Options) -> anyhow::Result<()> {
     ];
     let flag = flags.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag));
     let mut keys = options.set.iter().filter_map(|item| Some(item.split_once('=')?.0.trim()));
+
     if let Some(name) = flag.or_else(|| keys.find(|key| RESERVED_KEYS.contains(key))) {
         bail!(
             "--ephemeral runs a single node in a temporary directory, and cannot be combined with {name}: \

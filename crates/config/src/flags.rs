@@ -72,16 +72,21 @@ impl Flags {
     pub(super) fn parse(options: &Options) -> anyhow::Result<Self> {
         let environment = &options.environment;
         let of_flag = |flag, value: Option<String>| Some(Given { value: value?, source: Source::Flag(flag) });
+
+        // A flag overrides its variable, such as `--data-dir` and `OTTLA_DATA_DIR`.
         let given = |flag: &'static str, value: Option<String>| {
             let name = format!("OTTLA_{}", flag.trim_start_matches('-').replace('-', "_").to_uppercase());
             of_flag(flag, value).or_else(|| variable(environment, &name))
         };
+
         // A flag that names only a host or a port keeps the other part of its variable.
         let address = |flag, value: &Option<String>| -> anyhow::Result<Option<Given<HostPort>>> {
             let lower = || parsed::<HostPort>(given(flag, None));
             match parsed::<HostPort>(of_flag(flag, value.clone()))? {
-                Some(Given { value, source }) if !value.is_complete() => {
-                    let value = lower()?.into_iter().fold(value, |value, lower| value.or(lower.value));
+                Some(Given { mut value, source }) if !value.is_complete() => {
+                    if let Some(lower) = lower()? {
+                        value = value.or(lower.value);
+                    }
                     Ok(Some(Given { value, source }))
                 }
                 None => lower(),
@@ -89,6 +94,7 @@ impl Flags {
             }
         };
         let path = |path: &Option<PathBuf>, name| path.clone().or(environment.get(name).map(PathBuf::from));
+
         // An empty value disables the HTTP listener.
         let http_listen = of_flag("--http-listen", options.http_listen.clone()).or_else(|| {
             let name = "OTTLA_HTTP_LISTEN";
@@ -102,16 +108,19 @@ impl Flags {
             ("ottla.safe.mode.enable", safe_mode.map(boolean).transpose()?),
             ("zookeeper.connect", given("--zookeeper", options.zookeeper.clone())),
         ];
+
         let secure = environment.get("OTTLA_SECURE").map_or(Some(false), parse_boolean);
         let secure = secure.context("OTTLA_SECURE must be true or false")? || options.secure;
         let join_file = path(&options.join_file, "OTTLA_JOIN_FILE");
         let seeds =
             given("--join", options.join.clone()).map(|list| seeds(list, secure || join_file.is_some()));
+
         let cluster_id = match of_flag("--cluster-id", options.cluster_id.clone()) {
             None => cluster_id_of(environment)?,
             flag => flag,
         };
         cluster_id.iter().try_for_each(check_cluster_id)?;
+
         Ok(Self {
             config: path(&options.config, "OTTLA_CONFIG").or_else(|| discovery::config_file(environment)),
             keys: keys.into_iter().filter_map(|(key, given)| Some((key, given?))).collect(),

@@ -85,7 +85,8 @@ impl Configuration {
     #[must_use]
     pub fn controller_endpoint(config: &BrokerConfig) -> Option<VoterEndpoint> {
         let name = config.node.controller_listener_names.first()?;
-        let listener = config.node.advertised_controller_listeners.iter().find(|it| it.name == *name)?;
+        let listener =
+            config.node.advertised_controller_listeners.iter().find(|listener| listener.name == *name)?;
         let host = advertised_host(listener);
         Some(VoterEndpoint { listener: name.clone(), host, port: listener.port })
     }
@@ -122,8 +123,15 @@ impl Configuration {
             }
             stored_id = Some(stored.cluster_id);
         }
+
         let unformatted = directories(config).find(|dir| is_unformatted(dir));
-        let Some(dir) = unformatted.filter(|_| !self.discovers_cluster()) else { return Ok(()) };
+        let Some(dir) = unformatted else { return Ok(()) };
+        if self.discovers_cluster() {
+            return Ok(());
+        }
+
+        // A directory is formatted without a given cluster id only if the configuration is partial, and the
+        // node does not have to agree on a new id with others: it is the only voter, or it has a stored id.
         let quorum = if is_new(config) { self.initial_quorum(config) } else { Ok(InitialQuorum::Unknown) };
         let is_alone = match &quorum {
             Ok(InitialQuorum::Standalone(_)) => true,
@@ -139,6 +147,7 @@ impl Configuration {
                 dir.display()
             );
         }
+
         quorum.map(drop)
     }
 
@@ -160,12 +169,16 @@ impl Configuration {
         if self.is_kafka_configuration && cluster_id.is_none() {
             return Ok(AutoFormat::Never);
         }
+
         let mut scram_credentials = Vec::from_iter(admin);
         if !is_new(config) {
             return Ok(AutoFormat::Always { cluster_id, scram_credentials });
         }
+
         scram_credentials.extend(self.scram_credentials()?);
         let quorum = if self.seeds.is_some() { InitialQuorum::Static } else { self.initial_quorum(config)? };
+
+        // `Node::boot` cannot format for these quorums.
         if let InitialQuorum::Controllers(_) | InitialQuorum::Unknown = quorum {
             if let Some(dir) = directories(config).find(|dir| has_logs(dir)) {
                 bail!("{} holds logs but no `{META_PROPERTIES}`; it will not be formatted", dir.display());
@@ -220,20 +233,27 @@ impl Configuration {
     fn initial_quorum(&self, config: &BrokerConfig) -> anyhow::Result<InitialQuorum> {
         let Some(own) = Self::controller_endpoint(config) else { return Ok(InitialQuorum::Static) };
         if !self.initial_controllers.is_empty() {
-            let is_initial = self.initial_controllers.iter().any(|it| it.id == config.node.id.0);
+            let is_initial =
+                self.initial_controllers.iter().any(|controller| controller.id == config.node.id.0);
             let quorum = InitialController::quorum(&self.initial_controllers, config);
             return Ok(if is_initial { quorum } else { InitialQuorum::Unknown });
         }
         if !config.quorum.voters.is_empty() {
             return Ok(InitialQuorum::Static);
         }
+
         let servers = &config.quorum.bootstrap_servers;
         let is_own = |server: &String| {
             let address: Address = server.parse().with_context(|| "controller.quorum.bootstrap.servers")?;
             anyhow::Ok(is_own_address(&address, &own, config))
         };
-        let own_count =
-            servers.iter().map(is_own).try_fold(0, |count, it| it.map(|it| count + usize::from(it)))?;
+        let mut own_count = 0;
+        for server in servers {
+            if is_own(server)? {
+                own_count += 1;
+            }
+        }
+
         if own_count == servers.len() {
             return Ok(InitialQuorum::Standalone(own));
         }
@@ -262,6 +282,7 @@ impl Configuration {
             Some(InitialQuorum::Unknown) if is_dynamic => Some("--no-initial-controllers"),
             Some(_) => None,
         };
+
         let mut words = vec!["ottla storage format"];
         words.extend(self.format_flags.iter().map(String::as_str));
         words.extend(["--cluster-id", stored_id.unwrap_or(new_id)]);
@@ -310,19 +331,29 @@ fn is_same_cluster(one: &str, other: &str) -> bool {
     one == other || one.parse::<Uuid>().is_ok_and(|id| id.to_string() == other)
 }
 
+/// Returns `true` if `address`, one of the bootstrap servers, is that of the node's controller listener
+/// `own`.
 fn is_own_address(address: &Address, own: &VoterEndpoint, config: &BrokerConfig) -> bool {
-    let is_bound = config.node.listeners.iter().any(|it| it.name == own.listener && it.port == address.port);
+    let is_bound = config
+        .node
+        .listeners
+        .iter()
+        .any(|listener| listener.name == own.listener && listener.port == address.port);
     // In Kubernetes, the full name of a pod does not resolve until the pod is known to its service.
     let first_label = |host: &str| host.split('.').next().map(str::to_lowercase);
     let is_own_name = address.host == own.host || first_label(&address.host) == first_label(&host_name());
+
     // Several nodes on one machine may differ only in their loopback addresses.
     let is_reached = || {
-        let listener = config.node.listeners.iter().find(|it| it.name == own.listener);
+        let listener = config.node.listeners.iter().find(|listener| listener.name == own.listener);
         let resolve = |host: &str| (host, 0).to_socket_addrs().into_iter().flatten().collect::<Vec<_>>();
-        match listener.filter(|it| !it.is_wildcard()) {
-            Some(listener) => resolve(&listener.host).iter().any(|it| resolve(&address.host).contains(it)),
+        match listener.filter(|listener| !listener.is_wildcard()) {
+            Some(listener) => {
+                resolve(&listener.host).iter().any(|bound| resolve(&address.host).contains(bound))
+            }
             None => is_local(&address.host),
         }
     };
+
     (address.port == own.port || is_bound) && (is_own_name || is_reached())
 }

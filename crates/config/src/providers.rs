@@ -27,19 +27,27 @@ pub(super) fn resolve(
 ) -> Vec<Rejected> {
     let mut providers = BTreeMap::new();
     let mut rejected = Vec::new();
+
     let aliases = config.get(PROVIDERS).unwrap_or_default().split(',').map(str::trim);
     for alias in aliases.filter(|alias| !alias.is_empty()) {
         let provider = Provider::new(config, alias).with_context(|| format!("config provider {alias}"));
-        let key = format!("{PROVIDERS}.{alias}.class");
-        providers
-            .insert(alias.to_owned(), provider.map_err(|error| rejected.push(Rejected { key, error })).ok());
+        let provider = match provider {
+            Ok(provider) => Some(provider),
+            Err(error) => {
+                rejected.push(Rejected { key: format!("{PROVIDERS}.{alias}.class"), error });
+                None
+            }
+        };
+        providers.insert(alias.to_owned(), provider);
     }
+
     for (key, text) in config.clone().iter().filter(|(_, text)| placeholders(text).next().is_some()) {
         match resolve_value(key, text, &providers, &environment) {
             Ok(value) => config.set(key, value),
             Err(error) => rejected.push(Rejected { key: key.to_owned(), error }),
         }
     }
+
     rejected
 }
 
@@ -51,6 +59,7 @@ fn resolve_value(
     environment: impl Fn(&str) -> Option<String>,
 ) -> anyhow::Result<String> {
     ensure!(!key.starts_with(PROVIDERS), "{key} cannot contain a placeholder");
+
     let mut value = String::new();
     let mut position = 0;
     for placeholder in placeholders(text) {
@@ -66,6 +75,7 @@ fn resolve_value(
         position = placeholder.range.end;
     }
     value.push_str(&text[position..]);
+
     // The error of `check` quotes the value, which may be a secret, so it must not be propagated.
     let is_valid = StaticConfig::from_iter([(key, value.as_str())]).check().is_ok();
     ensure!(is_valid, "the value of {text} is not valid for {key}");

@@ -81,6 +81,7 @@ pub(super) fn review(
     warnings: &mut Vec<Warning>,
     rejected: &mut Vec<Rejected>,
 ) {
+    // Each setting is checked alone, so that one invalid value does not hide the others.
     for (key, Setting { value, source, .. }) in settings.iter() {
         let alone = Arc::new(StaticConfig::from_iter([(key, value.as_str())]));
         let parsed = alone.check().map(drop);
@@ -88,7 +89,10 @@ pub(super) fn review(
             rejected.push(Rejected { key: key.to_owned(), error: anyhow!("{source}: {error}") });
         }
     }
-    rejected.iter().for_each(|it| settings.remove(&it.key));
+    for setting in rejected.iter() {
+        settings.remove(&setting.key);
+    }
+
     let names = listeners::known_names(settings);
     let plugin_keys = PluginKeys::of(&settings.to_static());
     for (key, Setting { value, source, .. }) in settings.iter() {
@@ -96,6 +100,7 @@ pub(super) fn review(
         if has_zookeeper && old_key(key).is_some() {
             continue;
         }
+
         if let Some(known) = plugin_keys.get(key) {
             warnings.extend(known.why_ignored.map(|reason| Warning::new(NO_EFFECT, key, source, reason)));
         } else if !is_known(key) {
@@ -106,12 +111,15 @@ pub(super) fn review(
                 let reason = "a value continues on the next line only after a backslash";
                 Warning::new(NO_EFFECT, "a line without a valid key", source, reason)
             });
-        } else if let Some(listener) = listener_of(key).filter(|it| !names.contains(&it.to_lowercase())) {
+        } else if let Some(listener) = listener_of(key).filter(|name| !names.contains(&name.to_lowercase())) {
             warnings.push(Warning::new(NO_EFFECT, key, source, format!("no listener is named {listener}")));
-        } else if let Some(reason) = why_ignored(key, value).filter(|_| !is_tuning_key(key)) {
+        } else if let Some(reason) = why_ignored(key, value)
+            && !is_tuning_key(key)
+        {
             warnings.push(Warning::new(NO_EFFECT, key, source, reason));
         }
     }
+
     let event = "Apache Kafka would reject this configuration";
     let rules = validate::broker_warnings(&ConfigLayers::of_static(Arc::new(settings.to_static())));
     warnings.extend(rules.into_iter().map(|reason| Warning {
@@ -124,7 +132,7 @@ pub(super) fn review(
 
 /// Returns `true` if `key` can be part of the static configuration.
 pub fn is_known(key: &str) -> bool {
-    // An error is about the empty value, so the key is known.
+    // `check` returns the unknown keys. It fails only for the value of a known key, here for the empty one.
     !StaticConfig::from_iter([(key, "")]).check().is_ok_and(|unknown| !unknown.is_empty())
 }
 
@@ -143,6 +151,7 @@ pub fn is_tuning_key(key: &str) -> bool {
 
 /// Returns the definition of a key, which may have the prefix of a listener.
 pub fn definition(key: &str) -> Option<&'static ConfigDef> {
+    // The prefix has three words, as in `listener.name.client.`, or four if it also names a SASL mechanism.
     let skipped = if listener_of(key).is_some() { 3..=4 } else { 0..=0 };
     skipped.into_iter().find_map(|count| broker_def(key.splitn(count + 1, '.').nth(count)?))
 }
@@ -153,15 +162,23 @@ pub(super) fn suggestion(key: &str, listeners: &[String]) -> Option<String> {
     if let Some((_, replacement)) = REPLACED.iter().find(|(old, _)| *old == key) {
         return Some((*replacement).to_owned());
     }
+
     if topic_def(&key).is_some() && broker_def(&format!("log.{key}")).is_some() {
         return Some(format!("log.{key}"));
     }
+
+    // A key of a listener is also compared with all keys under the prefix of each listener, and under its own
+    // prefix up to `sasl.`, which includes the mechanism.
     let mut scopes = vec![String::new()];
     if key.starts_with("listener") {
         scopes.extend(listeners.iter().map(|name| format!("listener.name.{name}.")));
-        let mechanism = key.find(".sasl.").filter(|_| listener_of(&key).is_some());
-        scopes.extend(mechanism.map(|end| key[..=end].to_owned()));
+        if let Some(end) = key.find(".sasl.")
+            && listener_of(&key).is_some()
+        {
+            scopes.push(key[..=end].to_owned());
+        }
     }
+
     let candidates =
         scopes.iter().flat_map(|scope| broker_defs().map(move |def| format!("{scope}{}", def.name)));
     let (distance, nearest) = candidates.map(|known| (distance(&key, &known), known)).min()?;

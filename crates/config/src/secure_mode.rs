@@ -70,15 +70,19 @@ impl SecureMode {
         let has = |dir: &PathBuf, names: &[&str]| names.iter().any(|name| dir.join(name).exists());
         let secured = dirs.iter().find(|dir| has(dir, &[NODE_FILE, JOIN_FILE, CA_FILE, MARKER_FILE]));
         let used = dirs.iter().find(|dir| has(dir, &[META_PROPERTIES, CLUSTER_METADATA_DIR]));
+
         if options.is_kafka_configuration {
             ensure!(
                 !is_requested,
                 "--secure cannot be combined with a configuration that sets process.roles: remove that key, \
                  or configure TLS and SASL listeners instead"
             );
+
             let has_authorizer =
                 config.get("authorizer.class.name").is_some_and(|name| !name.trim().is_empty());
-            if let Some(dir) = secured.filter(|_| !has_authorizer) {
+            if let Some(dir) = secured
+                && !has_authorizer
+            {
                 bail!(
                     "{} was created with --secure, and this configuration would open it to every client: \
                      remove process.roles, or set authorizer.class.name and secure listeners",
@@ -87,6 +91,7 @@ impl SecureMode {
             }
             return Ok(None);
         }
+
         let dir = match (secured, used) {
             (Some(dir), _) => dir,
             (None, _) if !is_requested => return Ok(None),
@@ -97,6 +102,7 @@ impl SecureMode {
                 dir.display()
             ),
         };
+
         let SecureOptions { join_file, has_seeds, .. } = options;
         Ok(Some(Self { dir: dir.clone(), join_file, has_seeds, is_new: used.is_none() }))
     }
@@ -136,6 +142,7 @@ impl SecureMode {
         let Some(authority) = self.authority()? else { return Ok(()) };
         let node = authority.issue_node_certificate(vec!["localhost".to_owned()])?;
         let ca = authority.certificate();
+
         for (location, file, keys, text) in [
             (
                 "ssl.keystore.location",
@@ -174,8 +181,10 @@ impl SecureMode {
                 files::create_private_dir(dir)?;
             }
         }
+
         // The operator has moved the CA's key to a safer place. The node keeps its certificate.
         let Some(authority) = authority else { return Ok(()) };
+
         let listeners = [&node.listeners, &node.advertised_listeners, &node.advertised_controller_listeners];
         let hosts = listeners.into_iter().flatten().map(advertised_host);
         // The seeds of `--join` may name this machine differently than its listeners do.
@@ -183,21 +192,27 @@ impl SecureMode {
         let console = configured_hosts(config).filter(|host| !matches!(&**host, "" | "*" | "0.0.0.0" | "::"));
         let names = hosts.chain(local).chain(console).collect_set();
         let certificate = authority.issue_node_certificate(names.into_iter().collect())?;
+
         files::write(&self.dir.join(JOIN_FILE), &authority.to_pem(), files::OWNER_ONLY)?;
         files::write(&self.dir.join(CA_FILE), authority.certificate(), files::PUBLIC)?;
         files::write(&self.dir.join(NODE_FILE), &certificate, files::OWNER_ONLY)?;
         files::write(&self.dir.join(MARKER_FILE), "This node was created with --secure.\n", files::PUBLIC)
     }
 
+    /// Returns the cluster's CA, or `None` if the node has only its own certificate. A new node without seeds
+    /// generates the CA. Nothing is written.
     fn authority(&self) -> anyhow::Result<Option<Authority>> {
         let stored = read_authority(&self.dir.join(JOIN_FILE))?;
         let given = self.join_file.as_deref().map(read_authority).transpose()?.flatten();
+
+        // A node that has run before stays in its cluster, whatever `--join-file` is given later.
         if !self.is_new {
             let trusted = files::read(&self.dir.join(CA_FILE)).ok();
             if let (Some(given), Some(trusted)) = (&given, trusted) {
                 let dir = self.dir.display();
                 ensure!(given.certificate() == trusted, "--join-file belongs to another cluster than {dir}");
             }
+
             let authority = stored.or(given);
             ensure!(
                 authority.is_some() || self.dir.join(NODE_FILE).exists(),
@@ -207,10 +222,12 @@ impl SecureMode {
             );
             return Ok(authority);
         }
+
         if !self.has_seeds {
             ensure!(self.join_file.is_none(), "--join-file needs --join, with the address of a node");
             return Authority::generate().map(Some);
         }
+
         match (given.or(stored), &self.join_file) {
             (Some(authority), _) => Ok(Some(authority)),
             (None, Some(path)) => bail!("--join-file {} does not exist", path.display()),

@@ -100,6 +100,7 @@ impl Settings {
         if self.iter().any(|(other, setting)| is_same(other) && setting.source.overrides(source)) {
             return;
         }
+
         self.0.retain(|other, setting| !(is_same(other) && source.overrides(&setting.source)));
         let setting = Setting { value: value.into(), source: source.clone(), unresolved: None };
         self.0.insert(key.to_owned(), setting);
@@ -143,10 +144,12 @@ impl Settings {
         let text = std::fs::read(path)
             .map(properties_text)
             .with_context(|| format!("cannot read configuration file {}", path.display()))?;
+
         // Some editors start a UTF-8 file with a byte order mark, which would become part of the first key.
         let text = text.trim_start_matches('\u{feff}');
         let properties = parse_properties(text)
             .with_context(|| format!("cannot parse configuration file {}", path.display()))?;
+
         for ((key, value), line) in properties.into_iter().zip(first_lines(text)) {
             self.set(&key, value, &source(path.to_owned(), line));
         }

@@ -50,15 +50,18 @@ pub struct Translation {
 pub fn translate(config: &StaticConfig) -> Translation {
     let values = config.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect_map();
     let mut translator = Translator { values, origins: BTreeMap::new(), problems: Vec::new() };
+
     let version = translator.check_protocol_version();
     // Only the protocol version shows that Kafka has already ignored the keys that 3.0 removed.
     let is_kafka_3 = version.is_some_and(|version| version.major >= 3);
+
     translator.normalize_values();
     translator.translate_id();
     translator.translate_addresses(is_kafka_3);
     translator.translate_security();
     translator.translate_logs();
     translator.check_lost_behavior(is_kafka_3);
+
     let Translator { values, origins, mut problems } = translator;
     problems.sort();
     Translation { config: values.into_iter().collect(), origins, problems }
@@ -108,6 +111,7 @@ impl Translator {
                  migrate roll`, or revert it and remove the key",
             );
         }
+
         let parsed = self.get(PROTOCOL_VERSION)?.parse::<ProtocolVersion>();
         parsed.map_err(|reason| self.block(PROTOCOL_VERSION, reason)).ok()
     }
@@ -116,17 +120,22 @@ impl Translator {
     fn normalize_values(&mut self) {
         for (key, value) in self.values.clone() {
             let Some(def) = broker_def(&key).filter(|def| def.parse(&value).is_err()) else { continue };
+
             let mut items: Vec<&str> = Vec::new();
             for item in value.split(',').map(str::trim) {
                 if !item.is_empty() && !items.contains(&item) {
                     items.push(item);
                 }
             }
+
             let candidates = match def.value_type {
                 ConfigType::List => vec![items.join(",")],
                 ConfigType::String => vec![value.to_uppercase(), value.to_lowercase()],
                 _ => Vec::new(),
             };
+
+            // A value that has no valid spelling is dropped if it means the default or has no effect. Any
+            // other stays, so that the usual validation reports it.
             let is_unused_number = matches!(def.status, Status::NotApplicable(_) | Status::NotYet(_))
                 && value.trim().parse::<i64>().is_ok();
             // In Kafka 3.9, -1 selects the default size.
@@ -140,6 +149,7 @@ impl Translator {
                 None => {}
             }
         }
+
         if self.take("controller.quorum.voters").is_some() {
             self.warn(
                 "controller.quorum.voters",
@@ -154,6 +164,7 @@ impl Translator {
                 self.take(key);
             }
         }
+
         // An invalid id keeps its key, under which the error is reported.
         let is_valid = self.get("broker.id").is_some_and(|id| id.parse::<i32>().is_ok_and(|id| id >= 0));
         if is_valid
@@ -172,17 +183,21 @@ impl Translator {
         let (advertising_keys, binding_keys): (Vec<_>, Vec<_>) =
             set_keys.partition(|key| key.starts_with("advertised."));
         let [host, port, advertised_host, advertised_port] = values;
+
+        // Kafka 3 ignores these keys. In older versions they apply only if the corresponding list is not set.
         if is_kafka_3 {
             for key in binding_keys.into_iter().chain(advertising_keys) {
                 self.warn(key, "the key is ignored, as in Kafka 3; use listeners and advertised.listeners");
             }
             return;
         }
+
         let host = host.unwrap_or_default();
         let port = port.unwrap_or_else(|| "9092".to_owned());
         if let (Some(origin), None) = (binding_keys.first(), self.get("listeners")) {
             self.set("listeners", plaintext_listener(&host, &port), origin);
         }
+
         if let (Some(origin), None) = (advertising_keys.first(), self.get("advertised.listeners")) {
             let is_plaintext = |item: &str| item.trim().to_uppercase().starts_with("PLAINTEXT:");
             if self.get("listeners").is_none_or(|listeners| listeners.split(',').any(is_plaintext)) {
@@ -211,17 +226,20 @@ impl Translator {
                 );
             }
         }
+
         // The old builder ignores the mapping rules, so with them the principals would change.
         if !self.values.keys().any(|key| key.ends_with("ssl.principal.mapping.rules")) {
             self.values.retain(|key, value| {
                 !(key.ends_with("principal.builder.class") && value.trim() == OLD_PRINCIPAL_BUILDER)
             });
         }
+
         let old = "delegation.token.master.key";
         let new = "delegation.token.secret.key";
         if let (Some(secret), None) = (self.take(old), self.get(new)) {
             self.set(new, secret, old);
         }
+
         let old = "control.plane.listener.name";
         let new = "controller.listener.names";
         if let (Some(name), None) = (self.take(old), self.get(new)) {
@@ -238,12 +256,15 @@ impl Translator {
                 }
             }
         }
+
         // Kafka 4.0 lowered this default to one hour.
         if self.get(TIMESTAMP_LIMITS[1]).is_none() {
             self.values.insert(TIMESTAMP_LIMITS[1].to_owned(), UNLIMITED.to_owned());
             self.origins.insert(TIMESTAMP_LIMITS[1].to_owned(), None);
         }
-        // A smaller size for an internal topic would prevent its creation.
+
+        // Sizes from 14 bytes up to Kafka 4's minimum are raised to it. A smaller size for an internal topic
+        // would prevent its creation.
         for key in ["log.segment.bytes", "offsets.topic.segment.bytes", "transaction.state.log.segment.bytes"]
         {
             if let Some(size @ 14..SEGMENT_SIZE_MIN) = self.get(key).and_then(|size| size.parse::<i64>().ok())
@@ -271,15 +292,18 @@ impl Translator {
                 );
             }
         }
+
         let key = "offsets.commit.required.acks";
         if self.get(key).is_some_and(|acks| acks != "-1") {
             self.warn(key, "the key is ignored: an offset commit waits for all in-sync replicas");
         }
+
         let key = "log.message.format.version";
         let is_old = |version: String| ["0.8", "0.9", "0.10"].iter().any(|old| version.starts_with(old));
         if self.get(key).is_some_and(is_old) && !is_kafka_3 {
             self.warn(key, "old records stay readable, but new ones are written in the format of Kafka 0.11");
         }
+
         let key = "kafka.csv.metrics.reporter.enabled";
         if self.is(key, "true") {
             self.warn(key, "the key is ignored: metrics are served over HTTP");

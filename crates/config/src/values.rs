@@ -26,15 +26,16 @@ impl Configuration {
     /// Returns the known keys that any layer sets, sorted by key.
     #[must_use]
     pub fn values(&self) -> Vec<EffectiveValue> {
-        let old_key = |key: &str| old_key(key).filter(|_| self.zookeeper.is_some());
+        let old_key = |key: &str| if self.zookeeper.is_some() { old_key(key) } else { None };
         let plugin_keys = PluginKeys::of(&self.static_config());
         let is_known =
             |key: &str| review::is_known(key) || old_key(key).is_some() || plugin_keys.get(key).is_some();
         let known = self.settings.iter().filter(|(key, _)| is_known(key));
+
         let values = known.map(|(key, setting)| {
             let is_secret = review::definition(key).is_some_and(ConfigDef::is_sensitive)
                 || old_key(key) == Some(OldKey::Secret)
-                || plugin_keys.get(key).is_some_and(|it| it.is_secret);
+                || plugin_keys.get(key).is_some_and(|known| known.is_secret);
             let value = setting.unresolved.as_ref().unwrap_or(&setting.value).trim();
             EffectiveValue {
                 key: key.to_owned(),
@@ -46,7 +47,7 @@ impl Configuration {
                     Some(_) => None,
                     None => plugin_keys
                         .get(key)
-                        .map_or_else(|| review::why_ignored(key, &setting.value), |it| it.why_ignored),
+                        .map_or_else(|| review::why_ignored(key, &setting.value), |known| known.why_ignored),
                 },
             }
         });
@@ -65,6 +66,7 @@ impl Configuration {
             source: Source::Default("default"),
             why_ignored: review::why_ignored(def.name, def.default_text().unwrap_or_default()),
         }));
+
         values.sort_by(|one, other| one.key.cmp(&other.key));
         values
     }

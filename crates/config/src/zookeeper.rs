@@ -168,7 +168,7 @@ pub(super) fn check_options(settings: &Settings, flags: &Flags) -> anyhow::Resul
              Apache Kafka 3.9 first, and remove {KRAFT_MIGRATION_ENABLE}"
         );
     } else if let Some((_, given)) =
-        flags.keys.iter().find(|(key, it)| *key == CONNECT && !it.value.is_empty())
+        flags.keys.iter().find(|(key, given)| *key == CONNECT && !given.value.is_empty())
     {
         bail!(
             "{} cannot be combined with a configuration that sets process.roles: remove one of them",
@@ -190,16 +190,28 @@ pub(super) fn translate_settings(
     rejected: &mut Vec<Rejected>,
 ) -> anyhow::Result<()> {
     bitnami::set_zookeeper_tls(environment, settings)?;
+
     let original = settings.clone();
     let Translation { config, origins, problems } = translate(&settings.to_static());
+
     let (blockers, others): (Vec<_>, Vec<_>) = problems.into_iter().partition(Problem::is_blocker);
-    rejected
-        .extend(blockers.into_iter().map(|it| Rejected { error: describe(&original, &it), key: it.subject }));
+    rejected.extend(
+        blockers
+            .into_iter()
+            .map(|problem| Rejected { error: describe(&original, &problem), key: problem.subject }),
+    );
     for Problem { subject, reason, .. } in others {
         let source = original.source(&subject).unwrap_or(&DEFAULT);
         warnings.push(Warning::new("setting behaves differently than in Kafka", &subject, source, reason));
     }
-    original.iter().filter(|(key, _)| config.get(key).is_none()).for_each(|(key, _)| settings.remove(key));
+
+    // Adopt the translation. Kafka 3.9's defaults do not apply to a partial configuration, for which only a
+    // flag or `--set` names the ensemble.
+    for (key, _) in original.iter() {
+        if config.get(key).is_none() {
+            settings.remove(key);
+        }
+    }
     for (key, origin) in origins {
         let value = config.get(&key).unwrap_or_default();
         match origin {
@@ -210,12 +222,17 @@ pub(super) fn translate_settings(
             None => {}
         }
     }
+
+    // An empty `process.roles` of the operator would take precedence over the default, so it is removed
+    // first.
     settings.remove("process.roles");
     settings.set("process.roles", "broker,controller", &DEFAULT);
+
     for name in COMMAND_VARIABLES.into_iter().filter(|name| environment.get(name).is_some()) {
         let reason = "Ottla runs no shell commands; set the value itself";
         warnings.push(Warning::new(NO_EFFECT, "", &Source::Variable(name.to_owned()), reason));
     }
+
     complete_node_id(settings, is_kafka_configuration)
 }
 
@@ -231,20 +248,29 @@ fn complete_node_id(settings: &mut Settings, is_kafka_configuration: bool) -> an
     if settings.is_explicit("node.id") || settings.is_explicit("broker.id") {
         return Ok(());
     }
+
     let key = if settings.get("log.dirs").is_some() { "log.dirs" } else { "log.dir" };
-    let default = ottla_metadata::config::broker_def("log.dir").and_then(|def| def.default_text());
-    let dirs = settings.list(key).chain(default.filter(|_| settings.get(key).is_none()));
+    let default_dir = match settings.get(key) {
+        Some(_) => None,
+        None => ottla_metadata::config::broker_def("log.dir").and_then(|def| def.default_text()),
+    };
+    let dirs = settings.list(key).chain(default_dir);
     // An unreadable file is reported when the directories are opened.
     let stored = dirs.chain(settings.list("metadata.log.dir")).find_map(|dir| {
         MetaProperties::read(&PosixDisk, &Path::new(dir).join(META_PROPERTIES)).ok()??.node_id
     });
+
     if let Some(id) = stored {
         settings.set("node.id", id.0.to_string(), &STORED_ID);
     } else if is_kafka_configuration {
         ensure!(
-            !settings.get("broker.id.generation.enable").is_some_and(|it| it.eq_ignore_ascii_case("false")),
+            !settings
+                .get("broker.id.generation.enable")
+                .is_some_and(|value| value.eq_ignore_ascii_case("false")),
             "broker.id is not set, and broker.id.generation.enable is false: set broker.id"
         );
+
+        // This id is only a placeholder (see `Configuration::is_node_id_known`).
         let reserved = settings.get("reserved.broker.max.id").unwrap_or("1000").parse::<i32>().ok();
         let first = reserved.filter(|id| *id >= 0).and_then(|id| id.checked_add(1));
         let first = first.context("reserved.broker.max.id must be a number from 0 to 2147483646")?;

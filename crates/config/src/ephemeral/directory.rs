@@ -42,6 +42,7 @@ impl TemporaryDirectory {
             "{}: its path must be UTF-8 without a comma",
             failed()
         );
+
         remove_abandoned(&parent);
         Self::create_in(&parent).with_context(failed)
     }
@@ -50,6 +51,7 @@ impl TemporaryDirectory {
         let private = Permissions::from_mode(0o700);
         let dir =
             tempfile::Builder::new().prefix(PREFIX).rand_bytes(8).permissions(private).tempdir_in(parent)?;
+
         let mut lock = File::create_new(dir.path().join(OWNER_FILE))?;
         lock.lock()?;
         lock.write_all(dir.path().file_name().unwrap_or_default().as_bytes())?;
@@ -81,6 +83,7 @@ fn remove(dir: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,
     };
+
     // After a fatal error the broker's threads still run. The rename stops them from creating files.
     let deleted = dir.join("deleted");
     ignore_missing(fs::rename(dir.join(DATA_DIR), &deleted))?;
@@ -105,6 +108,7 @@ fn lock_if_abandoned(entry: &fs::DirEntry) -> io::Result<Option<File>> {
     if !name.as_bytes().starts_with(PREFIX.as_bytes()) {
         return Ok(None);
     }
+
     // This does not follow a symbolic link.
     let metadata = entry.metadata()?;
     let owner = entry.path().join(OWNER_FILE);
@@ -112,6 +116,7 @@ fn lock_if_abandoned(entry: &fs::DirEntry) -> io::Result<Option<File>> {
     if !is_own || fs::read(&owner)? != name.as_bytes() {
         return Ok(None);
     }
+
     let lock = File::options().write(true).open(owner)?;
     Ok(lock.try_lock().is_ok().then_some(lock))
 }

@@ -26,15 +26,19 @@ fn parse_one(item: &str, earlier: &[CreatableTopic]) -> anyhow::Result<Creatable
             _ => bail!("write NAME:PARTITIONS with 1 to {PARTITIONS_MAX} partitions, such as orders:3"),
         },
     };
+
     topic_name::validate(name).map_err(|reason| anyhow!(reason))?;
     let unified = topic_name::unify_collision_chars(name);
     ensure!(
         !topic_name::is_internal(&unified) && unified != topic_name::CLUSTER_METADATA,
         "the name is reserved for an internal topic, which the broker creates itself"
     );
-    if let Some(other) = earlier.iter().find(|it| topic_name::unify_collision_chars(&it.name) == unified) {
+    if let Some(other) =
+        earlier.iter().find(|topic| topic_name::unify_collision_chars(&topic.name) == unified)
+    {
         ensure!(other.name != name, "the topic is listed twice");
         bail!("the name collides with `{}`, because `.` and `_` count as the same character", other.name);
     }
+
     Ok(CreatableTopic { name: name.to_owned(), num_partitions, replication_factor: 1, ..Default::default() })
 }

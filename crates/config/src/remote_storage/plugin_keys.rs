@@ -139,20 +139,25 @@ impl PluginKeys {
                 .copied()
                 .find(|(name, _)| key == *name || name.ends_with('.') && key.starts_with(name))
         };
+
         let of_storage = find(&self.prefixes[0], STORAGE_KEYS);
         let of_storage = of_storage.or((key == CLASS_KEY).then_some((CLASS_KEY, Honored(None))));
         let (name, effect) = of_storage.or_else(|| find(&self.prefixes[1], METADATA_KEYS))?;
+
         let why_ignored = match effect {
             _ if !self.is_enabled => Some("remote.log.storage.system.enable is not true"),
             _ if self.has_url && of_storage.is_some() => {
                 Some("ottla.remote.storage.url replaces the plug-in")
             }
             Ignored(reason) => Some(reason),
-            Honored(Some(provider)) | Secret(provider) if self.provider.is_some_and(|it| it != provider) => {
+            Honored(Some(provider)) | Secret(provider)
+                if self.provider.is_some_and(|selected| selected != provider) =>
+            {
                 Some("the key belongs to another storage backend")
             }
             Honored(_) | Secret(_) => None,
         };
+
         // The open-ended groups of keys include passwords and JAAS entries.
         Some(PluginKey { is_secret: matches!(effect, Secret(_)) || name.ends_with('.'), why_ignored })
     }
@@ -164,6 +169,7 @@ impl PluginKeys {
             tables.flat_map(|(prefix, table)| table.iter().map(move |(name, _)| format!("{prefix}{name}")));
         let known = known.filter(|known| !known.ends_with('.'));
         let (distance, nearest) = known.map(|known| (strsim::osa_distance(key, &known), known)).min()?;
+
         // The plug-in's own README has `storage.key.prefix` for `key.prefix`.
         let shorter = key.replacen("storage.", "", 1);
         if self.get(&shorter).is_some() { Some(shorter) } else { (distance <= 3).then_some(nearest) }

@@ -34,6 +34,7 @@ impl SecureMode {
         if self.dir.join(META_PROPERTIES).exists() {
             return Ok(None);
         }
+
         let address = |name: &str| {
             let listener = advertised.iter().find(|listener| listener.name == name);
             let address = listener.map(|listener| Address::new(&listener.host, listener.port));
@@ -41,14 +42,20 @@ impl SecureMode {
         };
         let client = address(CLIENT_LISTENER)?;
         let internal = address(INTERNAL_LISTENER)?;
+
         let path = self.dir.join(CLIENT_FILE);
         // A used directory without an identity may be rejected at boot. Its password must then survive.
-        let password = stored_password(&path).filter(|_| !self.is_new).map_or_else(random_text, Ok)?;
+        let password = match stored_password(&path) {
+            Some(password) if !self.is_new => password,
+            _ => random_text()?,
+        };
+
         let text = client_properties(&client, &password, &files::read(&self.dir.join(CA_FILE))?);
         files::write(&path, &text, files::OWNER_ONLY)?;
         let dir = std::path::absolute(&self.dir)?;
         let text = librdkafka_config(&client, &password, &dir.join(CA_FILE));
         files::write(&dir.join(LIBRDKAFKA_FILE), &text, files::OWNER_ONLY)?;
+
         // The password has 128 random bits, so more iterations would add nothing.
         let salt = random_text()?.into_bytes();
         let iterations = ScramMechanism::ITERATIONS_MIN;

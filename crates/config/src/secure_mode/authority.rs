@@ -61,6 +61,7 @@ impl Authority {
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
+
         let key = KeyPair::generate()?;
         let certificate = params.signed_by(&key, &Issuer::new(ca_params(&self.key), &self.key))?;
         Ok(key.serialize_pem() + &certificate.pem())
@@ -80,6 +81,7 @@ fn ca_params(key: &KeyPair) -> CertificateParams {
 fn params(common_name: &str, lifetime_years: i32) -> CertificateParams {
     let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     let year = 1970 + i32::from(u8::try_from(elapsed.as_secs() / YEAR_SECONDS).unwrap_or(u8::MAX));
+
     let mut params = CertificateParams::default();
     // The validity starts in the past, for clients whose clocks are behind.
     params.not_before = date_time_ymd(year - 1, 1, 1);

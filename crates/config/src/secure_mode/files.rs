@@ -19,9 +19,11 @@ pub(super) fn create_private_dir(dir: &Path) -> anyhow::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
         File::open(dir.join(".."))?.sync_all()
     };
+
     let Ok(existing) = fs::metadata(dir) else {
         return create().with_context(|| format!("cannot create {}", dir.display()));
     };
+
     // A mounted volume often belongs to another user, and is writable only through its group.
     if let Err(error) = fs::set_permissions(dir, Permissions::from_mode(existing.mode() & !0o077)) {
         let dir = dir.display();

@@ -40,6 +40,7 @@ impl FromStr for ProtocolVersion {
         let version = release
             .split_once('.')
             .and_then(|(major, minor)| Some(Self { major: major.parse().ok()?, minor: minor.parse().ok()? }));
+
         let is_known = |(name, last): &(&str, u8)| {
             *name == release && internal.parse::<u8>().is_ok_and(|internal| internal <= *last)
         };
