@@ -54,6 +54,8 @@ impl Groups {
         let sources = &monitor.sources;
         let started = Instant::now();
         let previous = self.latest.lock().unwrap_or_else(PoisonError::into_inner).clone();
+
+        // Without groups there is nothing to ask the leaders, so the connections to them are closed.
         let shards = collection::read_shards(sources).await;
         let is_empty = shards.iter().all(|shard| shard.as_ref().is_some_and(Vec::is_empty));
         let groups = if is_empty { Some(Vec::new()) } else { self.measure(monitor, shards, previous).await };
@@ -62,10 +64,12 @@ impl Groups {
         } else if let Some(groups) = &groups {
             tracing::debug!(groups = groups.len(), elapsed = ?started.elapsed(), "sampled groups");
         }
+
         let interval = sources.config.monitor.interval;
         let expires_at = Instant::now() + interval + SAMPLE_DELAY_MAX;
         let sample =
             groups.map(|groups| Sample { groups, node: sources.config.node.id, interval, expires_at });
+
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let replaced = std::mem::replace(&mut *latest, sample.map(Arc::new));
         if let Some(replaced) = replaced.filter(|replaced| !replaced.groups.is_empty()) {
@@ -83,20 +87,25 @@ impl Groups {
     ) -> Option<Vec<Group>> {
         let sources = &monitor.sources;
         let image = monitor.sources.image();
+
         let (mut groups, partitions, share_partitions) = blocking({
             let image = Arc::clone(&image);
             move || {
                 let groups =
-                    collection::merge(shards, previous.as_ref().map_or(&[], |it| &it.groups), &image);
+                    collection::merge(shards, previous.as_ref().map_or(&[], |sample| &sample.groups), &image);
                 let partitions = group::partitions_of(&groups);
                 let keys = share_states::keys(&groups, &image);
                 (groups, partitions, keys)
             }
         })
         .await?;
+
         // The offsets are read before the ends, so that no offset is beyond its end.
         let states = share_states::read(sources, &self.leaders.peers, &image, share_partitions).await;
         let ranges = self.leaders.ranges(sources, &image, &partitions).await;
+
+        // The ends show which partitions have unread records. A second query gets the timestamps of those
+        // that are not cached.
         let (mut groups, lookups) = blocking(move || {
             share_states::apply(&mut groups, &states);
             group::apply_ranges(&mut groups, &partitions, ranges);
@@ -105,6 +114,7 @@ impl Groups {
         })
         .await?;
         let found = self.leaders.ranges(sources, &image, &lookups).await;
+
         let now = sources.host.now().wall.0;
         let interval = sources.config.monitor.interval;
         blocking(move || {

@@ -31,6 +31,7 @@ async fn read_shard(sources: &Sources, shard: usize) -> ShardGroups {
     let mut next = Some(GroupPageCursor::default());
     let mut page_count = 0;
     let mut busy = Duration::ZERO;
+
     while let Some(cursor) = next {
         let page = sources.read_shard(shard, move |shard, now| {
             let started = Instant::now();
@@ -39,6 +40,8 @@ async fn read_shard(sources: &Sources, shard: usize) -> ShardGroups {
         let (page, elapsed) = tokio::time::timeout(SHARD_TIMEOUT, page).await.ok()??;
         page_count += 1;
         busy += elapsed;
+
+        // A group may be split over pages. A part with the id of the last group continues that group.
         for mut part in page.groups {
             match groups.last_mut().filter(|group| group.id == part.id) {
                 Some(group) => {
@@ -50,6 +53,7 @@ async fn read_shard(sources: &Sources, shard: usize) -> ShardGroups {
         }
         next = page.next;
     }
+
     if page_count > 1 {
         tracing::debug!(shard, page_count, per_page = ?(busy / page_count), "sampled the groups of a shard");
     }
@@ -66,6 +70,7 @@ pub(super) fn merge(shards: Vec<ShardGroups>, previous: &[Group], image: &Metada
             groups.extend(previous.iter().filter(|group| group.shard == shard).map(Group::unknown));
             continue;
         };
+
         for snapshot in snapshots {
             let before = previous.binary_search_by(|group| group.id.cmp(&snapshot.id));
             let before = before.ok().and_then(|index| previous.get(index));
@@ -73,6 +78,7 @@ pub(super) fn merge(shards: Vec<ShardGroups>, previous: &[Group], image: &Metada
             groups.push(Group::new(snapshot, shard, partitions, before));
         }
     }
+
     groups.sort_unstable_by(|a, b| a.id.cmp(&b.id));
     groups
 }
@@ -84,10 +90,12 @@ fn partitions_of(snapshot: &GroupSnapshot, image: &MetadataImage, budget: &mut u
         let Some(topic) = offsets.first().and_then(|first| image.topics.by_name(&first.topic)) else {
             continue;
         };
-        for committed in offsets.iter().filter(|it| topic.partition(it.partition).is_some()) {
+        for committed in offsets.iter().filter(|committed| topic.partition(committed.partition).is_some()) {
             partitions.push(Partition::new(topic, committed.partition, Position::new(committed.offset.0, 0)));
         }
     }
+
+    // The offsets of a share group are read later, from its share coordinators.
     if let Some(shared) = &snapshot.share_partitions {
         shared.for_each(image, &mut |topic, index| {
             partitions
@@ -95,6 +103,9 @@ fn partitions_of(snapshot: &GroupSnapshot, image: &MetadataImage, budget: &mut u
         });
         partitions.sort_unstable_by(|a, b| a.key().cmp(&b.key()));
     }
+
+    // Record the owner of each assigned partition. One without an offset is collected separately, so that
+    // `partitions` stays sorted for the binary search, and only while `budget` lasts.
     let mut uncommitted = BTreeMap::new();
     for (member_index, member) in snapshot.members.iter().enumerate() {
         let owner = u32::try_from(member_index).ok();
@@ -112,6 +123,7 @@ fn partitions_of(snapshot: &GroupSnapshot, image: &MetadataImage, budget: &mut u
             assignment.for_each(image, &mut assign);
         }
     }
+
     if !uncommitted.is_empty() {
         partitions.reserve_exact(uncommitted.len());
         partitions.extend(uncommitted.into_values());

@@ -35,6 +35,27 @@ const LISTED_MAX: usize = 5;
 /// Number of samples for which a departure or a commit is recent: five minutes by default.
 const RECENT_SAMPLES: u32 = 60;
 
+/// The findings of one kind.
+#[derive(Default)]
+struct RankedFindings {
+    /// Number of findings, including those that are not kept.
+    count: usize,
+    /// Up to [`FINDINGS_MAX`] findings with the lag of their group in records, by descending severity and
+    /// lag.
+    first: Vec<(Finding, Option<u64>)>,
+}
+
+impl RankedFindings {
+    fn add(&mut self, finding: Finding, lag: Option<u64>) {
+        let rank = self
+            .first
+            .partition_point(|(other, other_lag)| (other.severity, *other_lag) >= (finding.severity, lag));
+        self.first.insert(rank, (finding, lag));
+        self.first.truncate(FINDINGS_MAX);
+        self.count += 1;
+    }
+}
+
 /// A group as one viewer sees it.
 struct GroupView<'a> {
     group: &'a Group,
@@ -50,21 +71,23 @@ struct GroupView<'a> {
 impl Groups {
     pub fn findings(&self, monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
         let Some(sample) = self.latest() else { return Vec::new() };
-        // The number of findings of each kind, and the first ones with their lag. Each has a copy of an id.
-        let mut by_kind = BTreeMap::<String, (usize, Vec<(Finding, Option<u64>)>)>::new();
+
+        // Each finding has a copy of its group's id, so the surplus is dropped at once, and not at the end.
+        let mut by_kind = BTreeMap::<String, RankedFindings>::new();
         for group in sample
             .coordinated(&viewer.image)
-            .filter(|it| !it.is_outdated && !is_service_id(&it.id) && viewer.sees_group(&it.id))
+            .filter(|group| !group.is_outdated && !is_service_id(&group.id) && viewer.sees_group(&group.id))
         {
             let partitions = visible_partitions(group, viewer);
+
             let is_enabled = |topic| {
                 let configs = viewer.image.configs.get(&ConfigResource::topic(topic));
                 configs
-                    .and_then(|it| it.get("errors.deadletterqueue.group.enable"))
-                    .is_some_and(|it| is_true(it))
+                    .and_then(|configs| configs.get("errors.deadletterqueue.group.enable"))
+                    .is_some_and(|value| is_true(value))
             };
             let lacks_dead_letter_topic = group.kind == "share"
-                && viewer.image.configs.dead_letter_topic(&group.id).is_some_and(|it| !is_enabled(it));
+                && viewer.image.configs.dead_letter_topic(&group.id).is_some_and(|topic| !is_enabled(topic));
 
             let authorizer = &monitor.sources.config.authorizer;
             let denied = partitions.iter().find(|partition| {
@@ -81,20 +104,19 @@ impl Groups {
                 lacks_dead_letter_topic,
                 interval: sample.interval,
             };
+
             for finding in view.findings().chain(without_copies) {
                 let lag = TotalLag::of(view.partitions.iter().copied(), group.at).records;
-                let (count, first) = by_kind.entry(finding.kind.clone()).or_default();
-                let rank =
-                    first.partition_point(|(it, it_lag)| (it.severity, *it_lag) >= (finding.severity, lag));
-                first.insert(rank, (finding, lag));
-                first.truncate(FINDINGS_MAX);
-                *count += 1;
+                by_kind.entry(finding.kind.clone()).or_default().add(finding, lag);
             }
         }
+
         let mut findings = Vec::new();
-        for (count, first) in by_kind.into_values() {
+        for RankedFindings { count, first } in by_kind.into_values() {
             findings.extend(first.into_iter().map(|(finding, _)| finding));
-            if let Some(last) = findings.last_mut().filter(|_| count > FINDINGS_MAX) {
+            if count > FINDINGS_MAX
+                && let Some(last) = findings.last_mut()
+            {
                 let others = format::plural(count - FINDINGS_MAX, "more group");
                 last.evidence.push(format!("The same applies to {others} of this coordinator."));
             }
@@ -125,7 +147,8 @@ impl<'a> GroupView<'a> {
 
     /// Returns the partitions that match, largest lag first, or `None` if there are none.
     fn select(&self, is_wanted: impl Fn(&Partition) -> bool) -> Option<Vec<&'a Partition>> {
-        let mut selected: Vec<_> = self.partitions.iter().copied().filter(|it| is_wanted(it)).collect();
+        let mut selected: Vec<_> =
+            self.partitions.iter().copied().filter(|partition| is_wanted(partition)).collect();
         selected.sort_by_key(|partition| Reverse(partition.lag()));
         (!selected.is_empty()).then_some(selected)
     }
@@ -198,12 +221,14 @@ impl<'a> GroupView<'a> {
     /// the command that skips it; with a notice, the record is probably valid.
     fn with_next_record(&self, mut finding: Finding, partition: &Partition) -> Finding {
         let Some(offset) = partition.next_record() else { return finding };
+
         let topic = topic_word(partition);
         let index = partition.index;
         finding.remedy += &format!(
             " `ottla consume {topic} --partition {index} --from {offset} --count 1` shows the record at which the \
              group waits."
         );
+
         // The delivery limit of a share group skips a record that keeps failing.
         if self.group.kind != "share" && finding.is_problem() {
             finding.remedy += &format!(
@@ -215,6 +240,7 @@ impl<'a> GroupView<'a> {
                                    the default): they would then process the whole partition.";
             }
         }
+
         let record = RecordLocation { topic: partition.topic.name.to_string(), partition: index, offset };
         Finding { record: Some(record), ..finding }
     }
@@ -237,18 +263,23 @@ fn topic_word(partition: &Partition) -> String {
 
 /// Returns one sentence for each of the first partitions, and one for the rest.
 fn list(partitions: &[&Partition], describe: impl Fn(&Partition) -> String) -> Vec<String> {
-    let first = partitions.iter().take(LISTED_MAX);
-    let first = first.map(|it| format!("Partition {}-{} {}.", it.topic.name, it.index, describe(it)));
-    let rest = partitions.len().checked_sub(LISTED_MAX).filter(|count| *count > 0);
-    first
-        .chain(rest.map(|count| format!("The same applies to {}.", format::plural(count, "more partition"))))
-        .collect()
+    let mut sentences = Vec::new();
+    for partition in partitions.iter().take(LISTED_MAX) {
+        let description = describe(partition);
+        sentences.push(format!("Partition {}-{} {description}.", partition.topic.name, partition.index));
+    }
+
+    if partitions.len() > LISTED_MAX {
+        let others = format::plural(partitions.len() - LISTED_MAX, "more partition");
+        sentences.push(format!("The same applies to {others}."));
+    }
+    sentences
 }
 
 /// Returns a client's text in quotes, shortened, and without control characters or markup.
 pub(crate) fn quote(text: &str) -> String {
-    let safe =
-        ottla_coordinator::group::shorten(text, 255).replace(|it: char| it.is_control() || it == '`', "?");
+    let safe = ottla_coordinator::group::shorten(text, 255)
+        .replace(|character: char| character.is_control() || character == '`', "?");
     format!("\"{safe}\"")
 }
 

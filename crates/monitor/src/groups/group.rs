@@ -34,7 +34,7 @@ pub(super) struct Group {
     pub rebalancing_samples: u32,
     pub trend: Trend,
     pub history: History,
-    /// The time of the sample.
+    /// The time of the sample, in milliseconds since the Unix epoch.
     pub at: i64,
 }
 
@@ -52,20 +52,33 @@ impl TotalLag {
     pub fn of<'a>(partitions: impl IntoIterator<Item = &'a Partition>, now: i64) -> Self {
         let mut has_offset = false;
         let mut has_uncounted = false;
-        let counted = partitions.into_iter().filter(|it| {
-            let is_counted = it.position != Position::None || it.lag().is_some();
-            has_offset |= it.position != Position::None;
-            has_uncounted |= !is_counted;
-            is_counted
-        });
-        let each = counted.map(|partition| Self { records: partition.lag(), age_ms: partition.age_ms(now) });
-        let add = |a: Self, b: Self| Self {
-            records: a.records.zip(b.records).map(|(a, b)| a.saturating_add(b)),
-            age_ms: a.age_ms.zip(b.age_ms).map(|(a, b)| a.max(b)),
-        };
-        let total = each.reduce(add);
+        let mut total: Option<Self> = None;
+        for partition in partitions {
+            let records = partition.lag();
+            if partition.position != Position::None {
+                has_offset = true;
+            } else if records.is_none() {
+                has_uncounted = true;
+                continue;
+            }
+
+            let lag = Self { records, age_ms: partition.age_ms(now) };
+            total = Some(total.map_or(lag, |total| total.plus(lag)));
+        }
+
         // Empty partitions alone must not make a group that has never committed look caught up.
-        total.filter(|_| has_offset || !has_uncounted).unwrap_or_default()
+        if has_uncounted && !has_offset {
+            return Self::default();
+        }
+        total.unwrap_or_default()
+    }
+
+    /// Returns the sum of the records and the greater age. Each is unknown if it is unknown on either side.
+    fn plus(self, other: Self) -> Self {
+        Self {
+            records: self.records.zip(other.records).map(|(own, other)| own.saturating_add(other)),
+            age_ms: self.age_ms.zip(other.age_ms).map(|(own, other)| own.max(other)),
+        }
     }
 
     pub fn seconds(self) -> Option<f64> {
@@ -81,13 +94,16 @@ impl Group {
         mut partitions: Vec<Partition>,
         before: Option<&Self>,
     ) -> Self {
+        // Both lists are sorted by key, so one pass finds each partition's earlier state. The ids must match
+        // too, because a topic that was created again under the same name starts without progress.
         let mut earlier = before.iter().flat_map(|group| &group.partitions).peekable();
         for partition in &mut partitions {
-            while earlier.next_if(|it| it.key() < partition.key()).is_some() {}
-            if let Some(earlier) = earlier.peek().filter(|it| it.id() == partition.id()) {
+            while earlier.next_if(|candidate| candidate.key() < partition.key()).is_some() {}
+            if let Some(earlier) = earlier.peek().filter(|candidate| candidate.id() == partition.id()) {
                 partition.progress = earlier.progress;
             }
         }
+
         Self {
             id: snapshot.id,
             kind: snapshot.kind,
@@ -139,10 +155,11 @@ impl Group {
         let mut consumed = 0_u64;
         let mut produced = 0_u64;
         for partition in &mut self.partitions {
-            let step = partition.advance(now, membership);
-            consumed = consumed.saturating_add(step.0);
-            produced = produced.saturating_add(step.1);
+            let movement = partition.advance(now, membership);
+            consumed = consumed.saturating_add(movement.consumed);
+            produced = produced.saturating_add(movement.produced);
         }
+
         let total = TotalLag::of(&self.partitions, now);
         self.trend.add(now, total.records, consumed, produced);
         self.history.add(now, total, limits);
@@ -158,6 +175,9 @@ pub(super) fn partitions_of(groups: &[Group]) -> Vec<RangeRequest> {
 
 /// Stores the results of the requests from [`partitions_of`].
 pub(super) fn apply_ranges(groups: &mut [Group], requests: &[RangeRequest], ranges: Vec<Option<LogRange>>) {
+    debug_assert!(requests.is_sorted());
+    debug_assert_eq!(ranges.len(), requests.len());
+
     let ranges: Vec<_> = ranges.into_iter().map(|range| range.map(Arc::new)).collect();
     for partition in groups.iter_mut().flat_map(|group| &mut group.partitions) {
         let index = requests.binary_search(&(partition.id(), None)).ok();
@@ -170,16 +190,25 @@ pub(super) fn apply_ranges(groups: &mut [Group], requests: &[RangeRequest], rang
 pub(super) fn lookups_of(groups: &[Group]) -> Vec<RangeRequest> {
     let partitions = groups.iter().flat_map(|group| &group.partitions);
     let mut needed: Vec<_> = partitions
-        .filter_map(|it| Some((Reverse(it.progress.lookup_wait), (it.id(), Some(it.needed_lookup()?)))))
+        .filter_map(|partition| {
+            Some((
+                Reverse(partition.progress.lookup_wait),
+                (partition.id(), Some(partition.needed_lookup()?)),
+            ))
+        })
         .collect();
     needed.sort_unstable();
     needed.dedup_by_key(|(_, request)| *request);
+
     let requests = needed.into_iter().take(LOOKUPS_MAX).map(|(_, request)| request).collect_set();
     requests.into_iter().collect()
 }
 
 /// Stores the results of the requests from [`lookups_of`].
 pub(super) fn apply_lookups(groups: &mut [Group], requests: &[RangeRequest], found: &[Option<LogRange>]) {
+    debug_assert!(requests.is_sorted());
+    debug_assert_eq!(found.len(), requests.len());
+
     for partition in groups.iter_mut().flat_map(|group| &mut group.partitions) {
         let Some(offset) = partition.needed_lookup() else { continue };
         let index = requests.binary_search(&(partition.id(), Some(offset))).ok();

@@ -47,8 +47,11 @@ impl Point {
     }
 
     fn sample(&self, at: i64) -> LagSample {
-        let age_ms =
-            if self.lag == 0 { Some(0) } else { self.oldest_at.map(|it| at.saturating_sub(it).max(0)) };
+        let age_ms = if self.lag == 0 {
+            Some(0)
+        } else {
+            self.oldest_at.map(|oldest_at| at.saturating_sub(oldest_at).max(0))
+        };
         LagSample { at, lag: self.lag, lag_seconds: age_ms.map(|age_ms| age_ms as f64 / 1e3) }
     }
 }
@@ -56,19 +59,26 @@ impl Point {
 impl History {
     pub fn add(&mut self, at: i64, total: TotalLag, Limits { interval_ms, points_max }: Limits) {
         let Some(lag) = total.records else { return };
-        let oldest_at = total.age_ms.filter(|_| lag > 0).map(|age_ms| at.saturating_sub(age_ms));
+        let oldest_at = if lag > 0 { total.age_ms.map(|age_ms| at.saturating_sub(age_ms)) } else { None };
         let point = Point { at, lag, oldest_at };
+
         // After the wall clock was set back, later points would be out of order.
-        let mut kept = &self.0[..self.0.partition_point(|it| it.at < at)];
+        let mut kept = &self.0[..self.0.partition_point(|earlier| earlier.at < at)];
+
+        // The new point replaces the last one if that is less than a step after its predecessor, or if it
+        // lies inside a run with the same lag. A step is the distance at which `points_max` points cover the
+        // span, less half an interval as a tolerance.
         let step_ms = interval_ms * SPAN_SAMPLES.div_ceil(points_max) as i64 - interval_ms / 2;
         if let [earlier @ .., before, last] = kept
             && (last.at - before.at < step_ms || (before.has_same_lag(last) && last.has_same_lag(&point)))
         {
             kept = &kept[..earlier.len() + 1];
         }
+
         // One point before the span stays, because a run may start there.
-        let first =
-            kept.partition_point(|it| it.at <= at - interval_ms * SPAN_SAMPLES as i64).saturating_sub(1);
+        let first = kept
+            .partition_point(|earlier| earlier.at <= at - interval_ms * SPAN_SAMPLES as i64)
+            .saturating_sub(1);
         let first = first.max(kept.len().saturating_sub(points_max));
         self.0 = kept[first..].iter().copied().chain([point]).collect();
     }
@@ -79,6 +89,8 @@ impl History {
         let start = self.0.last().map_or(0, |last| last.at - interval_ms * SPAN_SAMPLES as i64);
         let mut samples = Vec::new();
         for (index, point) in self.0.iter().enumerate() {
+            // A run with the same lag has only its first and its last point, so the samples in between are
+            // restored.
             let next = self.0.get(index + 1).filter(|next| next.has_same_lag(point));
             let end = next.map_or(point.at, |next| (next.at - interval_ms / 2).max(point.at));
             let times = (point.at.max(start)..=end).step_by(interval_ms as usize);
@@ -128,13 +140,17 @@ impl Trend {
             self.last = lag.map(|lag| (at, lag));
             return;
         };
+
         if self.blocks[3].sample_count == BLOCK_SAMPLES {
             self.blocks.rotate_left(1);
             self.blocks[3] = Block::default();
         }
+
         let block = &mut self.blocks[3];
         block.consumed = block.consumed.saturating_add(consumed);
         block.produced = block.produced.saturating_add(produced);
+
+        // A sample with an unknown lag adds its offsets to the block, but does not count toward its length.
         let Some(lag) = lag else { return };
         if block.sample_count == 0 {
             block.start = last;
@@ -147,10 +163,12 @@ impl Trend {
 
     /// Returns the rates over the current block and up to `complete_count` blocks before it.
     pub fn rates(&self, complete_count: usize) -> Option<Rates> {
-        let blocks = || self.blocks.iter().rev().take(complete_count + 1).filter(|it| it.sample_count > 0);
+        let blocks =
+            || self.blocks.iter().rev().take(complete_count + 1).filter(|block| block.sample_count > 0);
         let (start_at, start_lag) = blocks().next_back()?.start;
         let (end_at, end_lag) = self.last?;
         let seconds = Some((end_at - start_at) as f64 / 1e3).filter(|seconds| *seconds > 0.0)?;
+
         Some(Rates {
             lag: (end_lag as f64 - start_lag as f64) / seconds,
             consumed: blocks().map(|block| block.consumed as f64).sum::<f64>() / seconds,
@@ -162,7 +180,8 @@ impl Trend {
     /// has still grown from each to the next. Unlike the lag itself, that does not vary with the commits.
     pub fn falling_behind_since(&self) -> Option<&Block> {
         let [first, second, third, current] = &self.blocks;
-        let is_consuming = [first, second, third].iter().all(|it| it.sample_count > 0 && it.consumed > 0);
+        let is_consuming =
+            [first, second, third].iter().all(|block| block.sample_count > 0 && block.consumed > 0);
         let is_growing = first.lag_min < second.lag_min && second.lag_min < third.lag_min;
         (is_consuming && is_growing && third.lag_min <= current.lag_min).then_some(first)
     }

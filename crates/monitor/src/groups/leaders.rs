@@ -65,6 +65,7 @@ impl Groups {
         query: &LogRangesQuery,
     ) -> Result<Vec<Option<LogRange>>, ErrorCode> {
         viewer.check_cluster(AclOperation::ClusterAction)?;
+
         let mut requests = Vec::new();
         for topic in &query.topics {
             if requests.len() + topic.partitions.len() > REQUEST_PARTITIONS_MAX {
@@ -75,6 +76,7 @@ impl Groups {
             requests
                 .extend(partitions.map(|&(partition, offset)| (PartitionId { topic_id, partition }, offset)));
         }
+
         // `Handle::block_on` would panic if the runtime shuts down meanwhile.
         let monitor = Arc::clone(monitor);
         let image = Arc::clone(&viewer.image);
@@ -94,9 +96,13 @@ impl Leaders {
         image: &MetadataImage,
         requests: &[RangeRequest],
     ) -> Vec<Option<LogRange>> {
+        // Group the requests by leader, each with its index in `requests`. The loop yields now and then,
+        // because the probes share this thread.
         let mut by_leader = BTreeMap::<BrokerId, (Vec<usize>, Vec<RangeRequest>)>::new();
         for (index, request) in requests.iter().enumerate() {
-            if let Some(partition) = image.topics.partition(request.0).filter(|it| it.has_leader()) {
+            if let Some(partition) =
+                image.topics.partition(request.0).filter(|partition| partition.has_leader())
+            {
                 let (indexes, requests) = by_leader.entry(partition.leader).or_default();
                 indexes.push(index);
                 requests.push(*request);
@@ -105,6 +111,9 @@ impl Leaders {
                 tokio::task::yield_now().await;
             }
         }
+
+        // The leaders are read concurrently. After a failed exchange, the rest of that leader's results stay
+        // unknown.
         let read = async |(node, (indexes, requests)): (BrokerId, (Vec<usize>, Vec<RangeRequest>))| {
             let mut ranges = Vec::with_capacity(requests.len());
             for requests in requests.chunks(REQUEST_PARTITIONS_MAX) {
@@ -118,6 +127,7 @@ impl Leaders {
             }
             indexes.into_iter().zip(ranges)
         };
+
         let mut results = vec![None; requests.len()];
         for (index, range) in join_all(by_leader.into_iter().map(read)).await.into_iter().flatten() {
             results[index] = range;
@@ -125,6 +135,8 @@ impl Leaders {
         results
     }
 
+    /// Returns one result for each of `requests` from this node's shards, or `None` if no shard has returned
+    /// it.
     async fn local(
         &self,
         sources: &Sources,
@@ -141,11 +153,13 @@ impl Leaders {
                 requests.push((index, id, offset.map(Offset)));
             }
         }
+
         let shards: Vec<_> = by_shard
             .iter()
             .enumerate()
             .map(|(shard, requests)| read_shard(sources, shard, requests))
             .collect();
+
         let mut results = vec![None; requests.len()];
         let mut lookups = Vec::new();
         for (index, range) in join_all(shards).await.into_iter().flatten() {
@@ -160,6 +174,9 @@ impl Leaders {
                     .map(|(offset, at)| NextRecord::At { offset: offset.0, timestamp: at.0 }),
             });
         }
+
+        // The shards only prepare the lookups of the next records. The reads of the disk run on another
+        // thread.
         if !lookups.is_empty() {
             let found = timeout(LOOKUP_TIMEOUT, self.run_lookups(lookups)).await;
             for (index, next_record) in found.ok().flatten().unwrap_or_default() {
@@ -215,6 +232,7 @@ async fn remote(
     image: &MetadataImage,
     requests: &[RangeRequest],
 ) -> anyhow::Result<Vec<Option<LogRange>>> {
+    // Apache Kafka lacks OttlaQuery, and reports only the start and the end of each log.
     if connection.versions().range(ApiKey::OttlaQuery).is_none() {
         let starts = list_offsets(connection, image, requests, EARLIEST).await?;
         let ends = list_offsets(connection, image, requests, LATEST).await?;
@@ -222,12 +240,14 @@ async fn remote(
             |id| Some(LogRange { start: *starts.get(id)?, end: *ends.get(id)?, ..LogRange::default() });
         return Ok(requests.iter().map(|(id, _)| range(id)).collect());
     }
+
     let topics = by_topic(requests).map(|(id, requests)| LogRangesTopic {
         id: id.0.to_string(),
         partitions: requests.iter().map(|(id, offset)| (id.partition, *offset)).collect(),
     });
     let query = serde_json::to_vec(&AnyQuery::from(LogRangesQuery { topics: topics.collect() }))?;
     let response = connection.send(&OttlaQueryRequest { query: query.into() }).await?;
+
     let error = ErrorCode(response.error_code);
     anyhow::ensure!(error == ErrorCode::NONE, "{}", error.message());
     let ranges: Vec<_> = serde_json::from_slice(&response.result)?;
@@ -258,14 +278,17 @@ async fn list_offsets(
     });
     let request =
         ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..ListOffsetsRequest::default() };
+
     let mut offsets = BTreeMap::new();
     for topic in connection.send(&request).await?.topics {
         let Some(topic_id) = image.topics.by_name(&topic.name).map(|topic| topic.id) else { continue };
         let valid = topic
             .partitions
             .iter()
-            .filter(|it| ErrorCode(it.error_code) == ErrorCode::NONE && it.offset >= 0);
-        offsets.extend(valid.map(|it| (PartitionId { topic_id, partition: it.partition_index }, it.offset)));
+            .filter(|result| ErrorCode(result.error_code) == ErrorCode::NONE && result.offset >= 0);
+        offsets.extend(
+            valid.map(|result| (PartitionId { topic_id, partition: result.partition_index }, result.offset)),
+        );
     }
     Ok(offsets)
 }

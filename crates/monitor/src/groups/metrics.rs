@@ -13,6 +13,7 @@ impl Groups {
         if !monitor.sources.config.node.roles.broker {
             return;
         }
+
         let groups: Vec<_> = sample.coordinated(&image).filter(|group| !group.is_outdated).collect();
         let classic = || groups.iter().filter(|group| group.kind == "classic");
         out.add(Metric::NumGroups, &[], classic().count());
@@ -25,6 +26,7 @@ impl Groups {
         ] {
             out.add(metric, &[], classic().filter(|group| group.state == state).count());
         }
+
         out.add(Metric::NumOffsets, &[], groups.iter().map(|group| group.offset_count).sum::<usize>());
         groups.into_iter().for_each(|group| write_group(group, out));
     }
@@ -37,6 +39,7 @@ fn write_group(group: &Group, out: &mut Writer) {
     if let Some(seconds) = TotalLag::of(&group.partitions, group.at).seconds() {
         out.add(Metric::ConsumerGroupMaxLagSeconds, &[id], seconds);
     }
+
     for (topic, partitions) in group.topics() {
         let total = TotalLag::of(partitions, group.at);
         if let Some(lag) = total.records {
@@ -45,6 +48,8 @@ fn write_group(group: &Group, out: &mut Writer) {
         if let Some(seconds) = total.seconds() {
             out.add(Metric::GroupLagSeconds, &[id, &topic], seconds);
         }
+
+        // A sum that lacks a partition would be wrong, so it is omitted.
         if partitions.iter().all(|partition| partition.position != Position::Unknown) {
             let offsets = partitions.iter().filter_map(|partition| partition.position.offset());
             out.add(

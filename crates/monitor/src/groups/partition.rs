@@ -51,6 +51,15 @@ impl Position {
     }
 }
 
+/// The growth of a partition's offsets from one sample to the next, in offsets.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct Movement {
+    /// The advance of the group's position.
+    pub consumed: u64,
+    /// The advance of the log's end.
+    pub produced: u64,
+}
+
 /// One partition of a group.
 #[derive(Clone, Debug)]
 pub(super) struct Partition {
@@ -188,6 +197,9 @@ impl Partition {
             Position::None if range.start >= range.end => return Some(0),
             Position::None | Position::Unknown => return None,
         };
+
+        // The lookup has found no record for consumers before the end, so only markers or aborted records
+        // remain.
         if self.current_lookup().is_some_and(|lookup| lookup.to >= range.end) {
             return Some(0);
         }
@@ -199,11 +211,15 @@ impl Partition {
         if self.lag()? == 0 {
             return Some(0);
         }
+
         let lookup = self.progress.lookup?;
         let age_ms = now.saturating_sub(lookup.timestamp.filter(|timestamp| *timestamp >= 0)?).max(0);
         if self.current_lookup().is_some() {
             return Some(age_ms);
         }
+
+        // The lookup is for an earlier offset. Assume that the records since then were written at an even
+        // rate: if half of them are still unread, the first unread one has half the age.
         let (offset, range) = self.first_unread()?;
         let unread_share = distance(offset, range.end) as f64 / distance(lookup.to, range.end).max(1) as f64;
         let is_recent = lookup.to <= offset && lookup.age_samples <= INTERPOLATED_SAMPLES_MAX;
@@ -227,7 +243,7 @@ impl Partition {
             Position::None => range.start,
             Position::Unknown => return None,
         };
-        Some(self.current_lookup().map_or(offset, |lookup| lookup.to)).filter(|it| *it < range.end)
+        Some(self.current_lookup().map_or(offset, |lookup| lookup.to)).filter(|next| *next < range.end)
     }
 
     /// Returns `true` if records have arrived while the partition had an owner and no offset.
@@ -237,7 +253,10 @@ impl Partition {
 
     /// Returns `true` if a consumer with `read_committed` has read everything before an open transaction.
     pub fn is_blocked_by_transaction(&self) -> bool {
-        let stable_end = self.range.as_ref().and_then(|range| range.stable_end.filter(|it| *it < range.end));
+        let stable_end = self
+            .range
+            .as_ref()
+            .and_then(|range| range.stable_end.filter(|stable_end| *stable_end < range.end));
         stable_end.zip(self.current_lookup()).is_some_and(|(stable_end, lookup)| lookup.to >= stable_end)
     }
 
@@ -271,6 +290,7 @@ impl Partition {
     pub fn set_lookup(&mut self, from: i64, result: Option<Option<&LogRange>>) {
         self.progress.lookup_wait =
             if result.is_some() { 0 } else { self.progress.lookup_wait.saturating_add(1) };
+
         let Some(range) = result.flatten() else { return };
         let (to, timestamp) = match range.next_record {
             Some(NextRecord::At { offset, timestamp }) => (offset, Some(timestamp)),
@@ -281,8 +301,8 @@ impl Partition {
         self.progress.lookup = Some(Lookup { from, to, timestamp, is_unstable, age_samples: 0 });
     }
 
-    /// Counts a sample. Returns the number of offsets that were consumed and produced since the last one.
-    pub fn advance(&mut self, now: i64, membership: Membership) -> (u64, u64) {
+    /// Counts a sample. Returns the offsets that were consumed and produced since the last one.
+    pub fn advance(&mut self, now: i64, membership: Membership) -> Movement {
         if let Some(lookup) = &mut self.progress.lookup {
             lookup.age_samples = lookup.age_samples.saturating_add(1);
         }
@@ -293,15 +313,19 @@ impl Partition {
         } else {
             self.progress.readable_samples.saturating_add(1)
         };
+
+        // In a group that is not stable, a missing owner does not show that the members have unsubscribed.
         if self.owner.is_some() || membership == Membership::Stable {
             self.progress.is_subscribed = self.owner.is_some();
         }
 
+        // A sample with an unknown lag leaves the remaining counters as they are.
         let (Position::At(offset, completed_count), Some(range), Some(lag)) =
             (self.position, &self.range, self.lag())
         else {
-            return (0, 0);
+            return Movement::default();
         };
+
         let position = offset.saturating_add(completed_count.into());
         let lost_count = self.lost_count();
         let count_if = |condition: bool, samples: u32| if condition { samples.saturating_add(1) } else { 0 };
@@ -309,6 +333,7 @@ impl Partition {
         let (last_position, last_end) =
             progress.last.replace((position, range.end)).unwrap_or((position, range.end));
         let is_unmoved = lag > 0 && position == last_position;
+
         progress.samples_since_commit =
             progress.samples_since_commit.map(|samples| samples.saturating_add(1));
         if position != last_position {
@@ -328,6 +353,9 @@ impl Partition {
         let quiet_samples = progress.quiet_samples.map(|samples| samples.saturating_add(1));
         progress.quiet_samples = if range.end > last_end { Some(0) } else { quiet_samples };
         progress.track_loss(lost_count);
+
+        // Measure the time that the group needs to reach an earlier end of the log. The current end becomes
+        // the next target once the group has reached the old one, or if the log has been truncated below it.
         progress.target_samples = progress.target_samples.saturating_add(1);
         if lag == 0 || position >= progress.target_offset || range.end < progress.target_offset {
             progress.previous_target_samples = if lag == 0 { 0 } else { progress.target_samples };
@@ -335,13 +363,16 @@ impl Partition {
             progress.target_lag = lag;
             progress.target_samples = 0;
         }
-        (distance(last_position, position), distance(last_end, range.end))
+
+        Movement { consumed: distance(last_position, position), produced: distance(last_end, range.end) }
     }
 
     fn track_uncommitted(&mut self) {
-        let Some(range) = self.range.as_deref().filter(|_| self.position != Position::Unknown) else {
+        let Some(range) = self.range.as_deref() else { return };
+        if self.position == Position::Unknown {
             return;
-        };
+        }
+
         let progress = &mut self.progress;
         if progress.uncommitted_samples == 0 {
             progress.uncommitted_end = range.end;
@@ -364,6 +395,9 @@ impl Partition {
     fn current_lookup(&self) -> Option<Lookup> {
         let (offset, range) = self.first_unread()?;
         let lookup = self.progress.lookup?;
+
+        // A record of an open transaction must be looked up again once the last stable offset has passed it,
+        // because it may have been aborted. A lookup without a record is outdated once the log has grown.
         let has_changed = match lookup.timestamp {
             Some(_) => lookup.is_unstable && range.stable_end > Some(lookup.to),
             None => range.end > lookup.to,

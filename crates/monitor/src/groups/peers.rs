@@ -32,7 +32,7 @@ impl Peers {
         exchange: impl AsyncFnOnce(&Connection) -> anyhow::Result<T>,
     ) -> Option<T> {
         let calling = async {
-            let open = self.connections().get(&node).filter(|it| !it.is_closed()).cloned();
+            let open = self.connections().get(&node).filter(|connection| !connection.is_closed()).cloned();
             let connection = match open {
                 Some(connection) => connection,
                 None => Arc::new(connect(sources, image, node).await?),
@@ -40,13 +40,16 @@ impl Peers {
             self.connections().insert(node, Arc::clone(&connection));
             exchange(&connection).await
         };
-        let result = tokio::time::timeout(PEER_TIMEOUT, calling).await.unwrap_or_else(|it| Err(it.into()));
-        result
-            .inspect_err(|error| {
+
+        let result = tokio::time::timeout(PEER_TIMEOUT, calling).await;
+        match result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            Ok(value) => Some(value),
+            Err(error) => {
                 tracing::debug!(broker = node.0, %error, "failed to read offsets for the lag of groups");
                 self.connections().remove(&node);
-            })
-            .ok()
+                None
+            }
+        }
     }
 
     pub fn close_all(&self) {

@@ -29,42 +29,63 @@ impl Groups {
         let filter = query.filter.to_lowercase();
         let groups = sample.iter().flat_map(|sample| sample.coordinated(&viewer.image));
         let groups = groups.filter(|group| filter.is_empty() || group.id.to_lowercase().contains(&filter));
+
+        // With a topic in the query, only the groups that read it match, and only its partitions count.
         let select = |group| match &query.topic {
-            Some(topic) => Some(of_topic(group, topic))
-                .filter(|it| !it.is_empty() && viewer.sees_topic(topic))
-                .map(|it| it.iter().collect()),
+            Some(topic) => {
+                let partitions = of_topic(group, topic);
+                if partitions.is_empty() || !viewer.sees_topic(topic) {
+                    return None;
+                }
+                Some(partitions.iter().collect())
+            }
             None => Some(visible_partitions(group, viewer)),
         };
         let mut matches: Vec<(&Group, Vec<&Partition>)> = groups
             .filter(|group| viewer.sees_group(&group.id))
             .filter_map(|group| Some((group, select(group)?)))
             .collect();
+
         if query.is_sorted_by_lag {
-            matches.sort_by_cached_key(|(group, it)| {
-                Reverse(TotalLag::of(it.iter().copied(), group.at).records)
+            matches.sort_by_cached_key(|(group, partitions)| {
+                Reverse(TotalLag::of(partitions.iter().copied(), group.at).records)
             });
         }
+
         let first = matches.iter().take(query.limit.min(GROUPS_MAX));
         Listing {
-            items: result_size::collect(first.map(|(group, it)| summary(group, it)), |it| it.id.len()),
+            items: result_size::collect(
+                first.map(|(group, partitions)| summary(group, partitions)),
+                |item| item.id.len(),
+            ),
             total: matches.len(),
         }
     }
 
     pub fn describe(&self, viewer: &Viewer<'_>, query: &GroupQuery) -> Option<GroupReport> {
-        let sample = self.latest().filter(|_| viewer.sees_group(&query.id))?;
-        let group = sample.groups.get(sample.groups.binary_search_by(|it| (*it.id).cmp(&query.id)).ok()?)?;
+        let sample = self.latest()?;
+        if !viewer.sees_group(&query.id) {
+            return None;
+        }
+
+        let index = sample.groups.binary_search_by(|group| (*group.id).cmp(&query.id)).ok()?;
+        let group = sample.groups.get(index)?;
         if !sample.is_coordinator(&viewer.image, group) {
             return None;
         }
+
         let mut partitions = visible_partitions(group, viewer);
         let summary = summary(group, &partitions);
         let partition_count = partitions.len();
+
+        // Of too many partitions, those with the largest lag are reported.
         if partition_count > PARTITIONS_MAX {
             partitions.sort_by_cached_key(|partition| Reverse(partition.lag()));
             partitions.truncate(PARTITIONS_MAX);
             partitions.sort_unstable_by_key(|partition| partition.key());
         }
+
+        // The history is that of the whole group, so it would reveal the lag of a hidden topic.
         let is_complete = partition_count == group.partitions.len();
         let events = group.rebalances.iter().flat_map(|history| history.events.iter().rev());
         Some(GroupReport {
@@ -86,12 +107,14 @@ impl Groups {
     ) -> BTreeMap<&'a str, (usize, Vec<String>)> {
         let mut readers = topics.map(|topic| (topic, (0, Vec::new()))).collect_map();
         let Some(sample) = self.latest() else { return readers };
+
         for group in &sample.groups {
+            // The visibility of a group is checked only if it reads one of the topics, and only once.
             let is_visible = || sample.is_coordinator(&viewer.image, group) && viewer.sees_group(&group.id);
-            let mut known = None;
+            let mut cached_visibility = None;
             for (topic, _) in group.topics() {
                 let Some((count, ids)) = readers.get_mut(topic) else { continue };
-                if !*known.get_or_insert_with(is_visible) {
+                if !*cached_visibility.get_or_insert_with(is_visible) {
                     break;
                 }
                 *count += 1;
@@ -114,15 +137,16 @@ pub(super) fn visible_partitions<'a>(group: &'a Group, viewer: &Viewer<'_>) -> V
 }
 
 fn of_topic<'a>(group: &'a Group, topic: &str) -> &'a [Partition] {
-    let from_topic = &group.partitions[group.partitions.partition_point(|it| *it.topic.name < *topic)..];
-    &from_topic[..from_topic.partition_point(|it| *it.topic.name == *topic)]
+    let from_topic =
+        &group.partitions[group.partitions.partition_point(|partition| *partition.topic.name < *topic)..];
+    &from_topic[..from_topic.partition_point(|partition| *partition.topic.name == *topic)]
 }
 
 /// Summarizes some partitions of a group. The rates exist only for all of them.
 fn summary(group: &Group, partitions: &[&Partition]) -> GroupSummary {
     let total = TotalLag::of(partitions.iter().copied(), group.at);
     let has_rates = partitions.len() == group.partitions.len() && total.records.is_some();
-    let rates = group.trend.rates(1).filter(|_| has_rates);
+    let rates = if has_rates { group.trend.rates(1) } else { None };
     let topics = partitions.chunk_by(|a, b| a.topic.id == b.topic.id).filter_map(<[_]>::first);
     GroupSummary {
         id: group.id.to_string(),
@@ -153,6 +177,11 @@ fn partition_lag(partition: &Partition, now: i64) -> PartitionLag {
 
 fn rebalance(event: &RebalanceEvent, viewer: &Viewer<'_>) -> Rebalance {
     let member = event.member.as_ref();
+
+    // A client's reason can name any topic.
+    let reason = event.reason.as_deref();
+    let reason = if reason.is_some() && viewer.sees_all() { reason } else { None };
+
     Rebalance {
         at: event.at.0,
         epoch: event.epoch,
@@ -160,6 +189,6 @@ fn rebalance(event: &RebalanceEvent, viewer: &Viewer<'_>) -> Rebalance {
         member_id: member.map(|member| member.id.to_string()),
         client_id: member.map(|member| member.client_id.to_string()),
         host: member.map(|member| member.host.to_string()),
-        reason: event.reason.as_deref().filter(|_| viewer.sees_all()).map(str::to_owned),
+        reason: reason.map(str::to_owned),
     }
 }

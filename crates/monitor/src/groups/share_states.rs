@@ -36,7 +36,7 @@ pub(super) type Positions = BTreeMap<SharePartitionKey, Position>;
 pub(super) fn keys(groups: &[Group], image: &MetadataImage) -> Keys {
     let mut keys = Keys::new();
     for group in groups.iter().filter(|group| !group.is_outdated) {
-        for partition in group.partitions.iter().filter(|it| it.position == Position::Unknown) {
+        for partition in group.partitions.iter().filter(|partition| partition.position == Position::Unknown) {
             let key = key_of(&group.id, partition);
             if let Some((leader, index)) = leader_for(image, SHARE_GROUP_STATE, &key.to_string()) {
                 keys.entry(leader).or_default().entry(index).or_default().push(key);
@@ -51,6 +51,9 @@ pub(super) async fn read(sources: &Sources, peers: &Peers, image: &MetadataImage
         if node == sources.config.node.id {
             return join_all(keys.iter().map(|(index, keys)| local(sources, *index, keys))).await.concat();
         }
+
+        // A request is for one group, so the keys are sorted by group. The requests of a page are sent
+        // concurrently.
         let mut keys: Vec<_> = keys.into_values().flatten().collect();
         let mut positions = Vec::new();
         keys.sort_unstable();
@@ -69,7 +72,9 @@ pub(super) async fn read(sources: &Sources, peers: &Peers, image: &MetadataImage
 
 pub(super) fn apply(groups: &mut [Group], positions: &Positions) {
     for group in groups {
-        for partition in group.partitions.iter_mut().filter(|it| it.position == Position::Unknown) {
+        for partition in
+            group.partitions.iter_mut().filter(|partition| partition.position == Position::Unknown)
+        {
             let position = positions.get(&key_of(&group.id, partition));
             partition.position = position.copied().unwrap_or(Position::Unknown);
         }
@@ -122,9 +127,11 @@ async fn remote(
         Some(ReadStateSummaryData { topic_id: keys.first()?.topic_id.0, partitions: partitions.collect() })
     });
     let request = ReadShareGroupStateSummaryRequest { group_id: group.to_string(), topics: topics.collect() };
+
     let mut summaries = BTreeMap::new();
     for topic in connection.send(&request).await?.results {
-        for result in topic.partitions.iter().filter(|it| ErrorCode(it.error_code) == ErrorCode::NONE) {
+        for result in topic.partitions.iter().filter(|result| ErrorCode(result.error_code) == ErrorCode::NONE)
+        {
             let summary = StateSummary {
                 state_epoch: result.state_epoch,
                 leader_epoch: LeaderEpoch(result.leader_epoch),
@@ -134,6 +141,7 @@ async fn remote(
             summaries.insert((TopicId(topic.topic_id), result.partition), summary);
         }
     }
+
     skip_complete(connection, group, &mut summaries).await?;
     let key = |(topic_id, partition)| SharePartitionKey { group: Arc::clone(group), topic_id, partition };
     Ok(summaries.into_iter().map(|(id, summary)| (key(id), position(summary))).collect())
@@ -147,15 +155,19 @@ async fn skip_complete(
     summaries: &mut BTreeMap<(TopicId, i32), StateSummary>,
 ) -> anyhow::Result<()> {
     let mut topics = BTreeMap::<TopicId, Vec<_>>::new();
-    for (&(topic_id, partition), _) in summaries.iter().filter(|(_, it)| it.delivery_complete_count > 0) {
+    for (&(topic_id, partition), _) in
+        summaries.iter().filter(|(_, summary)| summary.delivery_complete_count > 0)
+    {
         topics.entry(topic_id).or_default().push(state::PartitionData { partition, leader_epoch: -1 });
     }
     if topics.is_empty() {
         return Ok(());
     }
+
     let topics =
         topics.into_iter().map(|(id, partitions)| state::ReadStateData { topic_id: id.0, partitions });
     let request = state::ReadShareGroupStateRequest { group_id: group.to_owned(), topics: topics.collect() };
+
     for topic in connection.send(&request).await?.results {
         for result in topic.partitions {
             let Some(summary) = summaries.get_mut(&(TopicId(topic.topic_id), result.partition)) else {

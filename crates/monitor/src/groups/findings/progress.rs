@@ -47,17 +47,25 @@ pub(super) fn stuck_rebalance(view: &GroupView<'_>) -> Option<Finding> {
 /// Finds a group whose lag grows while it has no members and commits nothing. Consumers that assign their own
 /// partitions are not members, but they commit.
 pub(super) fn inactive(view: &GroupView<'_>) -> Option<Finding> {
-    let is_unread =
-        |it: &Partition| it.progress.unmoved_samples >= stall_limit(view, it) && it.has_unread_record();
+    let is_unread = |partition: &Partition| {
+        partition.progress.unmoved_samples >= stall_limit(view, partition) && partition.has_unread_record()
+    };
+
     if !view.group.members.is_empty() || is_crash_loop(view) {
         return None;
     }
-    let is_growing =
-        |it: &Partition| it.progress.quiet_samples.is_some_and(|samples| samples < GROWTH_SAMPLES);
+
+    let is_growing = |partition: &Partition| {
+        partition.progress.quiet_samples.is_some_and(|samples| samples < GROWTH_SAMPLES)
+    };
     let growing = view.select(|partition| is_unread(partition) && is_growing(partition))?;
+
     let mut evidence = list(&growing, |partition| unread(partition, view.group.at));
     let failure = failure_of_last_member(view, &growing);
     let problem = "has no members, and its lag grows";
+
+    // Without a failure, the group may belong to a job that runs on a schedule. It is then only a notice,
+    // unless the last member looks like a service that has stopped.
     let Some(failure) = failure else {
         let mut severity = Severity::Notice;
         if let Some(departure) = view.recent_departure() {
@@ -71,6 +79,7 @@ pub(super) fn inactive(view: &GroupView<'_>) -> Option<Finding> {
         let remedy = format!("Start its consumers, unless they run on a schedule.{}", view.deletion_advice());
         return Some(view.finding("inactive_group", severity, problem, evidence, remedy));
     };
+
     evidence.push(failure);
     let remedy = "Check why that client has stopped or hangs, and restart it.".to_owned();
     let finding = view.finding("inactive_group", Severity::Warning, problem, evidence, remedy);
@@ -104,15 +113,23 @@ fn failure_of_last_member(view: &GroupView<'_>, unread: &[&Partition]) -> Option
     let now = view.group.at;
     let last = view.group.rebalances.as_ref()?.events.iter().next_back()?;
     let absent_ms = now.saturating_sub(last.at.0);
+
+    // A member has left while it was stalled if, at that time, a record had been waiting and the offset had
+    // not moved for half of the longest stall limit.
     let stall_ms = i64::try_from((view.interval * STALL_SAMPLES_MAX).as_millis()).unwrap_or(i64::MAX);
-    let was_stalled = |it: &&Partition| {
-        let unmoved_ms = stall_ms / i64::from(STALL_SAMPLES_MAX) * i64::from(it.progress.unmoved_samples);
-        it.age_ms(now).is_some_and(|age_ms| age_ms.min(unmoved_ms).saturating_sub(absent_ms) >= stall_ms / 2)
+    let was_stalled = |partition: &&Partition| {
+        let unmoved_ms =
+            stall_ms / i64::from(STALL_SAMPLES_MAX) * i64::from(partition.progress.unmoved_samples);
+        partition
+            .age_ms(now)
+            .is_some_and(|age_ms| age_ms.min(unmoved_ms).saturating_sub(absent_ms) >= stall_ms / 2)
     };
+
     let has_failed = match last.cause {
         RebalanceCause::MemberLeft => unread.iter().any(was_stalled),
         cause => matches!(cause, RebalanceCause::PollTimeout | RebalanceCause::SessionTimeout),
     };
+
     let client = client_of(last.member.as_ref()?);
     let ago = duration_ms(absent_ms);
     has_failed.then(|| format!("Its last member, {client}, was removed {ago} ago: {}.", last.cause.text()))
@@ -128,12 +145,15 @@ pub(super) fn slow(view: &GroupView<'_>) -> Option<Finding> {
     if view.partitions.len() < group.partitions.len() || rates.produced <= rates.consumed {
         return None;
     }
+
+    // Only partitions in which the group still commits count. A stall has its own rule.
     let behind = view.select(|partition| {
         let progress = &partition.progress;
         progress.delay_samples() > 2 * BLOCK_SAMPLES
             && progress.unmoved_samples < BLOCK_SAMPLES
             && !partition.is_catching_up(BLOCK_SAMPLES)
     })?;
+
     let mut evidence = vec![
         format!(
             "In the last {}, producers wrote {} records per second, and the group consumed {}.",
@@ -147,6 +167,7 @@ pub(super) fn slow(view: &GroupView<'_>) -> Option<Finding> {
         Some(member) => format!("{}; it is assigned to {}", unread(partition, group.at), client_of(member)),
         None => unread(partition, group.at),
     }));
+
     let remedy = scaling_advice(view, behind.first()?, lag, rates);
     let problem = "is slower than its producers";
     let finding = view.finding("slow_consumer", Severity::Warning, problem, evidence, remedy);
@@ -162,19 +183,25 @@ fn scaling_advice(view: &GroupView<'_>, worst: &Partition, lag: u64, rates: Rate
     if working_count == 0 {
         return format!("Spread the partitions over more consumers, or {FASTER}.");
     }
+
+    // The estimate assumes that the throughput grows in proportion to the members that have work.
     let needed =
         ((working_count as f64 * rates.produced / rates.consumed).ceil() as usize).max(working_count + 1);
     let members = format::plural(group.members.len(), "member");
+
     if group.kind == "share" {
         return format!(
             "Add members: the group has {members}, and needs about {needed} at the current speed."
         );
     }
+
     let topic = &worst.topic.name;
     let partition_count = worst.topic.partitions.len();
     let partitions = format::plural(partition_count, "partition");
     let is_dominant = worst.lag().unwrap_or_default() as f64 >= lag as f64 * DOMINANT_SHARE;
-    let has_own_member = group.partitions.iter().filter(|it| it.owner == worst.owner).count() == 1;
+    let has_own_member =
+        group.partitions.iter().filter(|partition| partition.owner == worst.owner).count() == 1;
+
     if is_dominant && has_own_member && partition_count > 1 {
         format!(
             "More members would not help: most of the lag is in partition {topic}-{}, which has a member of \

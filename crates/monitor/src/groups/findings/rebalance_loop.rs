@@ -33,9 +33,12 @@ pub(super) fn find(view: &GroupView<'_>) -> Option<Finding> {
     let interval_ms = i64::from(u32::try_from(view.interval.as_millis()).unwrap_or(u32::MAX));
     let events = history.events.iter().map(|event| &**event);
     let events: Vec<_> = events.filter(|event| now - event.at.0 <= WINDOW_SAMPLES * interval_ms).collect();
+
+    // A shortcut: every kind of loop needs at least this many events.
     if events.len() < REPLACEMENTS_MIN {
         return None;
     }
+
     let is_falling_behind = view.group.trend.falling_behind_since().is_some();
     let stuck = stuck_partition(view);
     let is_stuck_at = |event: &RebalanceEvent| stuck.is_some_and(|(since, _)| since <= event.at.0);
@@ -50,11 +53,13 @@ pub(super) fn find(view: &GroupView<'_>) -> Option<Finding> {
     let loops = [departures(&events, client_key, is_behind), replacements(&events), requests(&events)]
         .into_iter()
         .flatten();
+
     let is_ongoing = |repetitions: &Vec<&RebalanceEvent>| {
         let [.., first, _, last] = repetitions.as_slice() else { return false };
         // A loop has ended when three of its latest periods have passed.
         now - last.at.0 <= ((last.at.0 - first.at.0) / 2 * 3).max(i64::from(BLOCK_SAMPLES) * interval_ms)
     };
+
     let of_one_client = loops.filter(is_ongoing).max_by_key(Vec::len);
     let culprit = if of_one_client.is_some() { "It has" } else { "Short-lived members like it have" };
     let repetitions = of_one_client.or_else(|| of_any_client.into_iter().find(is_ongoing))?;
@@ -71,11 +76,16 @@ pub(super) fn find(view: &GroupView<'_>) -> Option<Finding> {
         ),
         format!("Its last member id was {}, in epoch {}.", quote(&member.id), last.epoch),
     ];
-    let reason = last.reason.as_deref().filter(|_| view.shows_reasons);
-    evidence.extend(reason.map(|reason| format!("The client's reason was {}.", quote(reason))));
+    if view.shows_reasons
+        && let Some(reason) = last.reason.as_deref()
+    {
+        evidence.push(format!("The client's reason was {}.", quote(reason)));
+    }
+
     let problem = format!("rebalances again and again because of {}", client_of(member));
     let mut finding =
         view.finding("rebalance_loop", Severity::Warning, &problem, evidence, remedy(last.cause).to_owned());
+
     // A whole membership without a commit points to a record on which the client fails.
     if let ([.., previous, _], Some((_, partition))) = (repetitions.as_slice(), stuck)
         && is_stuck_at(previous)
@@ -92,20 +102,30 @@ pub(super) fn find(view: &GroupView<'_>) -> Option<Finding> {
 /// Returns the partition with unread records that has been subscribed for the longest time without a commit,
 /// and the start of that time. Of several, the one with the oldest unread record has stopped the others.
 fn stuck_partition<'a>(view: &GroupView<'a>) -> Option<(i64, &'a Partition)> {
+    if view.group.kind == "share" {
+        return None;
+    }
+
     let since = |partition: &Partition| {
         if partition.is_blocked_by_transaction() {
             return None;
         }
+
+        // A group that has never committed any offset has been stuck from its start.
         if partition.position == Position::None {
-            return partition.next_record().filter(|_| view.group.offset_count == 0).map(|_| i64::MIN);
+            let is_stuck = view.group.offset_count == 0 && partition.next_record().is_some();
+            return is_stuck.then_some(i64::MIN);
         }
+
         let progress = &partition.progress;
         let is_stuck =
             progress.is_subscribed && progress.unmoved_samples > 0 && partition.has_unread_record();
         is_stuck.then_some(progress.unmoved_since)
     };
-    let partitions = view.partitions.iter().copied().filter(|_| view.group.kind != "share");
-    partitions
+
+    view.partitions
+        .iter()
+        .copied()
         .filter_map(|partition| Some((since(partition)?, partition)))
         .min_by_key(|(since, partition)| (*since, Reverse(partition.age_ms(view.group.at))))
 }
@@ -135,8 +155,9 @@ fn departures<'a>(
             // A job that runs alone and closes its consumer is harmless while it keeps up. A consumer that
             // keeps its member id did not close: in the consumer protocol that is `max.poll.interval.ms`.
             RebalanceCause::MemberLeft => {
-                let has_same_id =
-                    |it: &&&RebalanceEvent| it.member.as_ref().is_some_and(|it| it.id == member.id);
+                let has_same_id = |other: &&&RebalanceEvent| {
+                    other.member.as_ref().is_some_and(|label| label.id == member.id)
+                };
                 event.member_count > 1 || is_behind(event) || events.iter().filter(has_same_id).count() > 3
             }
             RebalanceCause::PollTimeout
@@ -145,7 +166,12 @@ fn departures<'a>(
             | RebalanceCause::SyncTimeout => true,
             _ => false,
         };
-        let Some(&join_index) = joins.get(&member.id).filter(|_| is_departure) else { continue };
+
+        if !is_departure {
+            continue;
+        }
+
+        let Some(&join_index) = joins.get(&member.id) else { continue };
         let (last_index, departures) = clients.entry(key_of(member)).or_default();
         // The memberships of a crash loop overlap until each session times out, so only some of them count.
         if join_index >= *last_index {
@@ -153,7 +179,12 @@ fn departures<'a>(
             departures.push(event);
         }
     }
-    clients.into_values().map(|(_, departures)| departures).filter(|it| it.len() >= DEPARTURES_MIN).collect()
+
+    clients
+        .into_values()
+        .map(|(_, departures)| departures)
+        .filter(|departures| departures.len() >= DEPARTURES_MIN)
+        .collect()
 }
 
 /// Returns the replacements of each static member.

@@ -25,6 +25,7 @@ pub(super) fn at_risk(view: &GroupView<'_>) -> Option<Finding> {
             && partition.has_unread_record()
             && risk(partition, now).is_some()
     })?;
+
     let evidence = list(&at_risk, |partition| risk(partition, now).unwrap_or_default());
     let remedy = format!(
         "Raise the retention now: `ottla topic alter {}{}`. Then start or speed up the consumers, and restore \
@@ -38,7 +39,10 @@ pub(super) fn at_risk(view: &GroupView<'_>) -> Option<Finding> {
 
 /// Finds offsets that are below the log start offset, or were until recently.
 pub(super) fn lost(view: &GroupView<'_>) -> Option<Finding> {
-    let lost = view.select(|it| it.progress.last_loss.is_some_and(|(_, samples)| samples < LOSS_SAMPLES))?;
+    let lost = view.select(|partition| {
+        partition.progress.last_loss.is_some_and(|(_, samples)| samples < LOSS_SAMPLES)
+    })?;
+
     let evidence = list(&lost, |partition| {
         let (count, samples) = partition.progress.last_loss.unwrap_or_default();
         let records = format::plural(count, "record");
@@ -50,8 +54,9 @@ pub(super) fn lost(view: &GroupView<'_>) -> Option<Finding> {
             _ => format!("had up to {records} deleted unread, and the group has since moved past them"),
         }
     });
+
     let indexes: Vec<_> =
-        of_first_topic(&lost).iter().take(INDEXES_MAX).map(|it| it.index.to_string()).collect();
+        of_first_topic(&lost).iter().take(INDEXES_MAX).map(|partition| partition.index.to_string()).collect();
     let options = format!("--topic {}:{} --to-earliest", topic_word(lost.first()?), indexes.join(","));
     let remedy = format!(
         "The consumers continue where `auto.offset.reset` puts them, and `latest` skips the remaining records \
@@ -65,20 +70,24 @@ pub(super) fn lost(view: &GroupView<'_>) -> Option<Finding> {
 }
 
 fn of_first_topic<'a>(partitions: &[&'a Partition]) -> Vec<&'a Partition> {
-    let first = partitions.first().map(|it| it.topic.id);
-    partitions.iter().copied().filter(|it| Some(it.topic.id) == first).collect()
+    let first = partitions.first().map(|partition| partition.topic.id);
+    partitions.iter().copied().filter(|partition| Some(partition.topic.id) == first).collect()
 }
 
 /// Returns the options of `ottla topic alter` that raise each limit which `partitions` are close to. The new
 /// limit is twice the old one, or twice the log's current age or size if that is more.
 fn longer_retention(partitions: &[&Partition], now: i64) -> String {
-    let time = partitions.iter().filter_map(|it| risk_by_time(it, now)).map(|(age, limit)| age.max(limit));
-    let size = partitions.iter().filter(|it| risk_by_size(it).is_some());
+    let time = partitions
+        .iter()
+        .filter_map(|partition| risk_by_time(partition, now))
+        .map(|(age, limit)| age.max(limit));
+    let size = partitions.iter().filter(|partition| risk_by_size(partition).is_some());
     let size = size
-        .filter_map(|it| it.range.as_ref()?.size_and_retention_bytes)
+        .filter_map(|partition| partition.range.as_ref()?.size_and_retention_bytes)
         .map(|(size, limit)| size.max(limit));
-    let time = time.max().map(|it| format!(" --set retention.ms={}", it.saturating_mul(2)));
-    let size = size.max().map(|it| format!(" --set retention.bytes={}", it.saturating_mul(2)));
+
+    let time = time.max().map(|limit| format!(" --set retention.ms={}", limit.saturating_mul(2)));
+    let size = size.max().map(|limit| format!(" --set retention.bytes={}", limit.saturating_mul(2)));
     time.into_iter().chain(size).collect()
 }
 

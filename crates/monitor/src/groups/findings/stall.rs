@@ -130,6 +130,8 @@ pub(super) fn uncommitted(view: &GroupView<'_>) -> Option<Finding> {
         return Some(explain_by_transaction(uncommitted_finding(view, &blocked, Severity::Notice), &blocked));
     };
 
+    // The first partition decides the severity. So partitions that have received records without a commit
+    // come first, and among them the one that has waited longest.
     stuck.sort_by_key(|partition| (!partition.has_grown_uncommitted(), Reverse(readable_samples(partition))));
     let first = *stuck.first()?;
 
