@@ -49,7 +49,10 @@ impl Partitions {
         if sources.data_shards().is_empty() {
             return;
         }
+
         let Some(assignment) = self.current_assignment(sources).await else { return };
+
+        // A shard that does not respond keeps its previous sample.
         let previous = self.latest();
         let shards = assignment.shards.into_iter().enumerate().map(|(shard, ids)| {
             let previous = previous.shards.get(shard).cloned().unwrap_or_default();
@@ -57,6 +60,7 @@ impl Partitions {
         });
         let replicas = Replicas { shards: join_all(shards).await };
         self.disks.measure(&replicas, &sources.host);
+
         let page_time_max = replicas.shards.iter().map(|shard| shard.page_time_max).max().unwrap_or_default();
         tracing::trace!(elapsed = ?started.elapsed(), ?page_time_max, "sampled the replicas");
         *lock(&self.latest) = Arc::new(replicas);
@@ -70,17 +74,21 @@ impl Partitions {
     async fn current_assignment(&self, sources: &Sources) -> Option<Assignment> {
         let image = sources.image();
         let cached = lock(&self.assignment).clone();
-        if let Some(cached) = cached.as_ref().filter(|it| Arc::ptr_eq(&it.image, &image)) {
+        if let Some(cached) = cached.as_ref().filter(|assignment| Arc::ptr_eq(&assignment.image, &image)) {
             return Some(cached.clone());
         }
+
         let node = sources.config.node.id;
         let shard_count = u16::try_from(sources.shard_count).ok()?;
         let update = move || {
             // The comparison skips what the images share, and most images differ only in their offset.
-            let unchanged = cached.filter(|it| it.image.topics == image.topics).map(|it| it.shards);
+            let unchanged = cached
+                .filter(|assignment| assignment.image.topics == image.topics)
+                .map(|assignment| assignment.shards);
             let shards = unchanged.unwrap_or_else(|| assigned_partitions(&image, node, shard_count));
             Assignment { image, shards }
         };
+
         let assignment = tokio::task::spawn_blocking(update).await.ok()?;
         *lock(&self.assignment) = Some(assignment.clone());
         Some(assignment)

@@ -47,7 +47,9 @@ pub fn readiness(sources: &Sources) -> Health {
         NodeState::Running if sources.has_started.load(Ordering::Relaxed) => None,
         NodeState::Running => Some(("starting", "the node does not accept clients yet")),
     };
-    let warnings = staleness(sources).map(|it| Reason::new("stale_metadata", it)).into_iter().collect();
+
+    let warnings =
+        staleness(sources).map(|reason| Reason::new("stale_metadata", reason)).into_iter().collect();
     Health { warnings, ..reason.map(|(kind, message)| Reason::new(kind, message)).into_iter().collect() }
 }
 
@@ -95,6 +97,7 @@ pub(crate) fn query_safe_to_stop(
     query: &SafeToStopQuery,
 ) -> Result<Health, ErrorCode> {
     viewer.check_cluster(AclOperation::Describe)?;
+
     let node = BrokerId(query.node);
     let voters = monitor.sources.node_status().quorum.voters;
     let cluster = &viewer.image.cluster;
@@ -102,12 +105,15 @@ pub(crate) fn query_safe_to_stop(
     if !is_registered && voters.iter().all(|voter| voter.id != node) {
         return Err(ErrorCode::BROKER_ID_NOT_REGISTERED);
     }
+
     // `Handle::block_on` would panic if the runtime shuts down meanwhile.
     let (sender, result) = oneshot::channel();
     let describing = describe_quorum(&monitor.sources);
     tokio::spawn(async move { drop(sender.send(describing.await)) });
     let quorum = result.blocking_recv().map_err(|_| ErrorCode::BROKER_NOT_AVAILABLE)?;
-    Ok(safety_of_stop(monitor, node, quorum.as_ref().map_err(String::as_str), &|it| viewer.sees_topic(it)))
+    Ok(safety_of_stop(monitor, node, quorum.as_ref().map_err(String::as_str), &|topic| {
+        viewer.sees_topic(topic)
+    }))
 }
 
 /// Returns a reason if this node is recovering its logs, which the next start would have to repeat.
@@ -115,7 +121,10 @@ fn local_recovery(monitor: &Monitor) -> Option<Reason> {
     if matches!(monitor.sources.node_status().state, NodeState::Starting | NodeState::Recovering) {
         return Some(Reason::new("recovering", "the broker is still starting"));
     }
+
     let count = monitor.partitions.latest().unrecovered_count();
-    (count > 0)
-        .then(|| Reason::new("recovering", format!("the broker has {} to recover", plural(count, "log"))))
+    if count == 0 {
+        return None;
+    }
+    Some(Reason::new("recovering", format!("the broker has {} to recover", plural(count, "log"))))
 }

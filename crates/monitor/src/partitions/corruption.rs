@@ -17,7 +17,8 @@ impl Partitions {
     pub fn corrupt_ranges(&self, viewer: &Viewer<'_>) -> Vec<CorruptRangeReport> {
         let replicas = self.latest();
         let reports = replicas.corrupt_ranges().filter_map(|(id, range)| {
-            let topic = viewer.image.topics.by_id(id.topic_id).filter(|it| viewer.sees_topic(&it.name))?;
+            let topic =
+                viewer.image.topics.by_id(id.topic_id).filter(|topic| viewer.sees_topic(&topic.name))?;
             Some(CorruptRangeReport {
                 topic: topic.name.to_string(),
                 partition: id.partition,
@@ -33,24 +34,34 @@ impl Partitions {
 
     pub(super) fn corruption_finding(&self, node: BrokerId, viewer: &Viewer<'_>) -> Option<Finding> {
         let ranges = self.corrupt_ranges(viewer);
-        let partitions = ranges.iter().map(|it| format!("{}:{}", it.topic, it.partition)).collect_set();
+        if ranges.is_empty() {
+            return None;
+        }
+
+        let partitions =
+            ranges.iter().map(|range| format!("{}:{}", range.topic, range.partition)).collect_set();
         let named: Vec<_> = partitions.iter().map(String::as_str).take(SUBJECTS_MAX).collect();
-        (!ranges.is_empty()).then(|| {
-            Finding::new(
-                "corrupt_log",
-                Severity::Critical,
-                Subject::Broker(node.0),
-                format!("Broker {node} cannot read corrupt records in {}.", plural(partitions.len(), "partition")),
-                ranges.iter().take(SUBJECTS_MAX).map(|it| format!("{it}: {}.", it.reason)).collect(),
-                format!(
-                    "The other records are served. If another replica is down, start it: the broker copies the \
-                     records from it. A compacted partition may need free space for a second copy, and a \
-                     tiered one its bucket. If you still have a removed file, stop the broker and put it \
-                     back. Otherwise give the records up with `ottla topic skip-corrupt {}`. Then check the \
-                     disk.",
-                    named.join(" ")
-                ),
-            )
-        })
+        let summary = format!(
+            "Broker {node} cannot read corrupt records in {}.",
+            plural(partitions.len(), "partition")
+        );
+        let evidence =
+            ranges.iter().take(SUBJECTS_MAX).map(|range| format!("{range}: {}.", range.reason)).collect();
+        let remedy = format!(
+            "The other records are served. If another replica is down, start it: the broker copies the \
+             records from it. A compacted partition may need free space for a second copy, and a \
+             tiered one its bucket. If you still have a removed file, stop the broker and put it \
+             back. Otherwise give the records up with `ottla topic skip-corrupt {}`. Then check the \
+             disk.",
+            named.join(" ")
+        );
+        Some(Finding::new(
+            "corrupt_log",
+            Severity::Critical,
+            Subject::Broker(node.0),
+            summary,
+            evidence,
+            remedy,
+        ))
     }
 }

@@ -39,15 +39,16 @@ impl Disks {
     ///
     /// `statvfs` can hang on a bad disk. Each call therefore gets its own thread, which nothing waits for.
     pub fn measure(&self, replicas: &Replicas, host: &Arc<dyn Host>) {
-        let Some(dirs) = replicas.shards.iter().map(|it| &it.log_manager.dirs).find(|it| !it.is_empty())
-        else {
-            return;
-        };
+        // The shards share the directories, so the list of any sampled shard will do.
+        let mut lists = replicas.shards.iter().map(|shard| &shard.log_manager.dirs);
+        let Some(dirs) = lists.find(|dirs| !dirs.is_empty()) else { return };
+
         for dir in dirs.iter().filter(|dir| !dir.is_offline) {
             let shared = Arc::clone(lock(&self.0).entry(dir.path.clone()).or_default());
             if std::mem::replace(&mut lock(&shared).is_in_progress, true) {
                 continue;
             }
+
             let path = dir.path.clone();
             let measurements = Arc::clone(&shared);
             let host = Arc::clone(host);
@@ -68,8 +69,11 @@ impl Disks {
 
     /// Returns the state of each log directory.
     pub fn states(&self, replicas: &Replicas, sources: &Sources) -> Vec<Disk> {
+        // Add up the shards' parts of each directory.
         let mut states = BTreeMap::<&PathBuf, Disk>::new();
-        for (dir, usage) in replicas.shards.iter().flat_map(|it| it.log_manager.dirs.iter().zip(&it.dirs)) {
+        for (dir, usage) in
+            replicas.shards.iter().flat_map(|shard| shard.log_manager.dirs.iter().zip(&shard.dirs))
+        {
             let state = states.entry(&dir.path).or_default();
             if dir.is_offline {
                 state.report.state = DiskState::Offline;
@@ -78,6 +82,7 @@ impl Disks {
             state.is_stalled |= dir.is_stalled;
             state.uncleanable_count += usage.uncleanable_count;
         }
+
         let dynamic = sources.config_resolver.broker(&sources.image());
         let config = dynamic.as_ref().unwrap_or(&sources.config);
         let disks = lock(&self.0);
@@ -85,10 +90,13 @@ impl Disks {
             state.sample_interval = sources.config.monitor.interval;
             state.warning_percent = u8::try_from(config.monitor.disk_warning_percent).ok();
             state.report.path = path.display().to_string();
-            if let Some(measurements) = disks.get(*path).filter(|_| !state.report.is_offline()) {
+            if !state.report.is_offline()
+                && let Some(measurements) = disks.get(*path)
+            {
                 add_space(state, &lock(measurements), config.log_manager.disk_reserve_bytes);
             }
         }
+
         states.into_values().collect()
     }
 }
@@ -104,10 +112,12 @@ pub(super) fn topics_in(
     for (id, size) in replicas.sizes_in(Path::new(path)) {
         *sizes.entry(id.topic_id).or_default() += size;
     }
+
     let mut sizes = Vec::from_iter(sizes);
     sizes.sort_unstable_by_key(|(_, size)| Reverse(*size));
+
     let describe = |(id, size_bytes)| {
-        let name = &*viewer.image.topics.by_id(id).filter(|it| viewer.sees_topic(&it.name))?.name;
+        let name = &*viewer.image.topics.by_id(id).filter(|topic| viewer.sees_topic(&topic.name))?.name;
         let config = EffectiveTopicConfig::of_topic(name, &viewer.image, &sources.config).topic;
         let key = if config.remote_storage_enable { "local.retention.ms" } else { "retention.ms" };
         // The cluster needs every record of its own topics, whose names start with an underscore.

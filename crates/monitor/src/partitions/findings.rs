@@ -26,8 +26,11 @@ impl Partitions {
         let sources = &monitor.sources;
         let config = &sources.config;
         let replicas = self.latest();
+
         let is_visible = |topic: &str| viewer.sees_topic(topic);
         let mut cluster = Replication::new(sources, &viewer.image).snapshot(quorum(sources), &is_visible);
+
+        // The image has neither disks nor static configs, so only this broker's entry gets them.
         if let Some(own) = cluster.brokers.get_mut(&config.node.id) {
             own.disks = self.disks.states(&replicas, sources);
             for disk in own.disks.iter_mut().filter(|disk| disk.is_short_of_space()) {
@@ -35,6 +38,7 @@ impl Partitions {
             }
             own.configs = own_configs(sources, &viewer.image);
         }
+
         let may_describe_cluster = viewer.check_cluster(AclOperation::Describe).is_ok();
         let mut findings =
             if may_describe_cluster { health::findings(&cluster) } else { health::client_findings(&cluster) };
@@ -55,7 +59,9 @@ impl Partitions {
             &is_readable,
         ));
 
-        findings.extend(lost_directories::finding(config.node.id, viewer).filter(|_| may_describe_cluster));
+        if may_describe_cluster {
+            findings.extend(lost_directories::finding(config.node.id, viewer));
+        }
 
         findings.extend(self.corruption_finding(config.node.id, viewer));
         findings.extend(self.scrubber_findings(sources, viewer));
@@ -65,9 +71,9 @@ impl Partitions {
         }
 
         // A foreign prefix is the cause of all failing uploads, and has a remedy of its own.
-        match tiering::foreign_prefix(config, &replicas).filter(|_| may_describe_cluster) {
-            Some(finding) => findings.push(finding),
-            None => findings.extend(tiering::of_uploads(config, viewer, &replicas, now)),
+        match tiering::foreign_prefix(config, &replicas) {
+            Some(finding) if may_describe_cluster => findings.push(finding),
+            _ => findings.extend(tiering::of_uploads(config, viewer, &replicas, now)),
         }
         findings
     }
@@ -77,13 +83,14 @@ impl Partitions {
 fn quorum(sources: &Sources) -> Quorum {
     let node = sources.node_status();
     let now = sources.host.now().mono;
-    let status = node.session_expires_at.filter(|at| *at <= now).map_or(QuorumStatus::NotChecked, |at| {
-        QuorumStatus::NoLeader(format!(
+    let status = match node.session_expires_at {
+        Some(expired_at) if expired_at <= now => QuorumStatus::NoLeader(format!(
             "the session of broker {} expired {} ago, and its metadata may be outdated",
             sources.config.node.id,
-            duration(now.since(at).as_secs_f64())
-        ))
-    });
+            duration(now.since(expired_at).as_secs_f64())
+        )),
+        _ => QuorumStatus::NotChecked,
+    };
     Quorum { voters: node.quorum.voters.iter().map(|voter| voter.id).collect(), status }
 }
 

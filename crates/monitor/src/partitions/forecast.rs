@@ -40,12 +40,14 @@ impl Forecast {
         if total.abs_diff(self.total) > self.total / 20 {
             *self = Self { total, ..Self::default() };
         }
+
         let (count, minimum) =
             self.current.take().map_or((1, free), |(count, min)| (count + 1, min.min(free)));
         if count < BUCKET_SAMPLES {
             self.current = Some((count, minimum));
             return;
         }
+
         if self.buckets.len() == BUCKETS_MAX {
             self.buckets.pop_front();
         }
@@ -56,11 +58,18 @@ impl Forecast {
     pub fn shrink_rate(&self) -> Option<f64> {
         let first = self.buckets.len().checked_sub(TREND_FALLS + 1)?;
         let &(_, latest) = self.buckets.back()?;
+
+        // Retention has recovered from an earlier trough that was at least as low, so the fall may be just
+        // another tooth. A trough is a bucket whose successor is not lower.
         let earlier = self.buckets.range(..first).zip(self.buckets.iter().skip(1));
-        let mut troughs = earlier.filter(|(it, next)| it.1 <= next.1).map(|(it, _)| it.1);
+        let mut troughs = earlier
+            .filter(|((_, minimum), (_, next_minimum))| minimum <= next_minimum)
+            .map(|((_, minimum), _)| *minimum);
         if troughs.any(|minimum| (self.total / EMERGENCY_DIVISOR..=latest).contains(&minimum)) {
             return None;
         }
+
+        // The rate is the smallest of the last falls. It is 0 if one of those buckets has not fallen.
         let pairs = self.buckets.range(first..).zip(self.buckets.range(first + 1..));
         let rates = pairs.map(|(&(start, before), &(end, after))| {
             before.saturating_sub(after) as f64 / end.since(start).as_secs_f64().max(0.001)

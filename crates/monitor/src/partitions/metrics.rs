@@ -30,6 +30,7 @@ impl Partitions {
         let replicas = self.latest();
         let replication = Replication::new(sources, &image);
         let now = sources.host.now().mono;
+
         if sources.config.node.roles.broker {
             write_assignments(sources, replication, &replicas, out);
             write_sample_totals(sources, &replicas, now, out);
@@ -37,12 +38,16 @@ impl Partitions {
             self.write_scrubber_metrics(sources, out);
             write_disks(&self.disks.states(&replicas, sources), out);
         }
+
         if sources.config.node.roles.controller {
             write_controller(replication, out);
         }
+
         if out.has_controller_series {
             write_cluster(sources, replication, out);
         }
+
+        // Another broker may lead these partitions by now, and only one node may report each of their series.
         if holds_session(&status, now) {
             write_led_partitions(sources, replication, &replicas, out);
         }
@@ -59,10 +64,16 @@ fn holds_session(status: &NodeStatus, now: Monotonic) -> bool {
 fn write_assignments(sources: &Sources, replication: Replication<'_>, replicas: &Replicas, out: &mut Writer) {
     let node = sources.config.node.id;
     let wants_partitions = out.wants(Metric::LogSize);
-    let [mut assigned, mut led, mut under_replicated, mut under_min_isr, mut at_min_isr, mut reassigning] =
-        [0_usize; 6];
+
+    let mut assigned = 0_usize;
+    let mut led = 0_usize;
+    let mut under_replicated = 0_usize;
+    let mut under_min_isr = 0_usize;
+    let mut at_min_isr = 0_usize;
+    let mut reassigning = 0_usize;
     for topic in replication.image.topics.iter() {
-        for partition in replication.partitions(topic).filter(|it| it.replicas.contains(&node)) {
+        for partition in replication.partitions(topic).filter(|partition| partition.replicas.contains(&node))
+        {
             let is_leader = partition.leader == Some(node);
             assigned += 1;
             if is_leader {
@@ -78,6 +89,7 @@ fn write_assignments(sources: &Sources, replication: Replication<'_>, replicas: 
             }
         }
     }
+
     out.add(Metric::PartitionCount, &[], assigned);
     out.add(Metric::LeaderCount, &[], led);
     out.add(Metric::UnderReplicatedPartitions, &[], under_replicated);
@@ -96,11 +108,20 @@ fn write_replica(
     out: &mut Writer,
 ) {
     let labels: [&dyn std::fmt::Display; 2] = [&topic.name, &index];
-    out.add(Metric::UnderMinIsr, &labels, u8::from(led.is_some_and(|it| it.is_under_min_isr())));
-    out.add(Metric::AtMinIsr, &labels, u8::from(led.is_some_and(|it| it.is_at_min_isr())));
-    out.add(Metric::UnderReplicated, &labels, u8::from(led.is_some_and(|it| it.is_under_replicated())));
-    out.add(Metric::ReplicasCount, &labels, led.map_or(0, |it| it.replication_factor()));
-    out.add(Metric::InSyncReplicasCount, &labels, led.map_or(0, |it| it.isr.len()));
+    out.add(
+        Metric::UnderMinIsr,
+        &labels,
+        u8::from(led.is_some_and(|partition| partition.is_under_min_isr())),
+    );
+    out.add(Metric::AtMinIsr, &labels, u8::from(led.is_some_and(|partition| partition.is_at_min_isr())));
+    out.add(
+        Metric::UnderReplicated,
+        &labels,
+        u8::from(led.is_some_and(|partition| partition.is_under_replicated())),
+    );
+    out.add(Metric::ReplicasCount, &labels, led.map_or(0, |partition| partition.replication_factor()));
+    out.add(Metric::InSyncReplicasCount, &labels, led.map_or(0, |partition| partition.isr.len()));
+
     let Some(Replica { log, .. }) = replica else { return };
     out.add(
         Metric::LastStableOffsetLag,
@@ -116,22 +137,22 @@ fn write_replica(
 fn write_sample_totals(sources: &Sources, replicas: &Replicas, now: Monotonic, out: &mut Writer) {
     let shards = || replicas.shards.iter();
     let logs = || replicas.iter().map(|replica| &replica.log);
-    out.add(Metric::OfflineReplicaCount, &[], shards().map(|it| it.offline_count).sum::<usize>());
+    out.add(Metric::OfflineReplicaCount, &[], shards().map(|shard| shard.offline_count).sum::<usize>());
     out.add(Metric::ProducerIdCount, &[], logs().map(|log| u64::from(log.producer_count)).sum::<u64>());
     out.add(Metric::MaxLag, &[&FETCHER], logs().map(|log| log.follower_lag).max().unwrap_or(0));
     out.add(
         Metric::FailedPartitionsCount,
         &[&FETCHER],
-        shards().map(|it| it.failed_follower_count).sum::<usize>(),
+        shards().map(|shard| shard.failed_follower_count).sum::<usize>(),
     );
 
-    let ages = || replicas.transactions().map(|it| now.since(it.first_seen));
+    let ages = || replicas.transactions().map(|transaction| now.since(transaction.first_seen));
     let timeout = Duration::from_millis(sources.config.transactions.timeout_ms_max.unsigned_abs().into());
     let late = ages().filter(|age| *age > timeout + LATE_TRANSACTION_BUFFER);
     out.add(Metric::PartitionsWithLateTransactionsCount, &[], late.count());
     out.add(Metric::OldestTransactionAge, &[], ages().max().unwrap_or_default().as_secs_f64());
 
-    if let Some(last_scan) = shards().map(|it| it.log_manager.last_cleaner_scan).min() {
+    if let Some(last_scan) = shards().map(|shard| shard.log_manager.last_cleaner_scan).min() {
         out.add(Metric::CleanerTimeSinceLastRunMs, &[], now.since(last_scan).as_millis());
     }
     out.add(Metric::DeadThreadCount, &[], 0);
@@ -139,7 +160,11 @@ fn write_sample_totals(sources: &Sources, replicas: &Replicas, now: Monotonic, o
 }
 
 fn write_disks(disks: &[Disk], out: &mut Writer) {
-    out.add(Metric::OfflineLogDirectoryCount, &[], disks.iter().filter(|it| it.report.is_offline()).count());
+    out.add(
+        Metric::OfflineLogDirectoryCount,
+        &[],
+        disks.iter().filter(|disk| disk.report.is_offline()).count(),
+    );
     for Disk { report, uncleanable_count, .. } in disks {
         out.add(Metric::LogDirectoryOffline, &[&report.path], u8::from(report.is_offline()));
         out.add(Metric::UncleanablePartitionsCount, &[&report.path], uncleanable_count);
@@ -158,12 +183,15 @@ fn write_disks(disks: &[Disk], out: &mut Writer) {
 /// Kafka `ControllerMetadataMetricsPublisher`.
 fn write_controller(replication: Replication<'_>, out: &mut Writer) {
     let image = replication.image;
-    let [mut partition_count, mut offline, mut imbalanced] = [0_usize; 3];
+    let mut partition_count = 0_usize;
+    let mut offline = 0_usize;
+    let mut imbalanced = 0_usize;
     for partition in image.topics.iter().flat_map(|topic| topic.partitions.values()) {
         partition_count += 1;
         offline += usize::from(!partition.has_leader());
         imbalanced += usize::from(partition.leader != partition.preferred_leader());
     }
+
     let unfenced = image.cluster.unfenced_brokers().count();
     out.add(Metric::OfflinePartitionsCount, &[], offline);
     out.add(Metric::PreferredReplicaImbalanceCount, &[], imbalanced);
@@ -178,15 +206,18 @@ fn write_cluster(sources: &Sources, replication: Replication<'_>, out: &mut Writ
     let image = replication.image;
     out.add(Metric::Brokers, &[], image.cluster.unfenced_brokers().count());
     for broker in image.cluster.unfenced_brokers() {
-        let for_clients =
-            broker.endpoints.iter().find(|it| it.listener != sources.config.node.inter_broker_listener);
+        let for_clients = broker
+            .endpoints
+            .iter()
+            .find(|endpoint| endpoint.listener != sources.config.node.inter_broker_listener);
         if let Some(endpoint) = for_clients.or(broker.endpoints.first()) {
             out.add(Metric::BrokerInfo, &[&broker.id.0, &Address::new(&*endpoint.host, endpoint.port)], 1);
         }
     }
+
     for topic in image.topics.iter() {
         out.add(Metric::TopicPartitions, &[&topic.name], topic.partitions.len());
-        for partition in replication.partitions(topic).filter(|it| it.is_offline()) {
+        for partition in replication.partitions(topic).filter(|partition| partition.is_offline()) {
             write_topic_partition(topic, partition, out);
         }
     }
@@ -202,8 +233,11 @@ fn write_led_partitions(
     if !out.wants(Metric::TopicPartitionLeader) {
         return;
     }
+
     for topic in replication.image.topics.iter() {
-        let led = replication.partitions(topic).filter(|it| it.leader == Some(sources.config.node.id));
+        let led = replication
+            .partitions(topic)
+            .filter(|partition| partition.leader == Some(sources.config.node.id));
         for partition in led {
             write_topic_partition(topic, partition, out);
             if let Some(Replica { log, .. }) = replicas.get(topic, partition.index) {

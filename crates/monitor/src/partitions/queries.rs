@@ -30,10 +30,14 @@ const BUSIEST_TOPICS_MAX: usize = 100;
 impl Partitions {
     pub fn cluster(&self, monitor: &Monitor, viewer: &Viewer<'_>) -> Result<ClusterReport, ErrorCode> {
         let replication = Replication::new(&monitor.sources, &viewer.image);
+
         // Metadata reveals only the addresses of the client's own listener.
         let shows_listeners = viewer.check_cluster(AclOperation::Describe).is_ok();
         let registered = viewer.image.cluster.brokers.values();
-        let mut brokers = registered.map(|it| (it.id, broker(it, shows_listeners))).collect_map();
+        let mut brokers = registered
+            .map(|registration| (registration.id, broker(registration, shows_listeners)))
+            .collect_map();
+
         let mut report =
             ClusterReport { cluster_id: monitor.sources.cluster_id.clone(), ..Default::default() };
         for topic in viewer.image.topics.iter().filter(|topic| viewer.sees_topic(&topic.name)) {
@@ -55,13 +59,14 @@ impl Partitions {
                 }
             }
         }
+
         Ok(ClusterReport { brokers: brokers.into_values().collect(), ..report })
     }
 
     /// Errors: `CLUSTER_AUTHORIZATION_FAILED`.
     pub fn disks(&self, monitor: &Monitor, viewer: &Viewer<'_>) -> Result<Vec<DiskReport>, ErrorCode> {
         viewer.check_cluster(AclOperation::Describe)?;
-        Ok(self.disks.states(&self.latest(), &monitor.sources).into_iter().map(|it| it.report).collect())
+        Ok(self.disks.states(&self.latest(), &monitor.sources).into_iter().map(|disk| disk.report).collect())
     }
 
     pub fn topics(
@@ -78,8 +83,11 @@ impl Partitions {
                 && (filter.is_empty() || topic.name.to_ascii_lowercase().contains(&filter))
                 && viewer.sees_topic(&topic.name)
         });
+
         let dynamic = monitor.sources.config_resolver.broker(&viewer.image);
         let config = dynamic.as_ref().unwrap_or(&monitor.sources.config);
+
+        // `total` counts all matches, and the items are the page that starts at `query.offset`.
         let mut listing = Listing { items: Vec::new(), total: 0 };
         for topic in matching {
             if listing.total >= query.offset && listing.items.len() < query.limit.min(ITEMS_MAX) {
@@ -100,6 +108,7 @@ impl Partitions {
         let replicas = self.latest();
         let topics: Vec<_> = named_topics(viewer, &query.topics).collect();
         let mut readers = monitor.groups.readers(viewer, topics.iter().map(|topic| &*topic.name));
+
         let usage = |topic: &TopicImage| {
             let (group_count, groups) = readers.remove(&*topic.name).unwrap_or_default();
             let mut usage =
@@ -110,6 +119,8 @@ impl Partitions {
                 if let Some(tiering) = &replica.tiering {
                     usage.tiering.get_or_insert_default().add(&tiering.report);
                 }
+
+                // Only leaders count the records, so that the sum over all nodes has each of them once.
                 if log.is_leader {
                     let count = log.high_watermark.0.saturating_sub(log.log_start_offset.0).max(0);
                     usage.leader_bytes = usage.leader_bytes.saturating_add(log.size);
@@ -134,6 +145,7 @@ impl Partitions {
         if !viewer.sees_topic(&query.topic) {
             return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
         }
+
         let Some(topic) = viewer.image.topics.by_name(&query.topic) else { return Ok(Vec::new()) };
         let replicas = self.latest();
         let range = (query.first_partition..=i32::MAX).take(query.limit.min(ITEMS_MAX));
@@ -148,7 +160,7 @@ impl Partitions {
                 high_watermark: replica.log.high_watermark.0,
                 last_stable_offset: replica.log.last_stable_offset.0,
                 records_in_rate: replica.records_in_rate.into(),
-                tiering: replica.tiering.as_ref().map(|it| it.report),
+                tiering: replica.tiering.as_ref().map(|tiering| tiering.report),
             })
         });
         Ok(reports.collect())
@@ -166,11 +178,12 @@ impl Partitions {
         if !query.topics.is_empty() {
             return named_topics(viewer, &query.topics).map(|topic| load(&replicas, topic)).collect();
         }
+
         let topics = viewer.image.topics.iter();
         let visible =
             topics.filter(|topic| !is_internal_topic(&topic.name) && viewer.sees_topic(&topic.name));
         let mut loads: Vec<_> =
-            visible.map(|topic| load(&replicas, topic)).filter(|it| it.busiest_rate > 0.0).collect();
+            visible.map(|topic| load(&replicas, topic)).filter(|load| load.busiest_rate > 0.0).collect();
         loads.sort_by(|a, b| b.busiest_rate.total_cmp(&a.busiest_rate));
         loads.truncate(BUSIEST_TOPICS_MAX);
         loads
@@ -190,12 +203,21 @@ fn named_topics<'a>(viewer: &'a Viewer<'_>, names: &'a [String]) -> impl Iterato
 }
 
 fn broker(registration: &BrokerRegistration, shows_listeners: bool) -> BrokerReport {
-    let endpoints = registration.endpoints.iter().filter(|_| shows_listeners);
-    let listeners = endpoints.map(|it| format!("{}://{}", it.listener, Address::new(&*it.host, it.port)));
+    let mut listeners = Vec::new();
+    if shows_listeners {
+        for endpoint in &registration.endpoints {
+            listeners.push(format!(
+                "{}://{}",
+                endpoint.listener,
+                Address::new(&*endpoint.host, endpoint.port)
+            ));
+        }
+    }
+
     BrokerReport {
         id: registration.id.0,
         rack: registration.rack.as_deref().map(str::to_owned),
-        listeners: listeners.collect(),
+        listeners,
         state: if registration.fenced { RegistrationState::Fenced } else { RegistrationState::Up },
         is_shutting_down: registration.in_controlled_shutdown && !registration.fenced,
         ..BrokerReport::default()
@@ -203,12 +225,21 @@ fn broker(registration: &BrokerRegistration, shows_listeners: bool) -> BrokerRep
 }
 
 fn retention(viewer: &Viewer<'_>, broker: &BrokerConfig, topic: &str) -> Option<Retention> {
-    viewer.is_allowed(AclOperation::DescribeConfigs, ResourceType::Topic, topic).then(|| {
-        let config = EffectiveTopicConfig::of_topic(topic, &viewer.image, broker).topic;
-        let compacts = config.cleanup_policy.compact;
-        let deletes = config.cleanup_policy.delete;
-        let limit = |value: i64| u64::try_from(value).ok().filter(|_| deletes && value < i64::MAX);
-        Retention { compacts, deletes, ms: limit(config.retention_ms), bytes: limit(config.retention_bytes) }
+    if !viewer.is_allowed(AclOperation::DescribeConfigs, ResourceType::Topic, topic) {
+        return None;
+    }
+
+    let config = EffectiveTopicConfig::of_topic(topic, &viewer.image, broker).topic;
+    let compacts = config.cleanup_policy.compact;
+    let deletes = config.cleanup_policy.delete;
+
+    // A negative value and `i64::MAX` both mean that there is no limit.
+    let limit = |value: i64| if deletes && value < i64::MAX { u64::try_from(value).ok() } else { None };
+    Some(Retention {
+        compacts,
+        deletes,
+        ms: limit(config.retention_ms),
+        bytes: limit(config.retention_bytes),
     })
 }
 
@@ -218,9 +249,9 @@ fn summary(replication: Replication<'_>, topic: &TopicImage, retention: Option<R
         name: topic.name.to_string(),
         is_internal: is_internal_topic(&topic.name),
         partition_count: topic.partitions.len(),
-        replication_factor: partitions().next().map_or(0, |it| it.replication_factor()),
-        under_replicated_count: partitions().filter(|it| it.is_under_replicated()).count(),
-        offline_count: partitions().filter(|it| it.is_offline()).count(),
+        replication_factor: partitions().next().map_or(0, |partition| partition.replication_factor()),
+        under_replicated_count: partitions().filter(|partition| partition.is_under_replicated()).count(),
+        offline_count: partitions().filter(|partition| partition.is_offline()).count(),
         retention,
     }
 }
@@ -231,8 +262,13 @@ fn load(replicas: &Replicas, topic: &TopicImage) -> TopicLoad {
         partition_count: topic.partitions.len(),
         ..Default::default()
     };
+
     for (partition, replica) in replicas.of_topic(topic) {
-        let [Some(newer), Some(older)] = replica.window_rates.map(|it| it.map(f64::from)) else { continue };
+        let [Some(newer), Some(older)] = replica.window_rates.map(|rate| rate.map(f64::from)) else {
+            continue;
+        };
+
+        // The lower of the two windows decides, so that one burst does not make a partition the busiest.
         let sustained = newer.min(older);
         let mean = newer.midpoint(older);
         load.measured_count += 1;

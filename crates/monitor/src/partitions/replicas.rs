@@ -160,12 +160,14 @@ pub(super) fn assigned_partitions(
 ) -> Vec<Arc<[PartitionId]>> {
     let mut shards = vec![Vec::new(); shard_count.into()];
     for topic in image.topics.iter() {
-        for (index, _) in topic.partitions.iter().filter(|(_, it)| it.replicas.contains(&node)) {
+        for (index, _) in topic.partitions.iter().filter(|(_, partition)| partition.replicas.contains(&node))
+        {
             if let Some(ids) = shards.get_mut(usize::from(owner_of(&topic.name, *index, shard_count).0)) {
                 ids.push(PartitionId { topic_id: topic.id, partition: *index });
             }
         }
     }
+
     shards.iter_mut().for_each(|ids| ids.sort_unstable());
     shards.into_iter().map(Arc::from).collect()
 }
@@ -179,9 +181,11 @@ impl ShardSample {
         ids: Arc<[PartitionId]>,
         previous: &Self,
     ) -> Option<Self> {
+        // A read of an earlier sample still waits in the shard's inbox.
         if Arc::strong_count(&previous.pending_reads) > 1 {
             return None;
         }
+
         let read = |shard: &Shard, now: Now| {
             (shard.log_manager_snapshot(), shard.remote_storage_snapshot(), now.mono)
         };
@@ -189,6 +193,7 @@ impl ShardSample {
         let mut sample = previous.successor(ids, log_manager, at);
         let image = sources.image();
         sample.remote_storage = remote_storage;
+
         while sample.replicas.len() < sample.ids.len() {
             let ids = Arc::clone(&sample.ids);
             let first = sample.replicas.len();
@@ -197,8 +202,9 @@ impl ShardSample {
             sample.page_time_max = sample.page_time_max.max(time);
             for snapshot in page {
                 let is_failed_follower = snapshot == ReplicaSnapshot::Offline
-                    && (image.topics.partition(sample.ids[sample.replicas.len()]))
-                        .is_some_and(|it| it.has_leader() && it.leader != sources.config.node.id);
+                    && (image.topics.partition(sample.ids[sample.replicas.len()])).is_some_and(|partition| {
+                        partition.has_leader() && partition.leader != sources.config.node.id
+                    });
                 sample.failed_follower_count += usize::from(is_failed_follower);
                 sample.push(snapshot, previous);
             }
@@ -249,11 +255,14 @@ impl ShardSample {
         let id = self.ids[position];
         self.offline_count += usize::from(snapshot == ReplicaSnapshot::Offline);
         if snapshot == ReplicaSnapshot::Unknown {
-            self.corrupt_ranges.extend(previous.corrupt_ranges.iter().filter(|(it, _)| *it == id).cloned());
+            self.corrupt_ranges
+                .extend(previous.corrupt_ranges.iter().filter(|(partition, _)| *partition == id).cloned());
         }
+
         let ReplicaSnapshot::Open(mut log) = snapshot else { return self.replicas.push(None) };
         self.corrupt_ranges
             .extend(std::mem::take(&mut log.corrupt_ranges).into_iter().map(|range| (id, range)));
+
         if let Some(dir) = self.dirs.get_mut(log.log_dir as usize) {
             dir.size = dir.size.saturating_add(log.size);
             dir.uncleanable_count += usize::from(log.is_uncleanable);
@@ -261,38 +270,54 @@ impl ShardSample {
         if let Some(state) = log.oldest_transaction.as_deref() {
             self.transactions.push(previous.track(id, *state, self.at));
         }
+
+        // The assignment rarely changes, so the replica is usually at the same position as in the previous
+        // sample.
         let before = match previous.ids.get(position) {
             Some(same) if *same == id => previous.replicas[position].as_ref(),
             _ => previous.get(id),
         };
+
         let rate = |start: Offset, since: Monotonic| {
             let count = log.log_end_offset.0.saturating_sub(start.0).max(0);
             count as f32 / self.at.since(since).as_secs_f32().max(0.001)
         };
-        let records_in_rate = before.map_or(0.0, |it| rate(it.log.log_end_offset, previous.at));
-        let led_before = before.filter(|_| log.is_leader);
-        let (mut window_rates, mut window_start) =
-            led_before.map_or(([None; 2], None), |it| (it.window_rates, it.window_start));
+        let records_in_rate = before.map_or(0.0, |earlier| rate(earlier.log.log_end_offset, previous.at));
+
+        // Only a replica that is still the leader keeps its windows (see `Replica::window_rates`).
+        let mut window_rates = [None; 2];
+        let mut window_start = None;
+        if log.is_leader
+            && let Some(earlier) = before
+        {
+            window_rates = earlier.window_rates;
+            window_start = earlier.window_start;
+        }
         if log.is_leader && self.starts_window() {
-            window_rates = [window_start.map(|it| rate(it, previous.window_started_at)), window_rates[0]];
+            window_rates =
+                [window_start.map(|start| rate(start, previous.window_started_at)), window_rates[0]];
             window_start = Some(log.log_end_offset);
         }
-        let tiering = Tiering::of(&log, before.and_then(|it| it.tiering.as_deref()), self.at).map(Box::new);
+
+        let tiering =
+            Tiering::of(&log, before.and_then(|earlier| earlier.tiering.as_deref()), self.at).map(Box::new);
         self.replicas.push(Some(Replica { log, records_in_rate, window_rates, window_start, tiering }));
     }
 
     /// Returns a transaction of the next sample, with the history that this sample has of it.
     fn track(&self, partition: PartitionId, state: OpenTransaction, at: Monotonic) -> TrackedTransaction {
-        let found = self.transactions.binary_search_by_key(&partition, |it| it.partition).ok();
-        let same = found.map(|index| &self.transactions[index]).filter(|it| {
-            (it.state.producer_id, it.state.first_offset) == (state.producer_id, state.first_offset)
+        let found = self.transactions.binary_search_by_key(&partition, |tracked| tracked.partition).ok();
+        let same = found.map(|index| &self.transactions[index]).filter(|tracked| {
+            (tracked.state.producer_id, tracked.state.first_offset) == (state.producer_id, state.first_offset)
         });
-        let idle = same.filter(|it| it.state == state);
+
+        // A new record changes the state, and so ends the idle time.
+        let idle = same.filter(|tracked| tracked.state == state);
         TrackedTransaction {
             partition,
             state,
-            first_seen: same.map_or(at, |it| it.first_seen),
-            idle_samples: idle.map_or(0, |it| it.idle_samples.saturating_add(1)),
+            first_seen: same.map_or(at, |tracked| tracked.first_seen),
+            idle_samples: idle.map_or(0, |tracked| tracked.idle_samples.saturating_add(1)),
         }
     }
 }

@@ -27,7 +27,7 @@ impl<'a> Replication<'a> {
     /// Returns the partitions of a topic, by index.
     pub fn partitions(self, topic: &'a TopicImage) -> impl Iterator<Item = Partition<'a>> {
         let overrides = self.image.configs.get(&ConfigResource::topic(&topic.name));
-        let own = overrides.and_then(|it| it.get(MIN_ISR)?.trim().parse().ok());
+        let own = overrides.and_then(|configs| configs.get(MIN_ISR)?.trim().parse().ok());
         let configured_min_isr = own.unwrap_or(self.default_min_isr);
         topic.partitions.iter().map(move |(index, registration)| Partition {
             index: *index,
@@ -56,15 +56,23 @@ impl<'a> Replication<'a> {
             rack: registration.rack.as_deref().map(str::to_owned),
             ..Broker::default()
         };
+
         let topic = |topic: &'a TopicImage| Topic {
             name: &topic.name,
             is_internal: topic_name::is_listed_as_internal(&topic.name),
             partitions: self.partitions(topic).collect(),
         };
+
         Snapshot {
-            brokers: self.image.cluster.brokers.values().map(|it| (it.id, broker(it))).collect_map(),
+            brokers: self
+                .image
+                .cluster
+                .brokers
+                .values()
+                .map(|registration| (registration.id, broker(registration)))
+                .collect_map(),
             quorum,
-            topics: self.image.topics.iter().map(|it| topic(it)).collect(),
+            topics: self.image.topics.iter().map(|image| topic(image)).collect(),
             has_share_groups: self.image.features.level("share.version") > 0,
             is_visible,
         }

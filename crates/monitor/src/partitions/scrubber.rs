@@ -56,6 +56,7 @@ fn current_pass(shards: &[ScrubProgress]) -> Option<ScrubPassReport> {
     let running: Vec<Pass> = shards.iter().filter_map(|shard| Some(shard.current.as_ref()?.0)).collect();
     let mut report = total(&running)?;
 
+    // A shard that has already finished the pass adds its results too.
     for complete in shards.iter().filter(|shard| shard.current.is_none()).filter_map(|shard| shard.last) {
         report.verified_bytes += complete.verified_size;
         report.skipped_log_count += complete.skipped_count;

@@ -22,11 +22,17 @@ pub(super) struct Tiering {
 impl Tiering {
     /// Returns the sample at the time `at`, or `None` unless `log` is that of a tiered partition's leader.
     pub fn of(log: &LogSnapshot, previous: Option<&Self>, at: Monotonic) -> Option<Self> {
-        let tiers = log.tiering.as_deref().filter(|_| log.is_leader)?;
-        let failing_since = previous.and_then(|it| it.failure.as_ref()).map_or(at, |(_, since)| *since);
+        let tiers = log.tiering.as_deref()?;
+        if !log.is_leader {
+            return None;
+        }
+
+        let failing_since =
+            previous.and_then(|earlier| earlier.failure.as_ref()).map_or(at, |(_, since)| *since);
         let failure = tiers.copy_failure.clone().map(|reason| (reason, failing_since));
         // A leader that cannot read `__remote_log_metadata` does not know whether a segment is due.
         let waiting_since = tiers.copy_pending_since.or(failure.as_ref().map(|(_, since)| *since));
+
         let report = TieringReport {
             local_bytes: log.size,
             remote_bytes: tiers.remote_size,
@@ -65,10 +71,11 @@ pub(super) fn write_metrics(image: &MetadataImage, replicas: &Replicas, out: &mu
     for (metric, value) in series(&total) {
         out.add_total(metric, value);
     }
+
     // The shards share the cache and the readers.
     let shared = replicas.shards.first().map(|shard| &shard.remote_storage);
-    out.add(Metric::RemoteReaderQueueSize, &[], shared.map_or(0, |it| it.pending_read_count));
-    out.add(Metric::RemoteCacheSize, &[], shared.map_or(0, |it| it.cached_size));
+    out.add(Metric::RemoteReaderQueueSize, &[], shared.map_or(0, |storage| storage.pending_read_count));
+    out.add(Metric::RemoteCacheSize, &[], shared.map_or(0, |storage| storage.cached_size));
     out.add(Metric::ServicesHeld, &[], usize::from(shared.is_some_and(|storage| storage.are_services_held)));
 }
 

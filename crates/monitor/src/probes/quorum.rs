@@ -42,7 +42,11 @@ impl QuorumState {
 
     /// Returns a reason not to rely on `image`, if it lacks committed records.
     pub(super) fn staleness(&self, image: &MetadataImage) -> Option<Reason> {
-        let lag = Some(self.lag_of(image)).filter(|lag| *lag > 0)?;
+        let lag = self.lag_of(image);
+        if lag == 0 {
+            return None;
+        }
+
         Some(Reason::new(
             "stale_metadata",
             format!("this node's metadata is {} behind", plural(lag, "record")),
@@ -58,6 +62,7 @@ pub fn describe_quorum(sources: &Sources) -> impl Future<Output = Result<QuorumS
     let quorum = sources.node_status().quorum;
     let image = sources.image();
     let config = &sources.config;
+
     // A single node has no thread for a controller listener, and needs no request.
     let is_alone = quorum.voters.iter().map(|voter| voter.id).eq([config.node.id])
         && image.cluster.brokers.keys().all(|id| *id == config.node.id);
@@ -70,6 +75,8 @@ pub fn describe_quorum(sources: &Sources) -> impl Future<Output = Result<QuorumS
         high_watermark: image.provenance.last_contained_offset.next(),
         applied,
     });
+
+    // The future must not borrow `sources`, so all that it needs is copied first.
     let target = quorum.leader.map(|id| (id, controller_address(sources, &image, id)));
     let fetch_timeout = Duration::from_millis(config.quorum.fetch_timeout_ms.unsigned_abs().into());
     let mut images = sources.images.clone();
@@ -77,6 +84,7 @@ pub fn describe_quorum(sources: &Sources) -> impl Future<Output = Result<QuorumS
         if let Some(state) = alone {
             return Ok(state);
         }
+
         let (id, address) = target.ok_or("the quorum has no leader")?;
         let (address, options) = address.ok_or_else(|| format!("controller {id} has not registered yet"))?;
         let state =
@@ -89,8 +97,10 @@ pub fn describe_quorum(sources: &Sources) -> impl Future<Output = Result<QuorumS
                 }
                 Err(_) => return Err(format!("controller {id} did not respond within {REQUEST_TIMEOUT:?}")),
             };
+
         // The caller reports an image that is still behind.
-        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, images.wait_for(|it| state.lag_of(it) == 0)).await;
+        let _ =
+            tokio::time::timeout(CATCH_UP_TIMEOUT, images.wait_for(|image| state.lag_of(image) == 0)).await;
         Ok(state)
     }
 }
@@ -100,10 +110,12 @@ pub fn describe_quorum(sources: &Sources) -> impl Future<Output = Result<QuorumS
 pub(crate) fn staleness(sources: &Sources) -> Option<String> {
     let status = sources.node_status();
     let now = sources.host.now().mono;
+
     // The probes report the other states, in which a node is expected to lack a leader at times.
     if !matches!(status.state, NodeState::Running | NodeState::Fenced) {
         return None;
     }
+
     let fetch_timeout = Duration::from_millis(sources.config.quorum.fetch_timeout_ms.unsigned_abs().into());
     let silence = status.quorum.leader_contact_at.map(|at| now.since(at));
     let id = sources.config.node.id;
@@ -126,7 +138,8 @@ pub(crate) fn control_plane_report(
     let quorum = sources.node_status().quorum;
     let image = &viewer.image;
     let voters = quorum.voters.iter().map(|voter| voter.id);
-    let address = |id: BrokerId| (id.0, controller_address(sources, image, id).map(|(it, _)| it.to_string()));
+    let address =
+        |id: BrokerId| (id.0, controller_address(sources, image, id).map(|(address, _)| address.to_string()));
     Ok(ControlPlaneReport {
         role: quorum.role.name().to_owned(),
         leader: quorum.leader.map(|id| id.0),

@@ -10,10 +10,12 @@ use crate::viewer::Viewer;
 
 pub(super) fn finding(node: BrokerId, viewer: &Viewer<'_>) -> Option<Finding> {
     let broker = viewer.image.cluster.broker(node)?;
+
     let mut affected = Affected::default();
     let mut ids = BTreeSet::new();
     for topic in viewer.image.topics.iter().filter(|topic| viewer.sees_topic(&topic.name)) {
-        for (index, partition) in topic.partitions.iter().filter(|(_, it)| it.depends_on(node)) {
+        for (index, partition) in topic.partitions.iter().filter(|(_, partition)| partition.depends_on(node))
+        {
             if let Some(id) =
                 partition.directory(node).filter(|id| *id != DirectoryId::LOST && !broker.has_online_dir(*id))
             {
@@ -22,8 +24,12 @@ pub(super) fn finding(node: BrokerId, viewer: &Viewer<'_>) -> Option<Finding> {
             }
         }
     }
+    if affected.is_empty() {
+        return None;
+    }
+
     let ids = ids.into_iter().collect::<Vec<_>>().join(",");
-    (!affected.is_empty()).then(|| Finding {
+    Some(Finding {
         kind: "missing_log_dir".to_owned(),
         severity: Severity::Critical,
         subject: Subject::Broker(node.0),

@@ -42,6 +42,7 @@ pub(super) fn foreign_prefix(config: &BrokerConfig, replicas: &Replicas) -> Opti
                       order.";
         (Severity::Critical, remedy)
     };
+
     Some(Finding {
         kind: "foreign_prefix".to_owned(),
         severity,
@@ -105,15 +106,19 @@ pub(super) fn unknown_segments(viewer: &Viewer<'_>, replicas: &Replicas) -> Opti
         ];
         for (partitions, cause) in causes {
             for (RemotePartition { topic, id }, count) in
-                partitions.iter().filter(|it| viewer.sees_topic(&it.0.topic))
+                partitions.iter().filter(|entry| viewer.sees_topic(&entry.0.topic))
             {
                 total += count;
                 evidence.push(format!("{topic}-{} has {} {cause}.", id.partition, plural(*count, "segment")));
             }
         }
     }
+    if total == 0 {
+        return None;
+    }
+
     evidence.truncate(EVIDENCE_MAX);
-    (total > 0).then(|| Finding {
+    Some(Finding {
         kind: "unknown_remote_segments".to_owned(),
         severity: Severity::Warning,
         subject: Subject::Cluster,
@@ -150,6 +155,11 @@ pub(super) fn of_uploads(
                 error = error.or(tiering.failure.as_ref());
             }
         }
+
+        if affected.is_empty() {
+            return None;
+        }
+
         let (kind, state, remedy) = problem.texts();
         let node = config.node.id;
         let wait = duration(total.upload_wait_seconds);
@@ -160,9 +170,16 @@ pub(super) fn of_uploads(
             bytes(total.local_bytes),
             bytes(total.remote_bytes),
         );
+        let mut evidence = vec![affected.evidence(), lag];
+
         // The error names an object or a file, which a restricted viewer must not see.
-        let error = error.filter(|_| viewer.sees_all()).map(|(error, _)| format!("Last error: {error}."));
-        (!affected.is_empty()).then(|| Finding {
+        if let Some((error, _)) = error
+            && viewer.sees_all()
+        {
+            evidence.push(format!("Last error: {error}."));
+        }
+
+        Some(Finding {
             kind: kind.to_owned(),
             severity: Severity::Warning,
             subject: Subject::Broker(node.0),
@@ -170,7 +187,7 @@ pub(super) fn of_uploads(
                 "The uploads of {} from broker {node} {state}, so new records stay on the disks.",
                 affected.total()
             ),
-            evidence: [affected.evidence(), lag].into_iter().chain(error).collect(),
+            evidence,
             remedy: remedy.to_owned(),
             record: None,
             related: Vec::new(),

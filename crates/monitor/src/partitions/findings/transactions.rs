@@ -28,19 +28,22 @@ pub(super) fn hung(
     is_readable: &dyn Fn(&str) -> bool,
 ) -> Vec<Finding> {
     let idle_time = IDLE_TIME.min(interval * IDLE_SAMPLES);
-    let is_overdue = |it: &TrackedTransaction| now.since(it.first_seen) > aborted_after;
+    let is_overdue = |transaction: &TrackedTransaction| now.since(transaction.first_seen) > aborted_after;
     let mut hung: Vec<_> = replicas
         .transactions()
-        .filter(|it| interval * it.idle_samples >= idle_time || is_overdue(it))
+        .filter(|transaction| interval * transaction.idle_samples >= idle_time || is_overdue(transaction))
         .collect();
-    hung.sort_unstable_by_key(|it| (it.first_seen, it.partition));
+    hung.sort_unstable_by_key(|transaction| (transaction.first_seen, transaction.partition));
+
     let mut findings: Vec<Finding> = Vec::new();
     for transaction in hung {
         let Some(topic) = image.topics.by_id(transaction.partition.topic_id) else { continue };
         let replica = replicas.get(topic, transaction.partition.partition);
-        let Some(replica) = replica.filter(|it| it.log.is_leader && is_readable(&topic.name)) else {
+        let Some(replica) = replica.filter(|replica| replica.log.is_leader && is_readable(&topic.name))
+        else {
             continue;
         };
+
         let name = &topic.name;
         let index = transaction.partition.partition;
         let state = transaction.state;
@@ -52,8 +55,10 @@ pub(super) fn hung(
              at offset {offset}, and holds back {}.",
             plural(replica.log.high_watermark.0.saturating_sub(offset).max(0), "record"),
         );
+
+        // A topic has one finding, which is about its oldest transaction. Younger ones only add evidence.
         let subject = Subject::Topic(name.to_string());
-        if let Some(same) = findings.iter_mut().find(|it| it.subject == subject) {
+        if let Some(same) = findings.iter_mut().find(|finding| finding.subject == subject) {
             same.evidence.push(evidence);
             same.evidence.truncate(EVIDENCE_MAX);
         } else if findings.len() < SUBJECTS_MAX {
