@@ -31,7 +31,9 @@ impl Monitor {
 pub(crate) fn report(monitor: &Monitor, viewer: &Viewer<'_>) -> Result<Option<BalancerReport>, ErrorCode> {
     viewer.check_cluster(AclOperation::Describe)?;
     let mut report = monitor.latest_balancer();
-    report.iter_mut().for_each(|report| report.moves.retain(|it| viewer.sees_topic(&it.topic)));
+    if let Some(report) = &mut report {
+        report.moves.retain(|replica_move| viewer.sees_topic(&replica_move.topic));
+    }
     Ok(report)
 }
 
@@ -45,6 +47,7 @@ pub(crate) fn write_metrics(monitor: &Monitor, out: &mut Writer) {
 pub(crate) fn findings(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
     let Ok(report) = report(monitor, viewer) else { return Vec::new() };
     let report = report.unwrap_or_default();
+
     let mut findings = Vec::from_iter(maintenance(monitor, viewer));
     let mut warn = |kind, summary: &str, evidence, remedy| {
         findings.push(Finding::new(
@@ -56,6 +59,7 @@ pub(crate) fn findings(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
             remedy,
         ));
     };
+
     if let Some(error) = &report.error {
         warn(
             "balancer_failing",
@@ -65,7 +69,10 @@ pub(crate) fn findings(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
              DESCRIBE, ALTER and ALTER_CONFIGS on the cluster. `ottla.balancer.enable=false` turns the balancer off.",
         );
     }
-    if let Some(obstacle) = report.waiting_for.as_ref().filter(|_| report.is_rebuild_blocked) {
+
+    if let Some(obstacle) = &report.waiting_for
+        && report.is_rebuild_blocked
+    {
         warn(
             "rebuild_blocked",
             "The replicas of a dead broker are not rebuilt.",
@@ -75,11 +82,18 @@ pub(crate) fn findings(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
              release`).",
         );
     }
-    let stalled = report.moves.iter().filter(|it| it.stalled_seconds >= STALLED_SECONDS).map(|it| {
-        let rest = bytes(it.size_bytes - it.copied_bytes);
-        let time = duration(it.stalled_seconds);
-        format!("{}-{} lacks {rest}, and has not come closer for {time}.", it.topic, it.partition)
-    });
+
+    let stalled =
+        report.moves.iter().filter(|replica_move| replica_move.stalled_seconds >= STALLED_SECONDS).map(
+            |replica_move| {
+                let rest = bytes(replica_move.size_bytes - replica_move.copied_bytes);
+                let time = duration(replica_move.stalled_seconds);
+                format!(
+                    "{}-{} lacks {rest}, and has not come closer for {time}.",
+                    replica_move.topic, replica_move.partition
+                )
+            },
+        );
     let stalled: Vec<_> = stalled.collect();
     if !stalled.is_empty() {
         warn(
@@ -91,30 +105,34 @@ pub(crate) fn findings(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
              corrupt records, so resolve `corrupt_log` first if it is reported.",
         );
     }
+
     findings
 }
 
 /// Returns `ottla.maintenance.brokers`.
 pub(crate) fn brokers_in_maintenance(image: &MetadataImage) -> NumberSet {
-    let list =
-        image.configs.get(&ConfigResource::cluster_default()).and_then(|it| it.get(MAINTENANCE_BROKERS));
+    let list = image
+        .configs
+        .get(&ConfigResource::cluster_default())
+        .and_then(|configs| configs.get(MAINTENANCE_BROKERS));
     list.map_or_else(NumberSet::default, |list| NumberSet::parse(list.split(',')))
 }
 
 /// Returns the reminder that this broker is in maintenance.
 fn maintenance(monitor: &Monitor, viewer: &Viewer<'_>) -> Option<Finding> {
     let id = monitor.sources.config.node.id;
-    brokers_in_maintenance(&viewer.image).contains(id.0).then(|| {
-        Finding::new(
-            "maintenance",
-            Severity::Notice,
-            Subject::Broker(id.0),
-            format!("Broker {id} is in maintenance."),
-            vec![
-                "It leads only what no other replica can, and the cluster is not balanced meanwhile."
-                    .to_owned(),
-            ],
-            format!("When the work is done, run `ottla cluster maintenance {id} --end`."),
-        )
-    })
+    if !brokers_in_maintenance(&viewer.image).contains(id.0) {
+        return None;
+    }
+
+    Some(Finding::new(
+        "maintenance",
+        Severity::Notice,
+        Subject::Broker(id.0),
+        format!("Broker {id} is in maintenance."),
+        vec![
+            "It leads only what no other replica can, and the cluster is not balanced meanwhile.".to_owned(),
+        ],
+        format!("When the work is done, run `ottla cluster maintenance {id} --end`."),
+    ))
 }

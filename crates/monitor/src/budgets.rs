@@ -26,9 +26,11 @@ pub(crate) fn findings(sources: &Sources, viewer: &Viewer<'_>) -> Vec<Finding> {
     if viewer.check_cluster(AclOperation::Describe).is_err() {
         return Vec::new();
     }
-    let is_full =
-        |it: &NamedBudget<'_>| it.limit > 0 && it.budget.used() as f64 >= FULL_RATIO * it.limit as f64;
-    table(sources).into_iter().filter(is_full).map(|it| finding(sources, &it)).collect()
+
+    let is_full = |named: &NamedBudget<'_>| {
+        named.limit > 0 && named.budget.used() as f64 >= FULL_RATIO * named.limit as f64
+    };
+    table(sources).into_iter().filter(is_full).map(|named| finding(sources, &named)).collect()
 }
 
 fn table(sources: &Sources) -> Vec<NamedBudget<'_>> {
@@ -39,13 +41,18 @@ fn table(sources: &Sources) -> Vec<NamedBudget<'_>> {
 fn finding(sources: &Sources, named: &NamedBudget<'_>) -> Finding {
     let &NamedBudget { name, budget, limit, key } = named;
     let node = sources.config.node.id;
-    let amount = |it: usize| if name.ends_with("_bytes") { format::bytes(it as u64) } else { it.to_string() };
+    let amount =
+        |count: usize| if name.ends_with("_bytes") { format::bytes(count as u64) } else { count.to_string() };
+
     let mut evidence = vec![format!("{} of {} are in use.", amount(budget.used()), amount(limit))];
     let mut summary = format!("The budget `{name}` of node {node} is full");
     let mut remedy = match key {
         Some(key) => format!("If the load is intended, raise `{key}`."),
         None => "If the load is intended, give the node more memory.".to_owned(),
     };
+
+    // `budget.own()` is the usage that no tenant is charged for. A tenant is named only if it uses at least
+    // as much.
     if let Some(largest) = budget.largest().filter(|largest| largest.own() >= budget.own()) {
         let user = largest.tenant();
         summary += &format!(", and its largest user is {user}");
@@ -58,9 +65,11 @@ fn finding(sources: &Sources, named: &NamedBudget<'_>) -> Finding {
             );
         }
     }
+
     if let unowned @ 1.. = budget.own() {
         evidence.push(format!("{} were loaded or replicated, and have no known owner.", amount(unowned)));
     }
+
     // A consumer without a session only sends larger requests.
     let severity = if name == "fetch_sessions" { Severity::Notice } else { Severity::Warning };
     Finding::new("budget_full", severity, Subject::Broker(node.0), summary + ".", evidence, remedy)

@@ -80,6 +80,7 @@ impl Clients {
         let shards = sources.data_shards().chain(sources.shard_count..sources.total_shard_count);
         let queues = join_all(shards.map(|index| self.sample_shard(sources, index))).await;
         let queues: Vec<_> = queues.into_iter().flatten().collect();
+
         let image = sources.image();
         let quota_of =
             |key: &ClientKey, quota_type| image.client_quotas.find(quota_type, &key.user, &key.client_id);
@@ -88,6 +89,8 @@ impl Clients {
         if queues.iter().all(|queue| queue.pushes.is_empty() && queue.dropped_count == 0) {
             return;
         }
+
+        // Decompression may take long, so it runs on another thread, and without the lock.
         let size_max = usize::try_from(sources.config.monitor.telemetry_bytes_max).unwrap_or(0);
         let budget = self.lock().table.telemetry_bytes.clone();
         let decoding = tokio::task::spawn_blocking(move || telemetry::decode_all(queues, size_max, &budget));
@@ -145,6 +148,7 @@ impl Clients {
         query: &ClientsQuery,
     ) -> Result<Listing<ClientReport>, ErrorCode> {
         viewer.check_cluster(AclOperation::Describe)?;
+
         let filter = query.filter.to_lowercase();
         let state = self.lock();
         let mut matching = state.table.iter().filter(|client| {
@@ -162,6 +166,7 @@ impl Clients {
         query: &ClientQuery,
     ) -> Result<Listing<ClientDetails>, ErrorCode> {
         viewer.check_cluster(AclOperation::Describe)?;
+
         let state = self.lock();
         let mut matching = state.table.iter().filter(|client| {
             *client.key.client_id == *query.id
@@ -176,14 +181,17 @@ impl Clients {
     pub fn write_metrics(&self, _: &Monitor, out: &mut Writer) {
         use ottla_metadata::image::ClientQuotaType::{ControllerMutation, Fetch, Produce, Request};
         let state = self.lock();
+
         for (shard, counts) in &state.software {
             for ((listener, software), count) in counts {
-                let (name, version) = software
-                    .as_ref()
-                    .map_or((OTHER_SOFTWARE, OTHER_SOFTWARE), |it| (it.name(), it.version()));
+                let (name, version) =
+                    software.as_ref().map_or((OTHER_SOFTWARE, OTHER_SOFTWARE), |software| {
+                        (software.name(), software.version())
+                    });
                 out.add(Metric::ConnectionsSoftware, &[listener, shard, &name, &version], count);
             }
         }
+
         let clients = || state.table.iter().filter(|client| !client.is_internal());
         out.add(Metric::Clients, &[], clients().filter(|client| client.is_connected()).count());
         out.add(
@@ -191,11 +199,13 @@ impl Clients {
             &[],
             clients().filter(|client| client.throttling().is_some()).count(),
         );
+
         // The series start at 0, because `rate` misses the increase that creates one.
         for quota_type in [Produce, Fetch, Request, ControllerMutation] {
             let time = state.table.throttle_times.get(&quota_type).copied().unwrap_or_default();
             out.add(Metric::ClientThrottleTime, &[&quota_type.key()], time.as_secs_f64());
         }
+
         let instance_count: usize = state.table.iter().map(|client| client.instance_count()).sum();
         out.add(Metric::TelemetryInstances, &[], instance_count);
         let PushCounts { decoded, invalid, dropped } = state.pushes;
@@ -208,6 +218,7 @@ impl Clients {
         if viewer.check_cluster(AclOperation::Describe).is_err() {
             return Vec::new();
         }
+
         let state = self.lock();
         let node = monitor.sources.config.node.id;
         let mut findings: Vec<Finding> = Vec::new();

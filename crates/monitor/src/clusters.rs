@@ -78,11 +78,13 @@ impl<S: Clone + Default + Send> Clusters<S> {
                 });
                 connecting.await.map(Cluster::new)
             };
+
             let reason = match timeout(REQUEST_TIMEOUT, cell.get_or_try_init(connect)).await {
                 Ok(Ok(cluster)) => return Ok(cluster.clone()),
                 Ok(Err(error)) => error.to_string(),
                 Err(_) => format!("no response within {REQUEST_TIMEOUT:?}"),
             };
+
             let message = match sources.config.node.roles.broker {
                 true => format!("this node cannot reach the cluster: {reason}"),
                 false => format!(
@@ -110,15 +112,20 @@ impl<S: Clone + Default + Send> Clusters<S> {
     fn cell(&self, user: Option<Impersonation>, route: Route) -> Arc<OnceCell<Cluster>> {
         let mut entries = self.entries();
         let now = Instant::now();
-        let current = entries.remove(&user).filter(|it| it.route == route && now < it.created_at + LIFETIME);
+
+        // The user's entry is taken out first, so that it neither counts toward the limit nor is evicted. It
+        // is reused unless the route has changed or its lifetime is over.
+        let current =
+            entries.remove(&user).filter(|entry| entry.route == route && now < entry.created_at + LIFETIME);
         if entries.len() >= self.count_max
             && let Some((oldest, _)) = entries.iter().min_by_key(|(_, entry)| entry.used_at)
         {
             let oldest = oldest.clone();
             entries.remove(&oldest);
         }
+
         let (cluster, state, created_at) = match current {
-            Some(it) => (it.cluster, it.state, it.created_at),
+            Some(entry) => (entry.cluster, entry.state, entry.created_at),
             None => (Arc::default(), S::default(), now),
         };
         entries.insert(user, Entry { cluster: Arc::clone(&cluster), state, route, created_at, used_at: now });

@@ -69,14 +69,19 @@ impl Counters {
                 let busy_time = tokio::runtime::Handle::current().metrics().worker_total_busy_duration(0);
                 ShardReading { metrics: Arc::new(shard.metrics()), busy_time, is_blocked: false }
             };
+
             let is_running = sources.data_shards().contains(&index) || index >= sources.shard_count;
+
+            // A shard that does not respond keeps its previous copy.
             let store = |reading| *lock(&slot.latest) = reading;
             let is_blocked = is_running && slot.read(sources, index, copy, store).await.is_none();
             ShardReading { is_blocked, ..lock(&slot.latest).clone() }
         });
         let shards = join_all(reads).await;
+
         let mut total = ShardMetrics::default();
         shards.iter().for_each(|shard| total.add(&shard.metrics));
+
         let control_plane = sources.control_plane.borrow().clone();
         Reading { at: sources.host.now().mono, shards, total, control_plane }
     }
@@ -90,6 +95,8 @@ impl Counters {
                 let copy = move |shard: &Shard| shard.topic_metrics(after).take(PAGE_TOPICS).collect();
                 let store = |page: Vec<(TopicId, TopicCounters)>| {
                     lock(&slot.topics).extend(page.iter().copied());
+
+                    // Only a full page can be followed by another one. It continues after the page's last id.
                     page.get(PAGE_TOPICS - 1).map(|(id, _)| *id)
                 };
                 after = slot.read(sources, index, copy, store).await.flatten();
@@ -127,6 +134,9 @@ impl Slot {
     ) -> Option<R> {
         let reading = async {
             let guard = Arc::clone(&self.reading).lock_owned().await;
+
+            // The guard travels to the shard and back. After a timeout, the lock thus stays held until the
+            // shard has run the function.
             sources.read_shard(index, move |shard, _| (copy(shard), guard)).await
         };
         let (copied, _guard) = tokio::time::timeout(READ_TIMEOUT, reading).await.ok()??;

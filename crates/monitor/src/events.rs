@@ -18,6 +18,7 @@ const PUBLIC_FIELDS: [&str; 8] =
 
 pub(crate) fn recent(viewer: &Viewer<'_>, query: &EventsQuery) -> Result<Vec<Event>, ErrorCode> {
     viewer.check_cluster(AclOperation::Describe)?;
+
     let filter = query.filter.to_lowercase();
     let matches = |text: &String| text.to_lowercase().contains(&filter);
     let visible = recent_lines::entries().into_iter().filter_map(|entry| {
@@ -26,9 +27,10 @@ pub(crate) fn recent(viewer: &Viewer<'_>, query: &EventsQuery) -> Result<Vec<Eve
         }
         restrict(event_of(&entry), entry.line.event.as_ref(), |topic| viewer.sees_topic(topic))
     });
+
     // The filter applies to the restricted event. Otherwise a match would reveal the hidden text.
     let matching =
-        visible.filter(|it| matches(&it.message) || it.fields.iter().any(|(_, text)| matches(text)));
+        visible.filter(|event| matches(&event.message) || event.fields.iter().any(|(_, text)| matches(text)));
     Ok(matching.take(query.limit).collect())
 }
 
@@ -50,14 +52,20 @@ fn restrict(
     meaning: Option<&LogEvent>,
     sees_topic: impl Fn(&str) -> bool,
 ) -> Option<Event> {
-    let field = |name: &str| event.fields.iter().find(|(it, _)| it == name).map(|(_, value)| value.as_str());
+    let field = |name: &str| {
+        event.fields.iter().find(|(field_name, _)| field_name == name).map(|(_, value)| value.as_str())
+    };
+
+    // A partition is logged as `TOPIC-INDEX`.
     let topic = field("topic").or_else(|| Some(field("partition")?.rsplit_once('-')?.0));
+
     let is_visible = match topic {
         _ if !event.is_cluster_wide => meaning == Some(&LogEvent::NodeStatus),
         Some(topic) => sees_topic(topic),
         // Changes of nodes, and the counts of bursts, but no change of a config, an ACL, a quota or a user.
         None => ["broker", "controller", "count", "to"].into_iter().any(|name| field(name).is_some()),
     };
+
     let is_public = |name: &str| {
         PUBLIC_FIELDS.contains(&name) || (event.is_cluster_wide && ["topic", "partition"].contains(&name))
     };

@@ -27,6 +27,7 @@ fn finding(fence: &EarlyFence, now: Monotonic) -> Finding {
         silence.as_millis(),
         duration(now.since(at).as_secs_f64())
     )];
+
     let Some(returned_at) = returned_at else {
         return Finding::new(
             "early_fence",
@@ -37,11 +38,13 @@ fn finding(fence: &EarlyFence, now: Monotonic) -> Finding {
             "Check whether its machine hung, or lost its power or its network.",
         );
     };
+
     evidence
         .push(format!("The same process returned {} later.", duration(returned_at.since(at).as_secs_f64())));
     evidence.push(format!(
         "Recent false fences: {false_count}. Each one doubles this broker's detection timeout."
     ));
+
     Finding::new(
         "false_fence",
         if false_count >= FALSE_FENCES_MIN { Severity::Warning } else { Severity::Notice },

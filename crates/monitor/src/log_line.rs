@@ -72,9 +72,12 @@ impl Line {
         } else {
             format!("{at:.6} {level:>5} {target}: ")
         };
+
         for char in self.message.chars() {
             if char.is_control() { text.extend(char.escape_debug()) } else { text.push(char) }
         }
+
+        // A value that could be taken for several fields is quoted and escaped.
         for (name, Value { text: value, is_string }) in &self.fields {
             let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"\"=\\".contains(&byte);
             let is_bare = !is_string && !value.is_empty() && value.bytes().all(is_plain);

@@ -30,13 +30,15 @@ const EVIDENCE_MAX: usize = 10;
 
 pub(crate) fn findings(node: BrokerId, viewer: &Viewer<'_>, replicas: &Replicas) -> Vec<Finding> {
     let mut lines = recent_lines::lines();
+
     // No consumer can meet a missing object whose records were deleted since.
     let is_deleted = |read: &FailedRead| {
         let replica =
-            viewer.image.topics.by_name(&read.topic).and_then(|it| replicas.get(it, read.partition));
+            viewer.image.topics.by_name(&read.topic).and_then(|topic| replicas.get(topic, read.partition));
         replica.zip(read.offset).is_some_and(|(replica, offset)| offset < replica.log.log_start_offset)
     };
     lines.retain(|line| !matches!(&line.event, Some(LogEvent::CorruptRemoteLog(read)) if is_deleted(read)));
+
     let rules = [
         corrupt_log,
         repaired_log,
@@ -55,7 +57,11 @@ fn corrupt_log(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Opti
         LogEvent::CorruptLog(read) => Some(read),
         _ => None,
     });
-    (!partitions.is_empty()).then(|| Finding {
+    if partitions.is_empty() {
+        return None;
+    }
+
+    Some(Finding {
         kind: "corrupt_log".to_owned(),
         severity: Severity::Critical,
         subject: Subject::Broker(node.0),
@@ -79,7 +85,11 @@ fn repaired_log(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Opt
         LogEvent::RepairedLog(read) => Some(read),
         _ => None,
     });
-    (!partitions.is_empty()).then(|| Finding {
+    if partitions.is_empty() {
+        return None;
+    }
+
+    Some(Finding {
         kind: "repaired_log".to_owned(),
         severity: Severity::Notice,
         subject: Subject::Broker(node.0),
@@ -101,7 +111,11 @@ fn corrupt_remote_log(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) 
         LogEvent::CorruptRemoteLog(read) => Some(read),
         _ => None,
     });
-    (!partitions.is_empty()).then(|| Finding {
+    if partitions.is_empty() {
+        return None;
+    }
+
+    Some(Finding {
         kind: "corrupt_remote_log".to_owned(),
         severity: Severity::Critical,
         subject: Subject::Broker(node.0),
@@ -126,9 +140,11 @@ fn corrupt_remote_log(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) 
 
 fn unreadable_record(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Option<Finding> {
     viewer.check_cluster(AclOperation::Describe).ok()?;
+
     let cluster_configs = viewer.image.configs.get_or_empty(&ConfigResource::cluster_default());
-    let skipped = cluster_configs.get("ottla.coordinator.skip.unreadable").map_or("", |it| it);
-    let skipped: Vec<_> = skipped.split(',').map(str::trim).filter(|it| !it.is_empty()).collect();
+    let skipped = cluster_configs.get("ottla.coordinator.skip.unreadable").map_or("", |value| value);
+    let skipped: Vec<_> = skipped.split(',').map(str::trim).filter(|name| !name.is_empty()).collect();
+
     let mut partitions = BTreeMap::new();
     for line in lines.iter().filter(|line| age(line) < LOAD_FAILURE_AGE_MAX) {
         if let Some(LogEvent::UnreadableRecord(FailedRead { topic, partition, cause, .. })) = &line.event {
@@ -136,9 +152,15 @@ fn unreadable_record(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -
         }
     }
     partitions.retain(|name, _| !skipped.contains(&name.as_str()));
+
+    if partitions.is_empty() {
+        return None;
+    }
+
+    // The command replaces the whole list, so it repeats the partitions that are already skipped.
     let all =
         skipped.iter().copied().chain(partitions.keys().map(String::as_str)).collect::<Vec<_>>().join(",");
-    (!partitions.is_empty()).then(|| Finding {
+    Some(Finding {
         kind: "unreadable_record".to_owned(),
         severity: Severity::Critical,
         subject: Subject::Broker(node.0),
@@ -146,7 +168,11 @@ fn unreadable_record(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -
             "Broker {node} cannot load {}, whose groups or transactions are unavailable.",
             plural(partitions.len(), "coordinator")
         ),
-        evidence: partitions.iter().take(EVIDENCE_MAX).map(|(name, cause)| format!("{name}: {cause}.")).collect(),
+        evidence: partitions
+            .iter()
+            .take(EVIDENCE_MAX)
+            .map(|(name, cause)| format!("{name}: {cause}."))
+            .collect(),
         remedy: format!(
             "Find out what has written the record, and stop it. Then skip the records that cannot be decoded: \
              `ottla broker alter --all --set ottla.coordinator.skip.unreadable={all}`."
@@ -169,7 +195,11 @@ fn lost_records(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Opt
                 .insert((topic, partition), format!("{topic}-{partition}, at offset {offset}: {cause}."));
         }
     }
-    (!partitions.is_empty()).then(|| Finding {
+    if partitions.is_empty() {
+        return None;
+    }
+
+    Some(Finding {
         kind: "lost_records".to_owned(),
         severity: Severity::Warning,
         subject: Subject::Broker(node.0),
@@ -188,7 +218,12 @@ fn lost_records(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Opt
 }
 
 fn stray_replica(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Option<Finding> {
-    let recent = lines.iter().filter(|line| viewer.sees_all() && age(line) < CORRUPTION_AGE_MAX);
+    // The paths name topics.
+    if !viewer.sees_all() {
+        return None;
+    }
+
+    let recent = lines.iter().filter(|line| age(line) < CORRUPTION_AGE_MAX);
     let mut discarded = BTreeSet::new();
     let mut divergent = BTreeSet::new();
     let mut unused = BTreeSet::new();
@@ -241,6 +276,7 @@ fn stray_replica(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Op
 
 fn duplicate_node_id(_: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Option<Finding> {
     viewer.check_cluster(AclOperation::Describe).ok()?;
+
     let recent = lines.iter().filter(|line| age(line) < MISMATCH_AGE_MAX);
     let duplicates = recent.filter_map(|line| match &line.event {
         Some(LogEvent::DuplicateNode { id, address }) => {
@@ -249,7 +285,11 @@ fn duplicate_node_id(_: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> O
         _ => None,
     });
     let evidence = duplicates.collect_set();
-    (!evidence.is_empty()).then(|| Finding {
+    if evidence.is_empty() {
+        return None;
+    }
+
+    Some(Finding {
         kind: "duplicate_node_id".to_owned(),
         severity: Severity::Critical,
         subject: Subject::Cluster,
@@ -277,16 +317,18 @@ fn failed_reads<'a>(
         else {
             continue;
         };
+
         let is_visible = if topic == CLUSTER_METADATA {
             viewer.sees_all()
         } else {
             viewer.image.topics.by_name(topic).is_some() && viewer.sees_topic(topic)
         };
+
         if is_visible {
             // The cause names a file or an object, which a restricted viewer must not see.
             let details =
                 if viewer.sees_all() { truncated(format_args!(": {cause}")) } else { String::new() };
-            let offset = offset.map(|it| format!(" at offset {it}")).unwrap_or_default();
+            let offset = offset.map(|offset| format!(" at offset {offset}")).unwrap_or_default();
             let ago = duration(age(line));
             partitions
                 .entry((topic.as_str(), *partition))
@@ -298,26 +340,34 @@ fn failed_reads<'a>(
 
 fn cluster_id_mismatch(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Option<Finding> {
     viewer.check_cluster(AclOperation::Describe).ok()?;
+
     let has_joined = |seed: &str| {
         let mut endpoints = viewer.image.cluster.brokers.values().flat_map(|broker| &broker.endpoints);
-        endpoints.any(|it| Address::new(&*it.host, it.port).to_string() == seed)
+        endpoints.any(|endpoint| Address::new(&*endpoint.host, endpoint.port).to_string() == seed)
     };
+
     let describe = |line: &Arc<Line>| {
         let Some(LogEvent::ClusterIdMismatch { node, cluster_id }) = &line.event else { return None };
         let other =
             cluster_id.as_ref().map_or("another cluster".to_owned(), |id| format!("the cluster {id}"));
         match node {
             // Seeds are probed only at startup, so this error is not repeated.
-            ForeignNode::Seed(seed) => (!has_joined(seed)).then(|| {
-                truncated(format_args!("When this node started, its seed {seed} belonged to {other}."))
-            }),
+            ForeignNode::Seed(seed) if has_joined(seed) => None,
+            ForeignNode::Seed(seed) => {
+                Some(truncated(format_args!("When this node started, its seed {seed} belonged to {other}.")))
+            }
             _ if age(line) >= MISMATCH_AGE_MAX => None,
             ForeignNode::Host(host) => Some(format!("A node at {host} belongs to {other}.")),
             ForeignNode::Controller => Some(format!("The controller belongs to {other}.")),
         }
     };
+
     let evidence = lines.iter().filter_map(describe).collect_set();
-    (!evidence.is_empty()).then(|| Finding {
+    if evidence.is_empty() {
+        return None;
+    }
+
+    Some(Finding {
         kind: "cluster_id_mismatch".to_owned(),
         severity: Severity::Warning,
         subject: Subject::Broker(node.0),

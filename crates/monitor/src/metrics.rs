@@ -33,6 +33,7 @@ pub async fn scrape_node(monitor: Arc<Monitor>) -> impl FnOnce() -> Vec<String> 
     let counters = &monitor.traffic.counters;
     let window_start = monitor.traffic.window_start();
     let (now, ()) = tokio::join!(counters.read(&monitor.sources), counters.read_topics(&monitor.sources));
+
     move || {
         let has_partition_metrics = monitor.sources.config.monitor.has_partition_metrics;
         let mut out = Writer::new(|row| has_partition_metrics || !row.is_per_partition());
@@ -50,6 +51,7 @@ pub async fn scrape_node(monitor: Arc<Monitor>) -> impl FnOnce() -> Vec<String> 
 /// Errors: `CLUSTER_AUTHORIZATION_FAILED`; `REQUEST_TIMED_OUT` if the counters cannot be read.
 pub(crate) fn query_scrape(monitor: &Arc<Monitor>, viewer: &Viewer<'_>) -> Result<Vec<String>, ErrorCode> {
     viewer.check_cluster(AclOperation::ClusterAction)?;
+
     // `Handle::block_on` would panic if the runtime shuts down meanwhile.
     let (sender, result) = oneshot::channel();
     let reading = scrape_node(Arc::clone(monitor));

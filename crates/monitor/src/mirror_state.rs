@@ -69,12 +69,15 @@ impl MirrorState {
         let calls = lock(&self.calls).clone();
         async move {
             allowed?;
+
             let file = format!("{}.properties", query.name);
             let Some(calls) = calls.filter(|calls| !calls.is_closed()) else {
                 return Ok(Err(format!(
                     "the broker is starting, is in safe mode, or has no ottla.mirror.config.dir for {file}"
                 )));
             };
+
+            // If the queue is full, the call is dropped together with `reply`, which ends the wait below.
             let (reply, result) = oneshot::channel();
             drop(calls.try_send((query, reply)));
             Ok(result.await.unwrap_or_else(|_| Err("the broker is busy or stopping".to_owned())))
@@ -84,15 +87,20 @@ impl MirrorState {
     /// Errors: the viewer may not describe the cluster.
     pub fn reports(&self, viewer: &Viewer<'_>) -> Result<Vec<MirrorReport>, ErrorCode> {
         viewer.check_cluster(AclOperation::Describe)?;
+
         let configs = &viewer.image.configs;
         let report = |name: &str| {
             let settings = MirrorSettings::of(configs, name);
             let mut progress = lock(&self.progress).get(name).cloned().unwrap_or_default();
             if !viewer.sees_all() {
-                progress.partitions =
-                    progress.partitions.iter().filter(|it| viewer.sees_topic(&it.topic)).cloned().collect();
+                progress.partitions = progress
+                    .partitions
+                    .iter()
+                    .filter(|partition| viewer.sees_topic(&partition.topic))
+                    .cloned()
+                    .collect();
                 progress.cleanup_holds.retain(|topic, _| viewer.sees_topic(topic));
-                // They name topics and groups.
+                // The problems and the remarks of the synchronization name topics and groups.
                 if viewer.check_cluster(AclOperation::Alter).is_err()
                     && let Some(sync) = &mut progress.sync
                 {
@@ -104,19 +112,21 @@ impl MirrorState {
                     sync.active_groups.retain(|id| viewer.sees_group(id));
                 }
             }
+
             let topics = configs
                 .mirror_topics()
                 .iter()
-                .filter(|(topic, it)| ***it == *name && viewer.sees_topic(topic));
+                .filter(|(topic, mirror)| ***mirror == *name && viewer.sees_topic(topic));
             let topics = topics.filter_map(|(topic, _)| {
                 let overrides = configs.get(&ConfigResource::topic(topic))?;
                 Some(MirrorTopic {
                     name: topic.to_string(),
                     state: mirrors::MirrorState::of(overrides)?.name().to_owned(),
-                    attempt: overrides.get(ATTEMPT).and_then(|it| it.trim().parse().ok()).unwrap_or(0),
+                    attempt: overrides.get(ATTEMPT).and_then(|value| value.trim().parse().ok()).unwrap_or(0),
                     partition_count: viewer.image.topics.by_name(topic)?.partitions.len(),
                 })
             });
+
             let MirrorSettings {
                 topics: pattern, excluded_topics, promoted_topics, groups, has_acls, ..
             } = settings;
@@ -149,9 +159,10 @@ impl MirrorState {
                     (monitor.sources.host.now().wall.0 - at).max(0) as f64 / 1e3,
                 );
             }
+
             for partitions in progress.partitions.chunk_by(|a, b| a.topic == b.topic) {
                 let labels: [&dyn std::fmt::Display; 2] = [&name, &partitions[0].topic];
-                let failed_count = partitions.iter().filter(|it| it.failure.is_some()).count();
+                let failed_count = partitions.iter().filter(|partition| partition.failure.is_some()).count();
                 out.add(Metric::MirrorFailedPartitions, &labels, failed_count);
                 if let Some(lag) = ottla_reports::mirrors::lag(partitions.iter()) {
                     out.add(Metric::MirrorLagRecords, &labels, lag);
@@ -167,8 +178,9 @@ impl MirrorState {
         let node = monitor.sources.config.node.id;
         let mut findings = Vec::new();
         for MirrorReport { name, topics, progress, .. } in self.reports(viewer).unwrap_or_default() {
-            let state =
-                |topic: &str| Some(&*topics[topics.binary_search_by(|it| (*it.name).cmp(topic)).ok()?].state);
+            let state = |topic: &str| {
+                Some(&*topics[topics.binary_search_by(|candidate| (*candidate.name).cmp(topic)).ok()?].state)
+            };
 
             // A paused topic does not grow, and has its own finding.
             let mut holds = progress.cleanup_holds;
@@ -179,11 +191,14 @@ impl MirrorState {
             let mut of_topics: Vec<_> = by_topic
                 .filter_map(|partitions| topic_finding(&name, state(&partitions[0].topic)?, partitions))
                 .collect();
-            // All topics of an unreachable source would say the same.
-            let stalled: Vec<_> = of_topics.extract_if(.., |it| it.kind == STALLED).collect();
-            of_topics.sort_by_key(|it| std::cmp::Reverse(it.severity));
+
+            // All topics of an unreachable source would report the same, so their errors are merged into one
+            // finding.
+            let stalled: Vec<_> = of_topics.extract_if(.., |finding| finding.kind == STALLED).collect();
+            of_topics.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
             findings.extend(of_topics.into_iter().take(FINDINGS_MAX));
-            let mut errors: Vec<_> = stalled.into_iter().flat_map(|it| it.evidence).collect();
+
+            let mut errors: Vec<_> = stalled.into_iter().flat_map(|finding| finding.evidence).collect();
             errors.extend(progress.definition_error.iter().map(|error| format!("The reason: {error}.")));
             errors.sort();
             errors.dedup();
@@ -203,6 +218,7 @@ impl MirrorState {
                     remedy,
                 ));
             }
+
             if let Some(sync) = progress.sync.filter(|sync| !sync.problems.is_empty()) {
                 findings.push(Finding::new(
                     "mirror_not_synchronized",
@@ -229,7 +245,7 @@ impl MirrorState {
 const STALLED: &str = "mirror_stalled";
 
 fn lag_seconds(partitions: &[MirrorPartition]) -> Option<f64> {
-    partitions.iter().filter_map(|it| it.lag_seconds).reduce(f64::max)
+    partitions.iter().filter_map(|partition| partition.lag_seconds).reduce(f64::max)
 }
 
 fn hold_finding(name: &str, node: i32, holds: &BTreeMap<String, String>) -> Option<Finding> {
@@ -263,13 +279,19 @@ fn topic_finding(name: &str, state: &str, partitions: &[MirrorPartition]) -> Opt
         let evidence = evidence.into_iter().take(LISTED_MAX).collect();
         Some(Finding::new(kind, severity, Subject::Topic(topic.to_string()), summary, evidence, remedy))
     };
-    let failures: Vec<_> =
-        partitions.iter().filter_map(|it| Some((it.partition, it.failure.as_ref()?))).collect();
+
+    // The first condition that applies decides: a failed partition, an error of the copy, or the lag.
+    let failures: Vec<_> = partitions
+        .iter()
+        .filter_map(|partition| Some((partition.partition, partition.failure.as_ref()?)))
+        .collect();
     if !failures.is_empty() && state != mirrors::MirrorState::Stopping.name() {
         let summary =
             format!("The mirror {name} has stopped copying {topic}, and keeps the records that it has.");
-        let evidence =
-            failures.iter().map(|(index, it)| format!("Partition {index}: {}.", it.reason)).collect();
+        let evidence = failures
+            .iter()
+            .map(|(index, failure)| format!("Partition {index}: {}.", failure.reason))
+            .collect();
         let is_skippable = failures.iter().all(|(_, failure)| failure.is_skippable);
         return finding(
             "mirror_failed",
@@ -279,11 +301,16 @@ fn topic_finding(name: &str, state: &str, partitions: &[MirrorPartition]) -> Opt
             ottla_reports::mirrors::remedy(name, topic, is_skippable),
         );
     }
-    let errors: Vec<_> =
-        partitions.iter().filter_map(|it| Some(format!("The reason: {}.", it.error.as_ref()?))).collect();
+
+    let errors: Vec<_> = partitions
+        .iter()
+        .filter_map(|partition| Some(format!("The reason: {}.", partition.error.as_ref()?)))
+        .collect();
     if !errors.is_empty() {
+        // The caller uses only the evidence of this finding.
         return finding(STALLED, Severity::Warning, String::new(), errors, String::new());
     }
+
     let seconds = lag_seconds(partitions).filter(|seconds| *seconds >= LAG_SECONDS_MAX)?;
     let evidence = format!("The copy last had all records of its source {} ago.", duration(seconds));
     if state == mirrors::MirrorState::Paused.name() {
@@ -298,6 +325,7 @@ fn topic_finding(name: &str, state: &str, partitions: &[MirrorPartition]) -> Opt
             remedy,
         );
     }
+
     let lag = ottla_reports::mirrors::lag(partitions.iter())
         .map(|lag| format!("It lacks {}.", plural(lag, "record")));
     finding(

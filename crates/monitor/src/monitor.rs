@@ -39,6 +39,8 @@ use crate::{
     partitions, probes, queue_state, safe_mode, traffic,
 };
 
+/// A function that encodes the response of a service as JSON. It may take long, so it runs on a blocking
+/// thread.
 type Encoder = Box<dyn FnOnce() -> Result<Vec<u8>, ErrorCode> + Send>;
 
 /// The samples of a node. Each part replaces its own state when it has taken a sample.
@@ -104,6 +106,7 @@ impl Monitor {
         Box::pin(async move {
             let interval = self.sources.config.monitor.interval;
             let queue_interval = interval.min(queue_state::INTERVAL_MAX);
+
             // Groups wait for other nodes, which must not delay the samples of this one.
             tokio::join!(
                 repeat(interval, async || {
@@ -152,6 +155,8 @@ impl Monitor {
             let monitor = Arc::clone(self);
             let shard = query.shard;
             let request = query.request;
+
+            // The result is `Break` with the frame of the response, or `Continue` with a query for a service.
             let responding = tokio::task::spawn_blocking(move || {
                 let result = match serde_json::from_slice(&query.body) {
                     Ok(inner) if !monitor.is_served(&inner, shard.0.into()) => {
@@ -165,6 +170,7 @@ impl Monitor {
                 };
                 ControlFlow::Break(encode_frame(&query.context, &response_of(result)))
             });
+
             match responding.await.unwrap_or(ControlFlow::Break(None)) {
                 ControlFlow::Break(frame) => self.sources.respond(NodeResponse { shard, request, frame }),
                 // The services have their own threads and limits, and may wait for other nodes.
@@ -178,6 +184,8 @@ impl Monitor {
                         let frame = tokio::task::spawn_blocking(encode).await.ok().flatten();
                         monitor.sources.respond(NodeResponse { shard, request, frame });
                     });
+
+                    // Free the tasks that have finished.
                     while forwarded.try_join_next().is_some() {}
                 }
             }
@@ -199,6 +207,7 @@ impl Monitor {
         fn encoder(result: Result<impl serde::Serialize + Send + 'static, ErrorCode>) -> Encoder {
             Box::new(move || to_json(&result?, RESULT_SIZE_MAX))
         }
+
         match query {
             AnyQuery::Registry(query) => Box::pin(
                 self.sources.host.call_registry(query, context).map(|response| encoder(Ok(response))),
@@ -219,6 +228,7 @@ impl Monitor {
             to_json(result, RESULT_SIZE_MAX)
         }
         let Self { traffic, partitions, groups, clients, .. } = &**self;
+
         match query {
             AnyQuery::Events(EventsQuery { filter, .. })
             | AnyQuery::Topics(TopicsQuery { filter, .. })
@@ -320,6 +330,8 @@ fn response_of(result: Result<Vec<u8>, ErrorCode>) -> OttlaQueryResponse {
     }
 }
 
+/// Calls `sample` at once and then every `interval`, forever. Calls never overlap, and missed ticks are
+/// skipped.
 pub(crate) async fn repeat(interval: Duration, mut sample: impl AsyncFnMut()) {
     let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);

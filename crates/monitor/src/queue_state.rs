@@ -81,10 +81,14 @@ impl QueueState {
 
     pub fn report(&self, viewer: &Viewer<'_>, query: &QueuesQuery) -> QueuesReport {
         let groups: BTreeSet<&str> = query.groups.iter().map(String::as_str).collect_set();
-        let is_shown = |it: &&InFlightReport| groups.contains(&*it.group) && sees(viewer, it);
+        let is_shown = |report: &&InFlightReport| groups.contains(&*report.group) && sees(viewer, report);
         QueuesReport {
             in_flight: latest(&self.in_flight).iter().filter(is_shown).cloned().collect(),
-            delays: latest(&self.delays).iter().filter(|it| sees_delay(viewer, it)).cloned().collect(),
+            delays: latest(&self.delays)
+                .iter()
+                .filter(|report| sees_delay(viewer, report))
+                .cloned()
+                .collect(),
         }
     }
 
@@ -92,13 +96,13 @@ impl QueueState {
         let now = monitor.sources.host.now().wall.0;
         for of_topic in latest(&self.delays).chunk_by(|a, b| a.topic == b.topic) {
             let labels: [&dyn std::fmt::Display; 1] = [&of_topic[0].topic];
-            if let Some(pending) = of_topic.iter().map(|it| it.pending_count).sum::<Option<u64>>() {
+            if let Some(pending) = of_topic.iter().map(|report| report.pending_count).sum::<Option<u64>>() {
                 out.add(Metric::DelayPendingRecords, &labels, pending);
             }
             out.add(
                 Metric::DelayReleasedRecords,
                 &labels,
-                of_topic.iter().map(|it| it.released_count).sum::<u64>(),
+                of_topic.iter().map(|report| report.released_count).sum::<u64>(),
             );
             out.add(Metric::DelayLateSeconds, &labels, late_ms(of_topic, now) as f64 / 1e3);
         }
@@ -108,14 +112,17 @@ impl QueueState {
         let in_flight = latest(&self.in_flight);
         let delays = latest(&self.delays);
         let now = monitor.sources.host.now().wall.0;
+
         let dead_letters = in_flight
             .iter()
-            .filter(|it| sees(viewer, it))
-            .filter_map(|it| blocked_dead_letters(it, &viewer.image));
-        let topics = delays.chunk_by(|a, b| a.topic == b.topic).filter(|it| sees_delay(viewer, &it[0]));
+            .filter(|report| sees(viewer, report))
+            .filter_map(|report| blocked_dead_letters(report, &viewer.image));
+        let topics =
+            delays.chunk_by(|a, b| a.topic == b.topic).filter(|of_topic| sees_delay(viewer, &of_topic[0]));
         let delays = topics.filter_map(|of_topic| {
             unreadable_checkpoints(of_topic).or_else(|| delay_finding(of_topic, &viewer.image, now))
         });
+
         dead_letters
             .take(FINDINGS_MAX)
             .chain(delays.take(FINDINGS_MAX))
@@ -165,7 +172,11 @@ fn sees_delay(viewer: &Viewer<'_>, report: &DelayReport) -> bool {
 
 /// Returns the time by which the first pending record is late, in milliseconds.
 fn late_ms(partitions: &[DelayReport], now: i64) -> i64 {
-    partitions.iter().filter_map(|it| it.next_due_at).min().map_or(0, |due| now.saturating_sub(due).max(0))
+    partitions
+        .iter()
+        .filter_map(|report| report.next_due_at)
+        .min()
+        .map_or(0, |due| now.saturating_sub(due).max(0))
 }
 
 fn blocked_dead_letters(report: &InFlightReport, image: &MetadataImage) -> Option<Finding> {
@@ -260,12 +271,15 @@ fn unreadable_checkpoints(partitions: &[DelayReport]) -> Option<Finding> {
     ))
 }
 
+/// Returns the finding for the first problem that a partition of one delay topic has. `partitions` is not
+/// empty. Lateness comes last, because it is reported only if no cause is known.
 fn delay_finding(partitions: &[DelayReport], image: &MetadataImage, now: i64) -> Option<Finding> {
     let DelayReport { topic, target, .. } = &partitions[0];
     let finding = |kind, summary: String, evidence, remedy: String| {
         Some(Finding::new(kind, Severity::Warning, Subject::Topic(topic.clone()), summary, evidence, remedy))
     };
-    let errors = partitions.iter().filter_map(|it| it.error.as_deref()).collect_set();
+
+    let errors = partitions.iter().filter_map(|partition| partition.error.as_deref()).collect_set();
     if !errors.is_empty() {
         return finding(
             "delay_blocked",
@@ -277,6 +291,7 @@ fn delay_finding(partitions: &[DelayReport], image: &MetadataImage, now: i64) ->
                 .to_owned(),
         );
     }
+
     if partitions.iter().any(|partition| partition.is_throttled) {
         let resource = ConfigResource { kind: ConfigResourceType::Topic, name: topic.as_str().into() };
         let user = FlowUser::of(&image.configs, &resource).and_then(|user| shell_word(&user.name));
@@ -293,7 +308,8 @@ fn delay_finding(partitions: &[DelayReport], image: &MetadataImage, now: i64) ->
             ),
         );
     }
-    if partitions.iter().any(|it| it.has_refused_records) {
+
+    if partitions.iter().any(|partition| partition.has_refused_records) {
         return finding(
             "delay_refused",
             format!("The topic {target} would reject records of its delay topic {topic} that are due."),
@@ -301,6 +317,7 @@ fn delay_finding(partitions: &[DelayReport], image: &MetadataImage, now: i64) ->
             format!("Change that with `ottla topic alter {target} --set KEY=VALUE`. They are tried again after 10 seconds, and then after twice as long each time, up to 43 minutes."),
         );
     }
+
     let stranded: Vec<_> = partitions.iter().filter_map(stranded_evidence).take(LISTED_MAX).collect();
     if !stranded.is_empty() {
         return finding(
@@ -317,8 +334,11 @@ fn delay_finding(partitions: &[DelayReport], image: &MetadataImage, now: i64) ->
             ),
         );
     }
+
     let late_ms = late_ms(partitions, now);
-    (late_ms >= LATE_MS).then_some(())?;
+    if late_ms < LATE_MS {
+        return None;
+    }
     finding(
         "delay_late",
         format!("The delay topic {topic} releases its records late."),
@@ -397,6 +417,7 @@ fn stranded_evidence(report: &DelayReport) -> Option<String> {
 /// Finds a broker that runs Apache Kafka, and has joined after a queue feature was turned on.
 fn ignored_by_kafka(viewer: &Viewer<'_>) -> Option<Finding> {
     let broker = viewer.image.cluster.unfenced_brokers().find(|broker| !broker.is_ottla())?.id;
+
     let visible = viewer.image.configs.iter().filter(|(resource, _)| match resource.kind {
         ConfigResourceType::Topic => viewer.sees_topic(&resource.name),
         _ => viewer.sees_group(&resource.name),
@@ -407,14 +428,18 @@ fn ignored_by_kafka(viewer: &Viewer<'_>) -> Option<Finding> {
         used.map(move |(key, _)| format!("{kind} {} has {key}.", crate::groups::quote(&resource.name)))
     });
     let evidence: Vec<_> = configs.take(LISTED_MAX).collect();
-    (!evidence.is_empty()).then(|| {
-        Finding::new(
-            "queue_configs_ignored",
-            Severity::Critical,
-            Subject::Broker(broker.0),
-            format!("Broker {broker} runs Apache Kafka, which ignores delays, conditions, order, expiry, backoff, schemas, mirrors and tables."),
-            evidence,
-            "Run Ottla on that broker, or remove these configs. `ottla migrate status` lists them all.",
-        )
-    })
+    if evidence.is_empty() {
+        return None;
+    }
+
+    Some(Finding::new(
+        "queue_configs_ignored",
+        Severity::Critical,
+        Subject::Broker(broker.0),
+        format!(
+            "Broker {broker} runs Apache Kafka, which ignores delays, conditions, order, expiry, backoff, schemas, mirrors and tables."
+        ),
+        evidence,
+        "Run Ottla on that broker, or remove these configs. `ottla migrate status` lists them all.",
+    ))
 }

@@ -47,10 +47,12 @@ pub(crate) fn findings(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
     if viewer.check_cluster(AclOperation::Describe).is_err() {
         return findings;
     }
+
     let node = monitor.sources.config.node.id;
     let mut add = |kind, severity, summary: &str, evidence, remedy: &str| {
         findings.push(Finding::new(kind, severity, Subject::Broker(node.0), summary, evidence, remedy));
     };
+
     if let Some(error) = report.read_error {
         add(
             "registry_unavailable",
@@ -61,6 +63,7 @@ pub(crate) fn findings(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
              CREATE on that topic, and DESCRIBE on the group schema-registry.",
         );
     }
+
     if report.lost_count > 0 {
         add(
             "registry_lost_schemas",
@@ -74,7 +77,10 @@ pub(crate) fn findings(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
              their old ids, in the mode IMPORT.",
         );
     }
-    if let Some(problem) = report.topic_problem.filter(|_| is_topic_invalid(monitor, viewer)) {
+
+    if let Some(problem) = report.topic_problem
+        && is_topic_invalid(monitor, viewer)
+    {
         add(
             "registry_topic_invalid",
             Severity::Warning,
@@ -83,6 +89,7 @@ pub(crate) fn findings(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
             &problem,
         );
     }
+
     if !report.skipped.is_empty() {
         add(
             "registry_skipped_records",
@@ -93,6 +100,7 @@ pub(crate) fn findings(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
              only the registries to write to that topic.",
         );
     }
+
     if report.memory_bytes > report.memory_bytes_max / 10 * 9 {
         add(
             "registry_full",

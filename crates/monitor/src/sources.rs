@@ -93,11 +93,14 @@ impl Sources {
         anyhow::ensure!(self.host.can_connect(listener), "it has no credentials for listener {listener}");
         let addresses: Vec<_> = self.route().brokers.iter().map(Address::to_string).collect();
         anyhow::ensure!(!addresses.is_empty(), "no broker with listener {listener} is registered");
+
         let mut connection = self.host.connection_options(listener);
-        let own = self.image().cluster.brokers.get(&self.config.node.id).and_then(|it| self.address_of(it));
+        let own =
+            self.image().cluster.brokers.get(&self.config.node.id).and_then(|broker| self.address_of(broker));
         if let (Some(advertised), Some(bound)) = (own, self.inter_broker_address) {
             connection.transport = Some(Arc::new(LocalShortcut::new(advertised, bound)));
         }
+
         let mut options = ClientOptions { connection, ..ClientOptions::default() };
         configure(&mut options);
         Ok(Client::builder(addresses.join(",")).options(options).connect().await?)
@@ -107,7 +110,13 @@ impl Sources {
     pub fn route(&self) -> Route {
         let tls = self.host.connection_options(&self.config.node.inter_broker_listener).tls;
         Route {
-            brokers: self.image().cluster.brokers.values().filter_map(|it| self.address_of(it)).collect(),
+            brokers: self
+                .image()
+                .cluster
+                .brokers
+                .values()
+                .filter_map(|broker| self.address_of(broker))
+                .collect(),
             tls: tls.map(|tls| tls.config()),
         }
     }

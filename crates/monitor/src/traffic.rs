@@ -81,7 +81,13 @@ impl Traffic {
             started_at: self.started_at.0,
             shard_count: u16::try_from(monitor.sources.shard_count).unwrap_or(u16::MAX),
             resident_bytes,
-            connection_count: state.previous.total.listeners.values().map(|it| it.open_count()).sum(),
+            connection_count: state
+                .previous
+                .total
+                .listeners
+                .values()
+                .map(|listener| listener.open_count())
+                .sum(),
             latest: state.latest.clone(),
         })
     }
@@ -100,14 +106,19 @@ impl State {
     /// Adds the reading at the end of an interval, which is at the Unix time `at` in milliseconds.
     fn push(&mut self, reading: Arc<Reading>, at: i64, interval_ms: i64, shard_count: usize) {
         self.latest = Some(sample(&self.previous, &reading, at, shard_count));
+
+        // The history gets one sample for each step. A step is the smallest multiple of the interval with
+        // which `SAMPLES_MAX` samples cover `HISTORY_MS`.
         let step_ms = (HISTORY_MS / SAMPLES_MAX + interval_ms - 1) / interval_ms * interval_ms;
         let step_end = at - at.rem_euclid(step_ms);
+
         // Samples after `step_end` remain from before the wall clock was set back.
         self.history.retain(|sample| step_end - HISTORY_MS < sample.at && sample.at <= step_end);
         if self.history.back().is_none_or(|last| last.at < step_end) {
             self.history.push_back(sample(&self.history_end, &reading, step_end, shard_count));
             self.history_end = Arc::clone(&reading);
         }
+
         if reading.at.since(self.window[1].at) >= WINDOW_MIN {
             self.window = [Arc::clone(&self.window[1]), Arc::clone(&reading)];
         }
@@ -119,30 +130,38 @@ impl State {
 fn sample(start: &Reading, end: &Reading, at: i64, shard_count: usize) -> Sample {
     let seconds = end.at.since(start.at).as_secs_f64().max(0.001);
     let rate = |count: fn(&Reading) -> u64| count(end).saturating_sub(count(start)) as f64 / seconds;
+
     let latency = |api, time: fn(&ApiMetrics) -> &Histogram| {
-        let [start, end] = [start, end].map(|it| it.total.requests.kinds.get(&RequestKind::of(api)));
+        let [start, end] =
+            [start, end].map(|reading| reading.total.requests.kinds.get(&RequestKind::of(api)));
         let recent = time(end?).since(start.map_or(&Histogram::default(), |start| time(start)));
         let p50_ms = recent.quantile_ms(0.5);
         let p99_ms = recent.quantile_ms(0.99);
         (recent.count() > 0).then_some(Latency { p50_ms, p99_ms })
     };
+
     // The controller shard counts only on a node without data shards.
     let shards = end.shards.iter().take(shard_count.max(1)).enumerate();
     let busy = shards.map(|(index, shard)| {
-        let before = start.shards.get(index).map_or(Duration::ZERO, |it| it.busy_time);
+        let before = start.shards.get(index).map_or(Duration::ZERO, |earlier| earlier.busy_time);
         let ratio = shard.busy_time.saturating_sub(before).as_secs_f64() / seconds;
+
+        // A blocked shard has no new reading, and would otherwise look idle.
         if shard.is_blocked { 1.0 } else { ratio.min(1.0) }
     });
+
     Sample {
         at,
-        bytes_in_rate: rate(|it| it.total.traffic.bytes_in),
-        bytes_out_rate: rate(|it| it.total.traffic.bytes_out),
-        records_in_rate: rate(|it| it.total.traffic.messages_in),
-        request_rate: rate(|it| it.total.requests.kinds.values().flat_map(|it| it.versions.values()).sum()),
+        bytes_in_rate: rate(|reading| reading.total.traffic.bytes_in),
+        bytes_out_rate: rate(|reading| reading.total.traffic.bytes_out),
+        records_in_rate: rate(|reading| reading.total.traffic.messages_in),
+        request_rate: rate(|reading| {
+            reading.total.requests.kinds.values().flat_map(|metrics| metrics.versions.values()).sum()
+        }),
         failure_rate: rate(|reading| reading.total.failures.failed()),
         ordinary_error_rate: rate(|reading| reading.total.failures.ordinary),
-        produce: latency(ApiKey::Produce, |it| &it.total_time),
-        fetch: latency(ApiKey::Fetch, |it| &it.local_time),
+        produce: latency(ApiKey::Produce, |metrics| &metrics.total_time),
+        fetch: latency(ApiKey::Fetch, |metrics| &metrics.local_time),
         busy_ratio: busy.sum::<f64>() / shard_count.max(1) as f64,
     }
 }

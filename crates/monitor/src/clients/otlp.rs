@@ -106,8 +106,8 @@ impl Metrics {
     /// Returns the estimated bytes on the heap.
     pub fn memory_size(&self) -> usize {
         let label_size = |(key, value): &Label| size_of::<Label>() + key.len() + value.len();
-        let size = |it: &Series| {
-            size_of::<Series>() + it.name.len() + it.labels.iter().map(label_size).sum::<usize>()
+        let size = |series: &Series| {
+            size_of::<Series>() + series.name.len() + series.labels.iter().map(label_size).sum::<usize>()
         };
         self.series.iter().map(size).sum()
     }
@@ -116,15 +116,19 @@ impl Metrics {
         let Metric { name, gauge, sum } = Metric::decode(metric)?;
         let name = name.strip_prefix(NAME_PREFIX).unwrap_or(&name);
         let is_delta =
-            sum.clone().map(Sum::decode).transpose()?.is_some_and(|it| it.aggregation_temporality == DELTA);
+            sum.clone().map(Sum::decode).transpose()?.is_some_and(|sum| sum.aggregation_temporality == DELTA);
+
         for_each(sum.or(gauge).unwrap_or_default(), DATA_POINTS, |point| {
             let NumberDataPoint { as_double, as_int } = NumberDataPoint::decode(point.clone())?;
             // Java reports NaN for an average without measurements.
-            let Some(value) = as_double.or(as_int.map(|it| it as f64)).filter(|it| it.is_finite()) else {
+            let value = as_double.or(as_int.map(|integer| integer as f64));
+            let Some(value) = value.filter(|value| value.is_finite()) else {
                 return Ok(());
             };
+
             let fits = self.series.len() < SERIES_MAX && name.len() <= TEXT_SIZE_MAX;
-            match if fits { labels_of(point)? } else { None } {
+            let labels = if fits { labels_of(point)? } else { None };
+            match labels {
                 Some(labels) => self.series.push(Series { name: name.into(), labels, value, is_delta }),
                 None => self.is_truncated = true,
             }
@@ -140,13 +144,14 @@ fn labels_of(point: Bytes) -> Result<Option<Box<[Label]>>, DecodeError> {
     for_each(point, ATTRIBUTES, |attribute| {
         let KeyValue { key, value } = KeyValue::decode(attribute)?;
         let AnyValue { string_value, int_value } = value.unwrap_or_default();
-        let value = string_value.or(int_value.map(|it| it.to_string())).unwrap_or_default();
+        let value = string_value.or(int_value.map(|integer| integer.to_string())).unwrap_or_default();
         fits &= labels.len() < LABELS_MAX && key.len().max(value.len()) <= TEXT_SIZE_MAX;
         if fits {
             labels.push((key.into(), value.into()));
         }
         Ok(())
     })?;
+
     labels.sort();
     Ok(fits.then(|| labels.into()))
 }

@@ -131,7 +131,7 @@ impl ClientTable {
     /// Replaces the metrics of a client instance. They are discarded if the client is not in the table.
     pub fn add_telemetry(&mut self, key: &ClientKey, instance: Instance) {
         let Some(Client { instances, .. }) = self.clients.get_mut(key) else { return };
-        instances.retain(|it| it.id != instance.id);
+        instances.retain(|stored| stored.id != instance.id);
         if instances.len() == INSTANCES_MAX {
             instances.remove(0);
         }
@@ -142,7 +142,9 @@ impl ClientTable {
     pub fn end_sample(&mut self, now: Now, quota_of: &QuotaLookup<'_>) {
         push_bounded(&mut self.intervals, now.mono - self.sampled_at.mono);
         self.sampled_at = now;
-        // The number of clients for each value of `absent_count`, and then the number of those to keep.
+
+        // Complete each client's sample. `counts[n]` is the number of clients without an open connection that
+        // have been absent for `n` samples.
         let mut counts = [0; WINDOW_SAMPLES];
         for (key, client) in &mut self.clients {
             client.track_quota(key, quota_of);
@@ -150,17 +152,22 @@ impl ClientTable {
             client.latest.connections.shrink_to_fit();
             push_bounded(&mut client.window, client.latest.usage);
             client.instances.retain(|instance| instance.expires_at > now.wall);
+
             let is_present = client.latest.open_count > 0 || client.latest.has_closed_connection;
             client.absent_count = if is_present { 0 } else { client.absent_count + 1 };
             if let (0, Some(count)) = (client.latest.open_count, counts.get_mut(client.absent_count)) {
                 *count += 1;
             }
         }
+
+        // Limit the counts to the clients that stay, beginning with those that have left last.
         let mut remaining = DISCONNECTED_CLIENTS_MAX;
         for count in &mut counts {
             *count = remaining.min(*count);
             remaining -= *count;
         }
+
+        // A client that has been absent for a whole window has no count, and is dropped.
         self.clients.retain(|_, client| match counts.get_mut(client.absent_count) {
             _ if client.latest.open_count > 0 => true,
             Some(count @ 1..) => {
@@ -181,10 +188,11 @@ impl ClientTable {
     /// full.
     fn add_usage(&mut self, origin: Origin, connection: &ConnectionSample) -> Option<&mut ClientSample> {
         let ConnectionSample { client_id, recent, software, .. } = connection;
-        let throttled_by = connection.throttled_by.filter(|_| !recent.throttle_time.is_zero());
+        let throttled_by = if recent.throttle_time.is_zero() { None } else { connection.throttled_by };
         if let Some(quota_type) = throttled_by {
             *self.throttle_times.entry(quota_type).or_default() += recent.throttle_time;
         }
+
         let key =
             ClientKey::new(Arc::clone(client_id), connection.principal.as_ref()?, connection.address.ip());
         if self.clients.len() >= CLIENTS_MAX && !self.clients.contains_key(&key) {
@@ -204,6 +212,7 @@ impl ClientTable {
             certificate: None,
             newest_opened_at: Monotonic(0),
         });
+
         if origin == Origin::Internal {
             client.origin = origin;
         }
@@ -212,6 +221,9 @@ impl ClientTable {
             client.newest_opened_at = connection.opened_at;
             client.certificate.clone_from(&connection.certificate);
         }
+
+        // The counts of a client's connections add up, but its throttle time is the maximum (see
+        // `Client::window`).
         let usage = &mut client.next.usage;
         if recent.throttle_time > usage.throttle_time {
             usage.throttle_time = recent.throttle_time;
@@ -337,7 +349,8 @@ impl ClientView<'_> {
             bytes_out_rate: rate(usage.bytes_out),
             throttling: self.throttling().map(|(quota_type, ratio)| {
                 let is_visible = viewer.check_cluster(AclOperation::DescribeConfigs).is_ok();
-                let limit = self.quota(viewer, quota_type).filter(|_| is_visible).map(|quota| quota.limit);
+                let quota = if is_visible { self.quota(viewer, quota_type) } else { None };
+                let limit = quota.map(|quota| quota.limit);
                 Throttling { ratio, quota: quota_type.key().to_owned(), limit }
             }),
             has_telemetry: self.instance_count() > 0,

@@ -51,12 +51,14 @@ pub(super) fn decode_all(
     let mut instances = Vec::new();
     let started_at = Instant::now();
     let mut counts =
-        PushCounts { dropped: queues.iter().map(|it| it.dropped_count).sum(), ..Default::default() };
+        PushCounts { dropped: queues.iter().map(|queue| queue.dropped_count).sum(), ..Default::default() };
+
     for push in queues.into_iter().flat_map(|queue| queue.pushes.into_values()) {
         if started_at.elapsed() > DECODE_TIME_MAX {
             counts.dropped += 1;
             continue;
         }
+
         let context = &push.context;
         let client_id = reported_client_id(context.client_id.as_ref());
         let key = ClientKey::new(client_id, &context.principal, context.client_address);
@@ -74,6 +76,7 @@ pub(super) fn decode_all(
             }
         }
     }
+
     (instances, counts)
 }
 

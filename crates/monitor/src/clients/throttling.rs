@@ -22,6 +22,7 @@ pub(super) fn finding(client: &ClientView<'_>, node: BrokerId, viewer: &Viewer<'
         return None;
     }
 
+    // The samples show nothing about a quota that has changed since the latest one.
     let quota = client.quota(viewer, quota_type)?;
     if client.sampled_quota() != Some(quota) {
         return None;
@@ -38,6 +39,7 @@ pub(super) fn finding(client: &ClientView<'_>, node: BrokerId, viewer: &Viewer<'
             format!("sent {:.1} requests per second", rate(usage.request_count))
         }
     };
+
     let share = format::percent(ratio);
     let period = format::duration(elapsed.as_secs_f64());
     // Names may contain control characters, and findings are printed to terminals.
@@ -46,12 +48,15 @@ pub(super) fn finding(client: &ClientView<'_>, node: BrokerId, viewer: &Viewer<'
         format!("Broker {node} muted it for {share} of the last {period}."),
         format!("In that time it {observed}, as {principal} from {host}."),
     ];
+
+    // The limit is a config, so only a viewer that may describe the configs receives it.
     let mut remedy =
         "If the limit is intended, reduce the client's load. Otherwise raise the quota".to_owned();
     if viewer.check_cluster(AclOperation::DescribeConfigs).is_ok() {
         evidence.push(describe(quota_type, quota));
         remedy += &format!(": `{}`", command(client.key, quota_type, quota));
     }
+
     Some(Finding {
         kind: "throttled_client".to_owned(),
         severity: Severity::Warning,
@@ -84,13 +89,16 @@ fn describe(quota_type: ClientQuotaType, ClientQuota { limit, user, client_id }:
 fn command(client: &ClientKey, quota_type: ClientQuotaType, quota: ClientQuota) -> String {
     let entity = [("user", quota.user, &client.user), ("client", quota.client_id, &client.client_id)];
     let mut command = "ottla quota set".to_owned();
-    for (option, _, name) in entity.into_iter().filter(|(_, it, _)| *it != EntityMatch::Absent) {
+    for (option, _, name) in
+        entity.into_iter().filter(|(_, entity_match, _)| *entity_match != EntityMatch::Absent)
+    {
         command += &match shell_word(name) {
             Some(word) => format!(" --{option} {word}"),
             None if name.is_empty() => format!(" --default-{option}"),
             None => format!(" --{option} NAME"),
         };
     }
+
     let option = match quota_type {
         ClientQuotaType::Produce => "produce",
         ClientQuotaType::Fetch => "fetch",

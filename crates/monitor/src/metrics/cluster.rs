@@ -38,6 +38,7 @@ pub(super) async fn query_others(monitor: &Monitor) -> Vec<Option<Lines>> {
     if others.is_empty() {
         return Vec::new();
     }
+
     // Scrapes are rare, and a new client has the current addresses and credentials.
     let connected = tokio::time::timeout(CONNECT_TIMEOUT, monitor.sources.connect(|_| {})).await;
     let cluster = match connected.unwrap_or_else(|elapsed| Err(elapsed.into())) {
@@ -47,6 +48,7 @@ pub(super) async fn query_others(monitor: &Monitor) -> Vec<Option<Lines>> {
             return vec![None; others.len()];
         }
     };
+
     let query = async |broker| {
         let result = cluster.query(broker, &MetricsQuery {}).await;
         result
@@ -61,6 +63,7 @@ pub(super) fn merge(monitor: &Monitor, others: Vec<Option<Lines>>) -> Writer {
     let mut out = writer(monitor);
     out.has_controller_series = true;
     monitor.write_sampled_metrics(&mut out);
+
     let missing = others.iter().filter(|lines| lines.is_none()).count();
     out.merge(&others.into_iter().flatten().collect::<Vec<_>>());
     out.add(Metric::ClusterScrapeMissingBrokers, &[], missing);

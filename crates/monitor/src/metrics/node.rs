@@ -15,6 +15,7 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
     let roles = monitor.sources.config.node.roles;
     let lag_ms = metadata_lag_ms(monitor, status);
     out.add(Metric::MetadataLogRepairs, &[], status.counters.metadata_log_repairs);
+
     if roles.broker {
         out.add(Metric::BrokerState, &[], broker_state(status.state));
         out.add(Metric::BrokerMetadataLagMs, &[], lag_ms);
@@ -22,8 +23,9 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
         out.add(Metric::IsrShrinks, &[], status.counters.isr_shrinks);
         out.add(Metric::IsrExpands, &[], status.counters.isr_expands);
     }
+
     if roles.controller {
-        let now = &now.control_plane;
+        let current = &now.control_plane;
         let start = &window_start.control_plane;
         out.add(Metric::ActiveControllerCount, &[], u8::from(status.is_active_controller));
         out.add(Metric::MetadataErrorCount, &[], 0);
@@ -35,14 +37,15 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
         crate::trash::write_metrics(&monitor.sources, out);
         out.add(Metric::EarlyFences, &[], status.counters.early_fences);
         out.add(Metric::FalseFences, &[], status.counters.false_fences);
-        out.add_quantiles(Metric::EventQueueTimeMs, &[], &now.queue_time, &start.queue_time);
+        out.add_quantiles(Metric::EventQueueTimeMs, &[], &current.queue_time, &start.queue_time);
         out.add_quantiles(
             Metric::EventQueueProcessingTimeMs,
             &[],
-            &now.processing_time,
+            &current.processing_time,
             &start.processing_time,
         );
     }
+
     write_quorum(out, now, window_start);
     write_process(out, monitor);
     crate::audit_writer::write_metrics(out, &monitor.sources);
@@ -100,15 +103,18 @@ fn write_quorum(out: &mut Writer, now: &Reading, window_start: &Reading) {
 fn write_process(out: &mut Writer, monitor: &Monitor) {
     out.add(Metric::BuildInfo, &[&env!("CARGO_PKG_VERSION")], 1);
     out.add(Metric::ProcessStartTime, &[], monitor.traffic.started_at.0 as f64 / 1000.0);
+
     if let Some(seconds) = process::cpu_seconds() {
         out.add(Metric::ProcessCpu, &[], seconds);
     }
+
     if let Some(count) = process::open_descriptor_count() {
         out.add(Metric::ProcessOpenFds, &[], count);
     }
     if let Some(limit) = getrlimit(Resource::Nofile).current {
         out.add(Metric::ProcessMaxFds, &[], limit);
     }
+
     if let Some((resident_bytes, virtual_bytes)) = process::memory_bytes() {
         out.add(Metric::ProcessResidentMemory, &[], resident_bytes);
         out.add(Metric::ProcessVirtualMemory, &[], virtual_bytes);

@@ -15,6 +15,7 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
     {
         out.add_total(metric, count);
     }
+
     for (topic, counters) in monitor.traffic.counters.topics(&monitor.sources.image()) {
         for (metric, count) in topic_series(&counters) {
             out.add(metric, &[&topic], count);
@@ -25,6 +26,7 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
             }
         }
     }
+
     for (metric, value) in [
         (Metric::ReplicationBytesIn, total.replication.bytes_in),
         (Metric::ReplicationBytesOut, total.replication.bytes_out),
@@ -45,6 +47,7 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
     ] {
         out.add(metric, &[], value);
     }
+
     for (fault, count) in [
         ("cluster", total.failures.cluster),
         ("denied", total.failures.denied),
@@ -52,6 +55,7 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
     ] {
         out.add(Metric::FailedRequests, &[&fault], count);
     }
+
     for (operation, size) in [
         ("Produce", total.purgatory.produce),
         ("Fetch", total.purgatory.fetch),
@@ -60,11 +64,14 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
     ] {
         out.add(Metric::PurgatorySize, &[&operation], size);
     }
+
     out.add_quantiles(Metric::LogFlushRateAndTimeMs, &[], &total.flush_time, &window_start.total.flush_time);
     out.add_histogram(Metric::LogFlushDuration, &[], &total.flush_time);
+
     let idle_ratio = 1.0 - monitor.traffic.busy_ratio();
     out.add(Metric::NetworkProcessorIdle, &[], idle_ratio);
     out.add(Metric::RequestHandlerIdle, &[], idle_ratio);
+
     write_requests(out, &total.requests, &window_start.total.requests);
     write_connections(out, monitor, now);
 }
@@ -104,17 +111,24 @@ fn write_requests(out: &mut Writer, now: &RequestMetrics, window_start: &Request
             RequestKind { api: ApiKey::Fetch, .. } => "FetchConsumer",
             RequestKind { api, .. } => api.name(),
         };
-        write_api(out, name, metrics, window_start.kinds.get(kind).map_or(&unused, |it| it));
+        write_api(out, name, metrics, window_start.kinds.get(kind).map_or(&unused, |earlier| earlier));
         out.add_histogram(Metric::RequestDuration, &[&name], &metrics.total_time);
     }
+
+    // The series `Fetch` is the sum of those of consumers and followers.
     let [fetches, earlier_fetches] = [now, window_start].map(|requests| {
         let mut sum = ApiMetrics::default();
-        requests.kinds.iter().filter(|(kind, _)| kind.api == ApiKey::Fetch).for_each(|(_, it)| sum.add(it));
+        requests
+            .kinds
+            .iter()
+            .filter(|(kind, _)| kind.api == ApiKey::Fetch)
+            .for_each(|(_, metrics)| sum.add(metrics));
         sum
     });
     if !fetches.versions.is_empty() {
         write_api(out, "Fetch", &fetches, &earlier_fetches);
     }
+
     for ((api, error), count) in &now.errors {
         out.add(Metric::Errors, &[&api.name(), error], count);
     }
@@ -128,6 +142,7 @@ fn write_api(out: &mut Writer, name: &str, now: &ApiMetrics, window_start: &ApiM
     out.add_quantiles(Metric::LocalTimeMs, &[&name], &now.local_time, &window_start.local_time);
     out.add_quantiles(Metric::RemoteTimeMs, &[&name], &now.remote_time, &window_start.remote_time);
     out.add_quantiles(Metric::ThrottleTimeMs, &[&name], &now.throttle_time, &window_start.throttle_time);
+
     // With equal start and end, the quantiles are 0 and the counter has the number of responses.
     for absent in [Metric::RequestQueueTimeMs, Metric::ResponseQueueTimeMs, Metric::ResponseSendTimeMs] {
         out.add_quantiles(absent, &[&name], &now.total_time, &now.total_time);
@@ -142,6 +157,7 @@ fn write_connections(out: &mut Writer, monitor: &Monitor, now: &Reading) {
         out.add(Metric::ShardLongestStep, &[&index], shard.metrics.longest_step.as_secs_f64());
         out.add(Metric::ShardMessages, &[&index], shard.metrics.shard_messages);
         out.add(Metric::ShardCopiedBytes, &[&index], shard.metrics.shard_copied_bytes);
+
         let mut listeners = shard.metrics.listeners.clone();
         for (listener, count) in std::mem::take(&mut failed_handshakes) {
             listeners.entry(listener).or_default().failed_logins += count;

@@ -75,10 +75,12 @@ impl Writer {
     /// Adds a series of a gauge or counter. `value` must be a number. Label values are shortened and
     /// escaped.
     pub fn add(&mut self, metric: Metric, labels: Labels<'_>, value: impl Display) {
+        // A series without labels is always written, because only labels can multiply the series.
         if self.room == 0 && !labels.is_empty() {
             self.omitted_count += usize::from(self.wants(metric));
             return;
         }
+
         let (row, Some(family)) = self.family(metric, labels) else { return };
         debug_assert!(matches!(row.kind, Kind::Gauge | Kind::Counter), "{metric:?} is a distribution");
         let start = family.lines.len();
@@ -138,6 +140,7 @@ impl Writer {
     pub fn merge(&mut self, others: &[BTreeMap<String, String>]) {
         let omitted = others.iter().filter_map(|lines| lines.get(omitted_name())?.parse::<usize>().ok());
         self.omitted_count = omitted.fold(self.omitted_count, usize::saturating_add);
+
         for (row, family) in DEFINITIONS.iter().zip(&mut self.families) {
             let Some(family) = family else { continue };
             let mut added = String::new();
@@ -166,12 +169,15 @@ impl Writer {
     pub fn finish(self) -> Vec<String> {
         let mut chunks = Vec::new();
         for (row, family) in DEFINITIONS.iter().zip(self.families) {
-            let Some(Family { lines, counts }) = family.filter(|it| !it.lines.is_empty()) else { continue };
+            let Some(Family { lines, counts }) = family.filter(|family| !family.lines.is_empty()) else {
+                continue;
+            };
             let kind = match row.kind {
                 Kind::Gauge | Kind::Quantiles => "gauge",
                 Kind::Counter => "counter",
                 Kind::Histogram => "histogram",
             };
+
             if let Some(alias) = row.alias() {
                 chunks.extend([header(&alias, kind, row.help), lines.replace(row.name, &alias)]);
             }
@@ -231,6 +237,8 @@ fn write_line(
         // Writing to a string cannot fail.
         let start = text.len();
         let _ = write!(Escaped(text), "{value}");
+
+        // Values are rarely too long, so each is written first, and replaced if it turns out to be.
         if text.len() - start > LABEL_SIZE_MAX {
             text.truncate(start);
             let _ = Escaped(text).write_str(&shorten_label(&value.to_string()));
@@ -238,6 +246,7 @@ fn write_line(
         text.push('"');
         separator = ",";
     }
+
     let _ = writeln!(text, "{} {value}", if separator == "," { "}" } else { "" });
 }
 
