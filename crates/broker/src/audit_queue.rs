@@ -34,7 +34,8 @@ pub const PENDING_MARKER: &str = ".ottla_audit_pending";
 
 /// Limit in bytes of the denials and logins that are queued, or were recorded in the last minute.
 const ACCESS_BYTES_MAX: usize = 2 << 20;
-/// The same for one tenant. It bounds the rate at which a tenant can fill the audit topic.
+/// The part of [`ACCESS_BYTES_MAX`] that one tenant may use. It bounds the rate at which a tenant can fill
+/// the audit topic.
 const TENANT_ACCESS_BYTES_MAX: usize = 64 << 10;
 /// Minimum time between two gap events for dropped events.
 const GAP_INTERVAL: Duration = Duration::from_secs(60);
@@ -82,6 +83,7 @@ struct State {
     ready: VecDeque<Queued>,
     /// The dropped events that no gap event counts yet.
     losses: Option<Losses>,
+    /// The earliest time of the next gap event for dropped events.
     next_gap_at: Monotonic,
     /// The Unix time in milliseconds of the first change since the topic was turned off.
     first_unaudited_ms: Option<i64>,
@@ -95,10 +97,13 @@ struct Queued {
     memory: Reservation,
 }
 
+/// The events that were dropped since the last gap event.
 #[derive(Debug)]
 struct Losses {
+    /// The Unix time in milliseconds of the first dropped event.
     first_time_ms: i64,
     change_count: u64,
+    /// Number of dropped denials and logins.
     access_count: u64,
     last_tenant: Tenant,
 }
@@ -137,6 +142,7 @@ impl AuditQueue {
         }
         state.settings = Some((config.node.id, config.audit.clone()));
 
+        // The topic lacks the changes that were made while it was off. A gap event shows that to its readers.
         if config.audit.is_enabled
             && let Some(time_ms) = state.first_unaudited_ms.take()
         {
@@ -161,8 +167,12 @@ impl AuditQueue {
         }
     }
 
+    /// Records one part of an event. The caller has split the event and bounded the part.
     fn record_part(&self, event: Event, tenant: &Tenant, now: Monotonic) {
         let is_change = event.action.is_change();
+
+        // The series takes the event, so the node's log needs a copy. It is logged after the lock is
+        // released.
         let logged = is_change.then(|| event.clone());
 
         let mut state = self.state();
@@ -170,6 +180,7 @@ impl AuditQueue {
             return;
         }
 
+        // Only a change gets here while the topic is off. `configure` reports the gap when it is turned on.
         if !state.is_enabled() {
             state.first_unaudited_ms.get_or_insert(event.time_ms);
         }
@@ -179,6 +190,9 @@ impl AuditQueue {
             state.series.add(event, &self.change_bytes.of(tenant), self.change_bytes_max, now)
         } else {
             let budget = self.access_bytes.of(tenant);
+
+            // A tenant that has used up its part gets a limit of 0, so its event can at most raise the count
+            // of a pending one.
             let limit = if budget.own() < TENANT_ACCESS_BYTES_MAX { ACCESS_BYTES_MAX } else { 0 };
             state.series.add(event, &budget, limit, now)
         };
@@ -215,6 +229,7 @@ impl AuditQueue {
             event.outcome = Outcome::Failure;
             event.detail = Some(format!("listener {listener}: {reason}"));
         }
+
         self.record(event, &tenant, now.mono);
     }
 
@@ -284,7 +299,7 @@ impl AuditQueue {
         self.state().ready.len()
     }
 
-    /// Returns the counters.
+    /// Returns the numbers of events that were written and dropped since the start of the node.
     #[must_use]
     pub fn counters(&self) -> AuditCounters {
         self.state().counters
@@ -314,15 +329,18 @@ impl State {
     /// Moves the events that are due at `now` from their series to the writer.
     fn release(&mut self, now: Monotonic) {
         while let Some(released) = self.series.pop_due(now) {
+            // `record_part` has already logged the changes that were not deferred.
             if released.was_deferred && released.queued.event.action.is_change() {
                 released.queued.event.log();
             }
+
             if self.is_enabled() {
                 self.ready.push_back(released.queued);
             }
         }
     }
 
+    /// Counts a dropped event for the next gap event, unless the topic is off.
     fn count_loss(&mut self, event: &Event, tenant: &Tenant) {
         if !self.is_enabled() {
             return;
@@ -336,6 +354,7 @@ impl State {
             last_tenant: Tenant::Unknown,
         });
         losses.last_tenant.clone_from(tenant);
+
         if event.action.is_change() {
             losses.change_count += 1;
         } else {

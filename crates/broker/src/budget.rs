@@ -112,6 +112,7 @@ impl BrokerBudgets {
         let slots = config.network.fetch_session_cache_slots;
         let share_slots = config.share_groups.sessions_max;
         let (audit_bytes, audit_bytes_max) = self.audit.change_budget();
+
         let table = [
             (
                 "coordinator_bytes",
@@ -160,7 +161,7 @@ impl BrokerBudgets {
 pub struct NamedBudget<'a> {
     /// The name, which ends with the unit.
     pub name: &'static str,
-    /// The usage.
+    /// The current usage, in total and by tenant.
     pub budget: &'a Budget,
     /// The usage at which the largest user is refused.
     pub limit: usize,

@@ -111,11 +111,13 @@ pub fn examine(
     let mut diagnosis = Diagnosis::default();
     let image = read_metadata(disk, paths, now, &mut diagnosis);
     diagnosis.topic_count = image.as_ref().map(|image| image.topics.iter().count());
+
     for path in paths {
         let check = directory::DirectoryCheck { disk, path, image: image.as_ref(), thoroughness, now };
         let report = check.run(&mut diagnosis.findings, progress);
         diagnosis.directories.extend(report);
     }
+
     directory::check_formatted(&**disk, &diagnosis.directories, &mut diagnosis.findings);
     diagnosis.image = image;
     diagnosis
@@ -129,6 +131,7 @@ fn read_metadata(
     diagnosis: &mut Diagnosis,
 ) -> Option<MetadataImage> {
     let dir = paths.iter().map(|path| path.join(CLUSTER_METADATA_DIR)).find(|dir| disk.list(dir).is_ok())?;
+
     let overlay = OverlayDisk::new(Arc::clone(disk)).shared();
     match read_stored(&overlay, &dir, now) {
         Ok(StoredMetadata { image, report, corruption, has_lost_records, .. }) => {
@@ -138,8 +141,9 @@ fn read_metadata(
                 let finding = Finding::problem(&dir, description).with_start(startup::REPAIRS_METADATA);
                 diagnosis.findings.push(finding.with_remedy("start the node, and check its disk and memory"));
             }
+
             // With outdated metadata, the replicas of later topics would count as stray.
-            (!has_lost_records).then_some(image)
+            if has_lost_records { None } else { Some(image) }
         }
         Err(error) => {
             let finding = Finding::problem(&dir, error.to_string()).preventing_start();

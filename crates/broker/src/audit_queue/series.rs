@@ -89,6 +89,7 @@ impl SeriesTable {
         let series = self.by_key.get_mut(&key).expect("the key was just found");
         let admission = if series.prompt_count > 0 { Admission::Prompt } else { Admission::Deferred };
 
+        // The series has an event that is not released yet, so the new one is merged into it.
         if let Some(Queued { event: earlier, mut memory }) = series.pending.take() {
             // An event without changes only raises a count, which even a tenant at its limit may do.
             if !event.changes.is_empty() && !memory.try_resize(memory.amount() + event.size(), limit) {
@@ -102,6 +103,8 @@ impl SeriesTable {
             return admission;
         }
 
+        // The new event becomes the pending one. If it is deferred, it keeps the deadline of the series,
+        // which is `INTERVAL` after the previous release.
         let Some(memory) = budget.try_reserve(event.size(), limit) else {
             return Admission::Dropped(Box::new(event));
         };
@@ -124,12 +127,15 @@ impl SeriesTable {
 
             let key = Arc::clone(key);
             let series = self.by_key.get_mut(&key).expect("each deadline has its series");
+
+            // A series that has had no event since its previous release ends.
             let Some(queued) = series.pending.take() else {
                 self.by_deadline.pop_first();
                 self.by_key.remove(&key);
                 continue;
             };
 
+            // The series stays open for another interval, in which it collects repetitions.
             let was_deferred = series.prompt_count == 0;
             series.prompt_count = series.prompt_count.saturating_sub(1);
             self.pending_count -= 1;
@@ -143,6 +149,7 @@ impl SeriesTable {
         self.pending_count > 0
     }
 
+    /// Starts a series with its first event, unless the budget rejects the two.
     fn open(
         &mut self,
         key: SeriesKey,
@@ -157,6 +164,9 @@ impl SeriesTable {
             + key.principal.len()
             + key.resource.name().len()
             + key.detail.as_ref().map_or(0, String::len);
+
+        // The event and the series are admitted together, but reserved separately, because the writer frees
+        // the event while the series remains.
         let Some(mut memory) = budget.try_reserve(event.size() + key_size, limit) else {
             return Admission::Dropped(Box::new(event));
         };
@@ -174,6 +184,8 @@ impl SeriesTable {
         self.by_deadline.insert(deadline, Arc::clone(&key));
         self.by_key.insert(key, series);
         self.pending_count += 1;
+        debug_assert_eq!(self.by_deadline.len(), self.by_key.len(), "each series has one deadline");
+
         Admission::Prompt
     }
 
@@ -184,6 +196,7 @@ impl SeriesTable {
         self.by_deadline.remove(&series.deadline);
         series.deadline = deadline;
         self.by_deadline.insert(deadline, key);
+        debug_assert_eq!(self.by_deadline.len(), self.by_key.len(), "each series has one deadline");
     }
 
     fn deadline_at(&mut self, due_at: Monotonic) -> Deadline {
@@ -223,12 +236,13 @@ fn merge(mut merged: Event, later: Event) -> Event {
             continue;
         };
 
-        // The first value belongs to a topic that was deleted since, and must not be restored in its
-        // successor.
+        // If the topic ids differ, the first value belongs to a topic that was deleted since, and must not be
+        // restored in its successor.
         let earlier = &mut merged.changes[index];
         merged.is_truncated |= earlier.topic_id != change.topic_id;
 
-        // A consumer has committed in between, so the first value is not the one to restore.
+        // If the values do not connect, a consumer has committed in between. For example, after a reset from
+        // 100 to 50 and one from 70 to 0, 100 is not the value to restore.
         merged.is_truncated |= earlier.after != change.before;
         earlier.after = change.after;
         is_repetition = true;

@@ -11,6 +11,7 @@ pub(crate) struct CleanerThreads(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
+    /// Number of permits that are held.
     running: usize,
     /// Without this queue, a shard that always has a dirty log would take its own permit again and again.
     waiting: VecDeque<ShardId>,
@@ -27,8 +28,11 @@ impl CleanerThreads {
         if !state.waiting.contains(&shard) {
             state.waiting.push_back(shard);
         }
+
+        // With `free` permits, only the first `free` shards of the queue may take one.
         let free = threads.saturating_sub(state.running);
         let position = state.waiting.iter().take(free).position(|waiting| *waiting == shard)?;
+
         state.waiting.remove(position);
         state.running += 1;
         Some(CleanerPermit(self.clone()))

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// A queue in which an item waits for at most one item of each other user `K` in every turn.
+/// A queue that serves its users `K` round-robin: one item of each user in every turn.
 pub(crate) struct FairQueue<K, T> {
     /// Invariant: no queue is empty.
     items: BTreeMap<K, VecDeque<T>>,
@@ -24,6 +24,7 @@ impl<K: Clone + Ord, T> FairQueue<K, T> {
             self.turns.push_back(user);
         }
         items.push_back(item);
+        debug_assert_eq!(self.turns.len(), self.items.len(), "each user with items has one turn");
     }
 
     /// Removes the oldest item of the next user.
@@ -31,11 +32,14 @@ impl<K: Clone + Ord, T> FairQueue<K, T> {
         let user = self.turns.pop_front()?;
         let items = self.items.get_mut(&user)?;
         let item = items.pop_front();
+
         if items.is_empty() {
             self.items.remove(&user);
         } else {
             self.turns.push_back(user);
         }
+        debug_assert_eq!(self.turns.len(), self.items.len(), "each user with items has one turn");
+
         item
     }
 }

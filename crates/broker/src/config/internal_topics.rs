@@ -78,8 +78,12 @@ pub fn share_group_state(config: &BrokerConfig) -> CreatableTopic {
 #[must_use]
 pub fn remote_log_metadata(config: &BrokerConfig) -> CreatableTopic {
     let topic = &config.remote_storage.metadata_topic;
+
+    // Without its own setting, the topic gets the replication factor of `__consumer_offsets`. With -1, the
+    // controller chooses it.
     let is_automatic = config.topics.has_automatic_replication_factor[0];
     let factor = if is_automatic { -1 } else { config.groups.offsets_topic_replication_factor };
+
     CreatableTopic {
         name: REMOTE_LOG_METADATA.to_owned(),
         num_partitions: topic.partition_count,

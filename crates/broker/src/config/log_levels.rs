@@ -109,6 +109,7 @@ pub struct LogLevels {
 #[derive(Debug)]
 struct Levels {
     root: LogLevel,
+    /// The levels of the loggers, other than the root, that do not inherit theirs.
     own: BTreeMap<&'static str, LogLevel>,
     /// `true` if a level has changed since the last [`LogLevels::take_directives`].
     has_changed: bool,
@@ -154,6 +155,7 @@ impl LogLevels {
         if logger != ROOT_LOGGER && find(logger).is_none() {
             return Err(ApiError::invalid_config(format!("Logger {logger} does not exist!")));
         }
+
         match change {
             LevelChange::Set(level) if LogLevel::from_name(level).is_none() => {
                 let valid = LogLevel::ALL.map(LogLevel::name).join(", ");
@@ -188,6 +190,7 @@ impl LogLevels {
             }
             (LevelChange::Delete, None) => return,
         }
+
         levels.has_changed = true;
     }
 
@@ -197,9 +200,11 @@ impl LogLevels {
         if !std::mem::take(&mut levels.has_changed) {
             return None;
         }
+
         let mut directives = levels.root.directive().to_owned();
         for (name, target) in LOGGERS {
-            // The target of a crate does not inherit from that of another crate, as its logger does.
+            // `ottla.serve.config` is a child of the logger `ottla.serve`, but its target `ottla_config` is
+            // no child of `ottla_server`. So the filter must repeat the level that it inherits.
             let inherits = name.starts_with(SERVE_LOGGER) && levels.own.contains_key(SERVE_LOGGER);
             if inherits || levels.own.contains_key(name) {
                 directives.push_str(&format!(",{target}={}", levels.of(name).directive()));
@@ -215,6 +220,7 @@ impl LogLevels {
 }
 
 impl Levels {
+    /// Returns the level of `logger`, or else that of its nearest ancestor that has one.
     fn of(&self, logger: &str) -> LogLevel {
         let mut name = logger;
         loop {

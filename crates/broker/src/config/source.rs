@@ -20,7 +20,8 @@ use crate::config::log_levels::LogLevels;
 
 /// Maximum decompressed size of a produced batch, in bytes. Kafka has no such limit.
 const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
-/// The same for a delay topic. A batch is decompressed again for each block of its records.
+/// Maximum decompressed size of a batch of a delay topic, in bytes. It is lower, because such a batch is
+/// decompressed again for each block of its records.
 const DELAY_DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 /// Maximum default segment size of a delay topic, in bytes.
 const DELAY_SEGMENT_BYTES: i32 = 64 << 20;
@@ -113,7 +114,10 @@ impl EffectiveTopicConfig {
         broker: &BrokerConfig,
     ) -> Self {
         let mut topic = broker.topic_config.with_overrides(overrides);
-        // A default for all topics must not discard remote records, or the only knowledge of them.
+
+        // The broker's defaults for all topics must not discard remote records, or `__remote_log_metadata`,
+        // which is the only list of them. So only the topic's own configs can make them compacted, or give
+        // that list a retention.
         let is_remote_metadata = name == REMOTE_LOG_METADATA;
         if (topic.remote_storage_enable || is_remote_metadata) && !overrides.contains_key("cleanup.policy") {
             topic.cleanup_policy.compact = false;
@@ -124,6 +128,7 @@ impl EffectiveTopicConfig {
         if is_remote_metadata && !overrides.contains_key("retention.bytes") {
             topic.retention_bytes = -1;
         }
+
         topic.delay_target = topic.delay_target.trim().to_owned();
         if !topic.delay_target.is_empty() {
             // Only their release deletes delayed records. Small segments then free the disk soon.
@@ -135,24 +140,31 @@ impl EffectiveTopicConfig {
                     topic.segment_bytes.min(DELAY_SEGMENT_BYTES.max(topic.max_message_bytes));
             }
         }
+
         // Source: Kafka `UnifiedLog.isRemoteLogEnabled`.
         topic.remote_storage_enable &=
             !(topic.cleanup_policy.compact || is_internal(name) || is_remote_metadata);
+
         if name == AUDIT {
             topic.retention_ms = broker.audit.retention_ms;
         }
         topic.conditional_append_enable |= name == SCHEMAS || name == AUDIT;
+
         let mut config = Self::new(topic, broker);
         config.schemas = SchemaRules::of(name, &config.topic);
+
         // Without eligible leader replicas, the last member of the ISR is elected even after it has lost
         // power.
         config.ack_waits_for_sync |=
             config.topic.ack_durability == AckDurability::Auto && !image.features.is_elr_enabled();
-        // Their records allow the deletion of local segments, or assign ids, so they must survive a power
-        // loss of all nodes.
+
+        // The records of these topics allow the deletion of local segments, or assign schema ids, so they
+        // must survive a power loss of all nodes.
         config.ack_waits_for_sync |= is_remote_metadata || name == SCHEMAS;
-        // An event may be the only trace of the change that has preceded a power loss.
+
+        // An audit event may be the only trace of the change that has preceded a power loss.
         config.ack_waits_for_sync |= name == AUDIT;
+
         // A registry that has read up to the latest offset rejects the schema ids that it does not know.
         config.needs_current_end = name == SCHEMAS;
         config
@@ -166,7 +178,8 @@ impl EffectiveTopicConfig {
     pub(crate) fn for_delay_copies(&self) -> Self {
         let mut config = self.clone();
 
-        // Without an authorizer, any producer can use the transactional id of a release.
+        // Without an authorizer, any producer can use the transactional id of a release. So the rules are
+        // relaxed only for a delay topic and for its target.
         if self.topic.delay_target.is_empty() && self.topic.delay_source.is_empty() {
             return config;
         }
@@ -226,7 +239,9 @@ fn log_config(topic: &TopicConfig, broker: &BrokerConfig) -> LogConfig {
 
 fn tiering_config(topic: &TopicConfig) -> TieringConfig {
     // -2 stands for the total retention, and -1 for no limit.
-    let limit = |local: i64, total: i64| Some(if local == -2 { total } else { local }).filter(|it| *it >= 0);
+    let limit = |local: i64, total: i64| {
+        Some(if local == -2 { total } else { local }).filter(|retention| *retention >= 0)
+    };
     TieringConfig {
         local_retention_ms: limit(topic.local_retention_ms, topic.retention_ms),
         local_retention_bytes: limit(topic.local_retention_bytes, topic.retention_bytes)
@@ -236,7 +251,9 @@ fn tiering_config(topic: &TopicConfig) -> TieringConfig {
 }
 
 fn batch_rules(topic: &TopicConfig) -> BatchRules {
+    // A timestamp bound of `i64::MAX` milliseconds stands for no bound.
     let bound = |ms: i64| (ms != i64::MAX).then(|| Duration::from_millis(u64::try_from(ms).unwrap_or(0)));
+
     let compression = topic.compression_type.map_or(TargetCompression::Producer, |compression| {
         let level = match compression {
             Compression::None | Compression::Snappy => None,
@@ -246,17 +263,19 @@ fn batch_rules(topic: &TopicConfig) -> BatchRules {
         };
         TargetCompression::Fixed { compression, level }
     });
-    let headers = match topic {
-        _ if !topic.delay_target.is_empty() => {
-            HeaderRules::Delay { default_ms: topic.delay_default_ms, max_ms: topic.delay_max_ms }
-        }
-        _ if topic.conditional_append_enable => HeaderRules::Conditions,
-        _ => HeaderRules::None,
+
+    let headers = if !topic.delay_target.is_empty() {
+        HeaderRules::Delay { default_ms: topic.delay_default_ms, max_ms: topic.delay_max_ms }
+    } else if topic.conditional_append_enable {
+        HeaderRules::Conditions
+    } else {
+        HeaderRules::None
     };
     let decompressed_bytes_max = match headers {
         HeaderRules::Delay { .. } => DELAY_DECOMPRESSED_BYTES_MAX,
         _ => DECOMPRESSED_BYTES_MAX,
     };
+
     BatchRules {
         batch_bytes_max: non_negative(topic.max_message_bytes),
         compression,

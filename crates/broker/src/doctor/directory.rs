@@ -47,12 +47,14 @@ impl DirectoryCheck<'_> {
                 .with_start("the directory cannot be used")
                 .with_remedy(CHECK_DISK)
         };
+
         if let Err(error) = self.disk.list(self.path) {
             let missing =
                 || Finding::problem(self.path, "the directory does not exist").with_remedy(CHECK_DISK);
             findings.push(if error.is_not_found() { missing() } else { unreadable(&error) });
             return None;
         }
+
         // Writes that a startup would make go to memory.
         let overlay = OverlayDisk::new(Arc::clone(self.disk)).shared();
         let dir = match LogDir::open(overlay, self.path) {
@@ -62,10 +64,13 @@ impl DirectoryCheck<'_> {
                 return None;
             }
         };
+
         let report = self.check_contents(&dir, findings, progress);
         report.map_err(|error| findings.push(unreadable(&error))).ok()
     }
 
+    /// Checks the lock, the checkpoint files, the journal and every replica of `dir`, which was opened on an
+    /// overlay, and returns its summary.
     fn check_contents(
         &self,
         dir: &LogDir,
@@ -85,6 +90,7 @@ impl DirectoryCheck<'_> {
             replicas: Vec::new(),
             space: dir.space().ok().map(|space| (space.total, space.usable)),
         };
+
         if report.is_in_use {
             findings.push(
                 Finding::problem(self.path, LogDirError::Locked(self.path.to_path_buf()).to_string())
@@ -94,13 +100,18 @@ impl DirectoryCheck<'_> {
                     ),
             );
         }
-        for path in replicas.unknown.iter().filter(|_| properties.is_some()) {
-            findings.push(
-                Finding::problem(path, "the directory name is not a partition name")
-                    .with_start("Ottla ignores it; Apache Kafka fails to start")
-                    .with_remedy("move it out of the data directory"),
-            );
+
+        // An unformatted directory may be no data directory at all, which `check_formatted` reports.
+        if properties.is_some() {
+            for path in &replicas.unknown {
+                findings.push(
+                    Finding::problem(path, "the directory name is not a partition name")
+                        .with_start("Ottla ignores it; Apache Kafka fails to start")
+                        .with_remedy("move it out of the data directory"),
+                );
+            }
         }
+
         let checkpoints = dir.checkpoints()?;
         for (path, reason) in &checkpoints.unreadable {
             findings.push(
@@ -109,6 +120,7 @@ impl DirectoryCheck<'_> {
                     .with_repair(Repair::SetAside(vec![path.clone()])),
             );
         }
+
         let mut journaled = self.check_journal(dir, &report, findings)?;
         for (name, path) in &replicas.dirs {
             progress(path);
@@ -123,6 +135,7 @@ impl DirectoryCheck<'_> {
                 found => report.replicas.extend(found?),
             }
         }
+
         self.check_missing_replicas(&report, &checkpoints, findings);
         Ok(report)
     }
@@ -134,23 +147,30 @@ impl DirectoryCheck<'_> {
         report: &DirectoryReport,
         findings: &mut Vec<Finding>,
     ) -> Result<BTreeMap<String, JournaledBatches>, StorageError> {
+        // A start replays the journal only after an unclean shutdown.
         if report.was_clean {
             return Ok(BTreeMap::new());
         }
+
         let JournalContents { mut logs, corruption, .. } = JournalContents::read(&**dir.disk(), self.path)?;
-        // A running broker writes the files while they are read.
-        for corrupt in corruption.into_iter().filter(|_| !report.is_in_use) {
-            let description = format!(
-                "{} bytes of the journal are corrupt; after a power loss, they may have been the only copy of acknowledged records",
-                corrupt.to - corrupt.from
-            );
-            let finding = Finding::problem(&corrupt.path, description).at(corrupt.from);
-            let finding = match report.has_metadata_log {
-                true => finding.preventing_start(),
-                false => finding.with_start("the directory is offline"),
-            };
-            findings.push(finding.with_repair(Repair::DiscardCommits(corrupt)));
+
+        // A running broker writes the files while they are read, so they may only seem to be corrupt.
+        if !report.is_in_use {
+            for corrupt in corruption {
+                let description = format!(
+                    "{} bytes of the journal are corrupt; after a power loss, they may have been the only copy of acknowledged records",
+                    corrupt.to - corrupt.from
+                );
+                let finding = Finding::problem(&corrupt.path, description).at(corrupt.from);
+                let finding = if report.has_metadata_log {
+                    finding.preventing_start()
+                } else {
+                    finding.with_start("the directory is offline")
+                };
+                findings.push(finding.with_repair(Repair::DiscardCommits(corrupt)));
+            }
         }
+
         if let Some(image) = self.image {
             keep_existing_logs(&**dir.disk(), self.path, image, &mut logs)?;
         }
@@ -177,6 +197,8 @@ impl DirectoryCheck<'_> {
         )
     }
 
+    /// Checks one replica directory, and returns its summary. Returns `None` for a deleted, future or stray
+    /// directory, whose log is not examined. `disk` is the overlay, so no write reaches the files.
     fn check_replica(
         &self,
         disk: &dyn Disk,
@@ -215,6 +237,9 @@ impl DirectoryCheck<'_> {
                 return Ok(None);
             }
         }
+
+        // The metadata may not assign this replica to the node. A start then renames the directory, unless
+        // the cause is a corrupt topic id, which it repairs.
         if let (Some(image), Some(node_id)) = (self.image, directory.node_id)
             && let Some(reason) = stray_reason(disk, image, node_id, name, path)?
         {
@@ -227,6 +252,7 @@ impl DirectoryCheck<'_> {
                     .with_start("the directory is renamed with the suffix -stray")
             });
         }
+
         let check = ReplicaCheck {
             disk: self.disk,
             path,
@@ -252,6 +278,7 @@ impl DirectoryCheck<'_> {
     ) {
         let Some(image) = self.image else { return };
         let found: BTreeSet<&str> = report.replicas.iter().map(|replica| &*replica.name).collect_set();
+
         for (partition, offset) in checkpoints.recovery_points.iter().chain(&checkpoints.high_watermarks) {
             let name = partition.to_string();
             let exists = image.topics.by_name(&partition.topic).is_some_and(|topic| {
@@ -259,7 +286,10 @@ impl DirectoryCheck<'_> {
                     report.node_id.is_none_or(|id| registration.replicas.contains(&id))
                 })
             });
+
             let path = self.path.join(&name);
+
+            // Both checkpoint files may list the partition, and it is reported only once.
             let is_reported = findings.iter().any(|finding| finding.path == path);
             if *offset > Offset::ZERO && exists && !found.contains(&*name) && !is_reported {
                 let description = format!(
@@ -281,10 +311,14 @@ pub(super) fn check_formatted(disk: &dyn Disk, directories: &[DirectoryReport], 
         if *has_metadata_log || !replicas.is_empty() || is_formatted(path) {
             continue;
         }
+
         if has_formatted {
             findings.push(Finding::note(path, "the directory is not formatted"));
             continue;
         }
+
+        // The operator may have passed the parent or a child of the data directory, so the remedy suggests
+        // those that are formatted.
         let children = disk.list(path).unwrap_or_default().into_iter().map(|entry| path.join(entry.name));
         let nearby = children.chain(path.parent().map(Path::to_path_buf)).filter(|dir| is_formatted(dir));
         let nearby: Vec<_> = nearby.map(|dir| dir.display().to_string()).collect();
@@ -293,6 +327,7 @@ pub(super) fn check_formatted(disk: &dyn Disk, directories: &[DirectoryReport], 
         } else {
             format!("pass a data directory instead: {}", nearby.join(", "))
         };
+
         let description = format!("this is not a data directory: it has no {META_PROPERTIES}");
         findings.push(Finding::problem(path, description).with_remedy(remedy));
     }

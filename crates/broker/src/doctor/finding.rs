@@ -23,7 +23,7 @@ pub enum Severity {
 /// One observation about a file or directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// The severity.
+    /// The severity: a note, or a problem for the operator.
     pub severity: Severity,
     /// The file or directory concerned.
     pub path: PathBuf,

@@ -40,6 +40,7 @@ pub(super) struct ReplicaCheck<'a> {
 }
 
 impl ReplicaCheck<'_> {
+    /// Inspects the log as a start would open it, adds the findings, and returns the replica's summary.
     pub(super) fn run(&self, findings: &mut Vec<Finding>) -> Result<ReplicaReport, StorageError> {
         let first_segment = self.first_segment()?;
         let is_tiered = self.is_tiered(first_segment);
@@ -49,6 +50,8 @@ impl ReplicaCheck<'_> {
             ..LogConfig::default()
         });
         let mut found = Log::inspect(self.disk, self.path, &config, &self.context(), self.thoroughness)?;
+
+        // The journal may still have intact copies of batches that are corrupt in their segment.
         if let Some(journaled) = &self.journaled {
             let epochs = read_epochs(&**self.disk, &self.path.join(LEADER_EPOCH_CHECKPOINT));
             let epochs = epochs.ok().flatten().unwrap_or_default();
@@ -57,14 +60,22 @@ impl ReplicaCheck<'_> {
                 range.intact_batches = journaled.batches_in(&offsets, &epochs);
             }
         }
+
         self.add_findings(&found, findings);
-        findings.extend(found.stale.iter().filter(|_| !self.is_in_use).map(|file| {
-            if (is_tiered || self.image.is_none()) && has_epochs_below(&**self.disk, file, first_segment) {
-                mismatch(file).with_remedy(REPLACE_REPLICA)
-            } else {
-                stale(file)
+
+        // A running broker writes its derived files late, so they may only seem to be stale.
+        if !self.is_in_use {
+            for file in &found.stale {
+                // A rebuilt file would have only the leader epochs of the local batches.
+                let may_be_tiered = is_tiered || self.image.is_none();
+                if may_be_tiered && has_epochs_below(&**self.disk, file, first_segment) {
+                    findings.push(mismatch(file).with_remedy(REPLACE_REPLICA));
+                } else {
+                    findings.push(stale(file));
+                }
             }
-        }));
+        }
+
         Ok(ReplicaReport {
             name: self.partition.to_string(),
             size: found.size,
@@ -88,7 +99,7 @@ impl ReplicaCheck<'_> {
                 .checkpoints
                 .log_start_offsets
                 .get(self.partition)
-                .is_some_and(|it| *it < first_segment);
+                .is_some_and(|log_start_offset| *log_start_offset < first_segment);
         };
         let configs = image.configs.get_or_empty(&ConfigResource::topic(&self.partition.topic));
         configs.get("remote.storage.enable").is_some_and(|value| is_true(value))
@@ -124,6 +135,8 @@ impl ReplicaCheck<'_> {
             || policy.is_some_and(|policy| policy.contains("compact"))
     }
 
+    /// Adds the findings about the batches of the log: the result of opening it, lost records, holes and
+    /// corrupt ranges.
     fn add_findings(&self, found: &LogInspection, findings: &mut Vec<Finding>) {
         match &found.open_result {
             // A running broker may be in the middle of a write, and writes its derived files late.
@@ -132,17 +145,23 @@ impl ReplicaCheck<'_> {
                 findings.extend(torn_tail(self.path, report));
                 findings.extend(rebuilt(self.path, report));
             }
+            // The corrupt ranges are reported below.
             Err(OpenError::Corrupt(_)) => {}
             Err(error) => findings.push(
                 Finding::problem(self.path, error.to_string())
                     .with_start("the partition is offline; other partitions are served"),
             ),
         }
+
+        // A range that does not resume is a corrupt end of the log. It is not reported if the replay of the
+        // journal takes its place.
         let report = found.open_result.as_ref().ok();
-        // The replay of the journal takes the place of a corrupt end.
         let is_replayed = report.is_some_and(|report| report.bytes_replayed > 0);
         let ranges = found.corruption.iter().filter(|range| !is_replayed || range.resumes_at.is_some());
-        if let Some((_, end)) = found.offsets.filter(|_| !self.is_in_use)
+
+        // The finding for a corrupt end already names the records that are lost with it.
+        if !self.is_in_use
+            && let Some((_, end)) = found.offsets
             && report.is_some_and(|report| report.lacks_synced_records)
             && ranges.clone().all(|range| range.resumes_at.is_some())
         {
@@ -152,21 +171,23 @@ impl ReplicaCheck<'_> {
             findings.push(Finding::problem(self.path, description).with_start(at_start));
         }
 
-        // A running broker may delete a segment between two steps of this check. It has broken the seal of
-        // each hole that it knows.
+        // A running broker may delete a segment between two steps of this check, which looks like a hole. It
+        // has broken the seal of each real hole that it knows, so only those are reported.
         let is_known =
             |path: &Path| matches!(self.disk.list(self.path), Ok(entries) if has_broken_seal(&entries, path));
         findings
             .extend(found.holes.iter().filter(|range| !self.is_in_use || is_known(&range.path)).map(hole));
 
-        let mut last: Option<&Path> = None;
+        // One repair removes all corrupt ranges of a file, so only the file's first finding offers it.
+        let mut previous_path: Option<&Path> = None;
         for range in ranges.clone() {
             let mut finding = corruption(range);
-            if last != Some(&*range.path) {
+            if previous_path != Some(&*range.path) {
                 let of_file = ranges.clone().filter(|other| other.path == range.path);
                 finding = finding.with_repair(Repair::RemoveCorruptBytes(of_file.cloned().collect()));
-                last = Some(&*range.path);
+                previous_path = Some(&*range.path);
             }
+
             findings.push(finding);
         }
     }
@@ -185,6 +206,7 @@ pub(super) fn torn_tail(path: &Path, report: &RecoveryReport) -> Option<Finding>
     Some(finding.at(tail.position).with_start("they are truncated"))
 }
 
+/// Returns the findings for what the recovery of the log would reset, replay, rebuild or remove.
 fn rebuilt(path: &Path, report: &RecoveryReport) -> Vec<Finding> {
     let mut findings = Vec::new();
     if report.started_over {
@@ -193,6 +215,7 @@ fn rebuilt(path: &Path, report: &RecoveryReport) -> Vec<Finding> {
             Finding::problem(path, description).with_start("the log restarts empty at the log start offset"),
         );
     }
+
     if report.bytes_replayed > 0 {
         let description = format!("{} bytes of records are only in the journal", report.bytes_replayed);
         findings.push(
@@ -200,14 +223,17 @@ fn rebuilt(path: &Path, report: &RecoveryReport) -> Vec<Finding> {
                 .with_start("Ottla appends them to the log; Apache Kafka does not"),
         );
     }
+
     if report.indexes_rebuilt > 0 || report.epochs_rebuilt {
         findings
             .push(Finding::note(path, "derived files are missing or corrupt").with_start("they are rebuilt"));
     }
+
     if report.files_removed > 0 {
         let description = format!("{} files are left over from interrupted operations", report.files_removed);
         findings.push(Finding::note(path, description).with_start("they are removed"));
     }
+
     findings
 }
 
@@ -231,6 +257,7 @@ fn hole(range: &CorruptRange) -> Finding {
         )
 }
 
+/// Returns the finding for a corrupt range, with the offsets that it loses.
 fn corruption(range: &CorruptRange) -> Finding {
     let lost = match range.resumes_at {
         _ if range.is_epoch_only => "its records are intact".to_owned(),
@@ -243,12 +270,14 @@ fn corruption(range: &CorruptRange) -> Finding {
         Some(_) => "no offset is lost".to_owned(),
         None => format!("the records from offset {} on are lost on this replica", range.offset),
     };
+
     let lost = match range.intact_batches.len() {
         0 => lost,
         count => {
             format!("{lost}, except for {count} of their batches, which a repair takes from the journal")
         }
     };
+
     let description = format!("{} bytes are corrupt: {}; {lost}", range.to - range.from, range.reason);
     let at_start = "the partition is served; fetches of the range fail until another replica provides it";
     let remedy = "if another replica or the bucket has the records, start the broker without a repair, and it \
@@ -257,7 +286,8 @@ fn corruption(range: &CorruptRange) -> Finding {
 }
 
 fn stale(file: &StaleFile) -> Finding {
-    // A missing transaction index is rebuilt only if another index of its segment is missing too.
+    // A missing transaction index is rebuilt only if another index of its segment is missing too, so the time
+    // index is set aside with it.
     let name = file.path.file_name().and_then(|name| name.to_str()).and_then(FileName::parse);
     let time_index = name.filter(|name| name.kind == FileKind::TransactionIndex).map(|name| {
         let dir = file.path.parent().unwrap_or(Path::new("."));
@@ -275,5 +305,5 @@ fn mismatch(file: &StaleFile) -> Finding {
 /// Returns `true` if `file` has leader epochs that the local batches cannot restore.
 fn has_epochs_below(disk: &dyn Disk, file: &StaleFile, first_segment: Offset) -> bool {
     file.path.ends_with(LEADER_EPOCH_CHECKPOINT)
-        && matches!(read_epochs(disk, &file.path), Ok(Some(it)) if it.iter().any(|it| it.start_offset < first_segment))
+        && matches!(read_epochs(disk, &file.path), Ok(Some(epochs)) if epochs.iter().any(|epoch| epoch.start_offset < first_segment))
 }

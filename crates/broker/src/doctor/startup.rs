@@ -38,9 +38,14 @@ impl Diagnosis {
             Ok(run) => run.has_controllers,
             Err(failure) => return self.add_startup_failure(failure_finding(&failure, metadata_dir)),
         };
+
+        // The dry run has succeeded, so the start does repair the corrupt metadata log. `image` may then be
+        // empty although the log is not, and says nothing about the checks below.
         if self.findings.iter().any(is_repaired_at_start) {
             return;
         }
+
+        // Directories that a node has used must come with a metadata log, which has a `metadata.version`.
         let is_used = self.directories.iter().any(|dir| dir.was_clean || !dir.replicas.is_empty());
         if is_used && image.features.metadata_version.is_none() {
             let finding = Finding::problem(&log, "the metadata log is missing or empty")
@@ -64,6 +69,7 @@ impl Diagnosis {
             found.description == failure.description
                 || ((found.prevents_start() || is_repaired_at_start(found)) && found.path == failure.path)
         };
+
         if !self.findings.iter().any(|found| is_same(found) && found.repair.is_some()) {
             self.findings.retain(|found| !is_same(found));
             self.findings.push(failure);
@@ -91,6 +97,7 @@ pub(super) const fn log_dir_remedy(error: &LogDirError) -> &'static str {
     }
 }
 
+/// Returns the file or directory that a startup error concerns, and the remedy for the operator.
 fn path_and_remedy(error: &BootError, metadata_dir: &Path) -> (PathBuf, &'static str) {
     let dir = metadata_dir.to_path_buf();
     let log = metadata_dir.join(CLUSTER_METADATA_DIR);
