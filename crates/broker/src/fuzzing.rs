@@ -63,6 +63,7 @@ fn run(script: &[u8]) -> bool {
     while let Some(([opcode, high, low], after)) = rest.split_first_chunk() {
         let size = usize::from(u16::from_be_bytes([*high, *low])).min(after.len());
         let (bytes, after) = after.split_at(size);
+
         match Opcode::of(*opcode) {
             Opcode::Frame(connection) => execution.request(connection.into(), bytes),
             Opcode::EndRound => execution.end_round(),
@@ -72,6 +73,7 @@ fn run(script: &[u8]) -> bool {
         }
         rest = after;
     }
+
     execution.finish()
 }
 
@@ -81,12 +83,17 @@ fn seed(random: &mut Random) -> Vec<u8> {
     while script.is_empty() || !random.one_in(5) {
         let transaction = random.one_in(5);
         let frames = if transaction { requests::transaction(random) } else { vec![requests::frame(random)] };
+
+        // The two high bits of a frame's opcode are its connection. The opcodes 10, 11, 13 and 14 are those
+        // of `Opcode::of`: end the round, run the jobs, advance the clock, inject an event.
         let connection = [0, 0, 0, 1, 2, 3][random.below(6)];
         for frame in frames {
             push(&mut script, connection << 6, &frame);
+
             if random.one_in(2) {
                 push(&mut script, 10, &[]);
             }
+
             match random.below(8) {
                 0 => push(&mut script, 11, &[]),
                 1 => push(&mut script, 13, &[random.bits() as u8]),

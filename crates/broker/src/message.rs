@@ -83,7 +83,8 @@ impl CheckpointChange {
     /// Returns a shard's entries after the change.
     #[must_use]
     pub fn apply(&self, entries: &[PartitionCheckpoint]) -> Vec<PartitionCheckpoint> {
-        let kept = entries.iter().filter(|it| !self.names.contains(&(Arc::clone(&it.topic), it.partition)));
+        let kept =
+            entries.iter().filter(|entry| !self.names.contains(&(Arc::clone(&entry.topic), entry.partition)));
         kept.chain(&self.entries).cloned().collect()
     }
 }
@@ -182,7 +183,7 @@ pub struct ReplicaDir {
 /// The directory of one replica in the trash (docs/design/storage.md#trash).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TrashedDir {
-    /// The partition.
+    /// The topic id and the index of the replica's partition.
     pub id: PartitionId,
     /// The path of the directory.
     pub path: PathBuf,

@@ -118,10 +118,12 @@ impl ShardMetrics {
         self.requests.add(&other.requests);
         self.failures.add(&other.failures);
         self.traffic.add(&other.traffic);
+
         self.replication.bytes_in += other.replication.bytes_in;
         self.replication.bytes_out += other.replication.bytes_out;
         self.replication.reassignment_bytes_in += other.replication.reassignment_bytes_in;
         self.replication.reassignment_bytes_out += other.replication.reassignment_bytes_out;
+
         self.invalid_crc_batches += other.invalid_crc_batches;
         self.append_conflicts += other.append_conflicts;
         self.schema_rejections += other.schema_rejections;
@@ -135,16 +137,19 @@ impl ShardMetrics {
         self.flush_time.add(&other.flush_time);
         self.shard_messages += other.shard_messages;
         self.shard_copied_bytes += other.shard_copied_bytes;
+
         for (name, other) in &other.listeners {
             let own = self.listener_mut(name);
             own.opened += other.opened;
             own.closed += other.closed;
             own.failed_logins += other.failed_logins;
         }
+
         self.purgatory.produce += other.purgatory.produce;
         self.purgatory.fetch += other.purgatory.fetch;
         self.purgatory.share_fetch += other.purgatory.share_fetch;
         self.purgatory.delete_records += other.purgatory.delete_records;
+
         for (kind, since) in &other.waiting_since {
             let oldest = self.waiting_since.entry(*kind).or_insert(*since);
             *oldest = (*oldest).min(*since);

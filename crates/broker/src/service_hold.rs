@@ -39,7 +39,8 @@ impl HoldReason {
         config: &RemoteStorageConfig,
         metadata_offset: Offset,
     ) -> Option<Self> {
-        // The setting often stays after a restore, which must not hold every later start.
+        // The setting often stays in the config after a restore. It must not hold every later start, so it
+        // counts only until the bucket has confirmed this broker for the first time.
         let confirmed_at = origin.confirmed_at();
         if config.is_restore_enabled && confirmed_at.is_none() {
             return Some(Self::Restore);

@@ -51,9 +51,9 @@ pub enum Direction {
 /// Records of one topic in one direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Transfer {
-    /// The topic.
+    /// The id of the topic. Its name is looked up once for each collection.
     pub topic_id: TopicId,
-    /// The direction.
+    /// Whether the records were produced or consumed.
     pub direction: Direction,
     /// Bytes of the batches. It is 0 for a rejected batch, and for a fetch that has found no records.
     pub size: u64,
@@ -218,6 +218,8 @@ impl UsageAccount {
             return;
         }
 
+        // Without room, the operation is dropped and the counts are marked as incomplete. No collection
+        // visits an account without a reservation, so its mark goes to the shared counts.
         if self.try_grow(&mut state, ENTRY_SIZE + name.len()) {
             state.counts.operations.entry(key).or_default().insert(name.into());
         } else if state.reservation.is_some() {
@@ -229,6 +231,8 @@ impl UsageAccount {
         }
     }
 
+    /// Adds the first transfer of a topic and direction since the last collection. Without room in the
+    /// account, it goes to the shared counts, so that no bytes are lost.
     #[cold]
     fn count_first_transfer(
         self: &Arc<Self>,

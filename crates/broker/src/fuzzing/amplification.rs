@@ -45,7 +45,7 @@ enum Plane {
 }
 
 impl Fixture {
-    /// The shards, or the control plane if that serves `api`.
+    /// Starts the shards, or the control plane if that serves `api`, and gives them their state.
     #[must_use]
     pub fn new(api: ApiKey) -> Self {
         let is_control =
@@ -59,6 +59,7 @@ impl Fixture {
             execution.run_jobs();
             Plane::Data(Box::new(execution))
         });
+
         for frame in if is_control { controller_state() } else { coordinator_state() } {
             fixture.send(&frame);
         }
@@ -70,6 +71,7 @@ impl Fixture {
         let head = frame::decode_request_head(frame).expect("the header is valid");
         let body = &frame[head.body_start..];
         let estimate = request_memory::estimate(head.api_key, head.api_version, body).unwrap_or(0);
+
         let before = self.disk_bytes();
         let response = match &mut self.0 {
             Plane::Data(execution) => {
@@ -95,6 +97,7 @@ impl Fixture {
                 sizes.sum()
             }
         };
+
         let written = usize::try_from(self.disk_bytes().saturating_sub(before)).unwrap_or(usize::MAX);
         Cost { estimate, response, written }
     }
@@ -137,12 +140,14 @@ fn controller_state() -> Vec<Vec<u8>> {
         operation: 3,
         permission_type: 3,
     };
+
     vec![
         encode(7, &create_topics_request::CreateTopicsRequest { topics: vec![topic], ..Default::default() }),
         encode(3, &create_acls_request::CreateAclsRequest { creations: vec![acl] }),
     ]
 }
 
+/// Returns the requests that create a group of each type, committed offsets and a transactional id.
 fn coordinator_state() -> Vec<Vec<u8>> {
     let [classic, consumer, share, streams] = GROUPS.map(String::from);
     let partition = |partition_index| offset_commit_request::OffsetCommitRequestPartition {
@@ -159,6 +164,7 @@ fn coordinator_state() -> Vec<Vec<u8>> {
         }],
         ..Default::default()
     };
+
     let join = join_group_request::JoinGroupRequest {
         group_id: classic,
         session_timeout_ms: 60_000,
@@ -169,6 +175,7 @@ fn coordinator_state() -> Vec<Vec<u8>> {
         }],
         ..Default::default()
     };
+
     let consumer = consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest {
         group_id: consumer,
         member_id: MEMBER.into(),
@@ -177,12 +184,14 @@ fn coordinator_state() -> Vec<Vec<u8>> {
         topic_partitions: Some(Vec::new()),
         ..Default::default()
     };
+
     let share = share_group_heartbeat_request::ShareGroupHeartbeatRequest {
         group_id: share,
         member_id: MEMBER.into(),
         subscribed_topic_names: Some(vec![TOPIC.into()]),
         ..Default::default()
     };
+
     let subtopology = streams_group_heartbeat_request::Subtopology {
         subtopology_id: "0".into(),
         source_topics: vec![TOPIC.into()],
@@ -202,11 +211,13 @@ fn coordinator_state() -> Vec<Vec<u8>> {
         process_id: Some(MEMBER.into()),
         ..Default::default()
     };
+
     let init = init_producer_id_request::InitProducerIdRequest {
         transactional_id: Some(MEMBER.into()),
         transaction_timeout_ms: 60_000,
         ..Default::default()
     };
+
     vec![
         encode(8, &commit),
         encode(3, &join),

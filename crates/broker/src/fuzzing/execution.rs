@@ -43,6 +43,7 @@ pub(super) struct Execution {
     closed: Vec<ConnectionId>,
     /// Requests without a response so far, with their correlation ids.
     pending: BTreeMap<RequestId, i32>,
+    /// `true` until the first connection is closed.
     is_complete: bool,
     /// Bytes of all responses so far, without records that are sent from files.
     pub response_bytes: usize,
@@ -57,6 +58,7 @@ impl Execution {
             broker_configs: vec![("max.incremental.fetch.session.cache.slots", "2")],
             ..Options::default()
         });
+
         let compact = topic_config("keyed", "cleanup.policy", Some("compact"));
         host.publish(&[feature("transaction.version", 2), feature("group.version", 1), compact]);
         let (connections, closed, pending) = Default::default();
@@ -69,6 +71,7 @@ impl Execution {
         let (id, dispatch, sink) = self.host.dispatch(connection, bytes);
         let correlation_id = bytes.get(4..8).map_or(0, |id| i32::from_be_bytes([id[0], id[1], id[2], id[3]]));
         self.response_bytes += sink.bytes.len();
+
         match dispatch {
             Dispatch::Done => check_frame(&sink, correlation_id),
             Dispatch::NoResponse => assert_eq!(bytes[..2], [0, 0], "only Produce may have no response"),
@@ -97,10 +100,12 @@ impl Execution {
     /// Ends the round, checks the deferred responses, and closes the connections that the shards want closed.
     pub fn end_round(&mut self) {
         self.host.drain();
+
         // Reports need no response, and would count against the memory limit.
-        self.host
-            .to_node
-            .retain(|it| matches!(it, NodeMessage::Request(_) | NodeMessage::AllocateProducerIds { .. }));
+        self.host.to_node.retain(|message| {
+            matches!(message, NodeMessage::Request(_) | NodeMessage::AllocateProducerIds { .. })
+        });
+
         for (request, response) in take(&mut self.host.responses) {
             self.response_bytes += response.bytes.len();
             match self.pending.remove(&request) {
@@ -113,6 +118,8 @@ impl Execution {
                 }
             }
         }
+
+        // Closing a connection may complete further requests, so each close ends another round.
         for id in take(&mut self.host.closed) {
             if let Some(index) = self.connections.iter().position(|open| *open == Some(id)) {
                 self.close(index);
@@ -140,6 +147,7 @@ impl Execution {
         let detail = bytes.get(1).copied().unwrap_or(0);
         let config = |name, value| topic_config(TOPICS[0].name, name, value);
         let host = &mut self.host;
+
         match kind & 15 {
             0 | 1 => self.close((detail & 3).into()),
             2 => host.disk.evict(),
@@ -160,6 +168,7 @@ impl Execution {
             }
             _ => host.advance(Duration::from_secs(300)),
         }
+
         self.end_round();
     }
 
@@ -180,6 +189,8 @@ impl Execution {
         for _ in 0..40 {
             self.run_jobs();
             self.respond_from_node();
+
+            // A pending request without a deadline would never get its response.
             let deadline = self.host.poll_deadline();
             assert!(
                 self.pending.is_empty() || deadline < Monotonic::NEVER,
@@ -189,6 +200,7 @@ impl Execution {
             self.host.advance(deadline.since(self.host.now.mono).min(Duration::from_secs(30)));
             self.end_round();
         }
+
         self.host.handle_all(|| ShardInput::Stop);
         self.run_jobs();
         assert!(self.pending.is_empty(), "no response at shutdown: {:?}", self.pending);
@@ -220,10 +232,11 @@ fn check_frame(sink: &ResponseSink, correlation_id: i32) {
     let [a, b, c, d, id @ ..] = head;
     assert_eq!(u64::from(u32::from_be_bytes([a, b, c, d])), size, "the frame's length");
     assert_eq!(i32::from_be_bytes(id), correlation_id);
-    let mut last = 8;
+
+    let mut previous_position = 8;
     for splice in &sink.splices {
-        assert!(splice.at >= last && splice.at <= sink.bytes.len(), "splices are in order");
-        last = splice.at;
+        assert!(splice.at >= previous_position && splice.at <= sink.bytes.len(), "splices are in order");
+        previous_position = splice.at;
         let end = splice.file.len().expect("the length of a simulated file is available");
         assert!(splice.position + splice.size <= end, "the file has the region");
     }

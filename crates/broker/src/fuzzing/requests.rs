@@ -56,6 +56,7 @@ pub(super) fn transaction(random: &mut Random) -> Vec<Vec<u8>> {
     frames
 }
 
+/// Returns the frame of the request that `make` generates, in a random version.
 fn known<R: Request>(random: &mut Random, make: fn(&mut Random) -> R) -> Vec<u8> {
     let version = version(random, R::API_KEY);
     let request = make(random);
@@ -104,6 +105,7 @@ fn offset(random: &mut Random) -> i64 {
     if random.one_in(4) { random.i64() } else { random.below(12) as i64 }
 }
 
+/// Returns one to three elements, or rarely none.
 fn list<T>(random: &mut Random, mut element: impl FnMut(&mut Random) -> T) -> Vec<T> {
     let count = if random.one_in(20) { 0 } else { 1 + random.below(3) };
     (0..count).map(|_| element(random)).collect()
@@ -126,6 +128,8 @@ fn producer_epoch(random: &mut Random) -> ProducerEpoch {
     ProducerEpoch(*random.choose(&[0, 0, 0, 1, 2]))
 }
 
+/// Returns a batch of up to five records. The transactional flag of an idempotent batch sometimes contradicts
+/// `is_transactional`, which is that of the request.
 fn batch(random: &mut Random, is_transactional: bool) -> Bytes {
     let is_idempotent = is_transactional || random.bool();
     let options = BatchOptions {
@@ -136,6 +140,7 @@ fn batch(random: &mut Random, is_transactional: bool) -> Bytes {
         is_transactional: is_transactional != random.one_in(8) && is_idempotent,
         ..BatchOptions::default()
     };
+
     let mut builder = BatchBuilder::new(options);
     for _ in 0..=random.below(4) {
         let timestamp = if random.one_in(8) { random.below(1 << 40) as i64 } else { START.wall.0 };
@@ -147,6 +152,7 @@ fn batch(random: &mut Random, is_transactional: bool) -> Bytes {
         // A record that does not fit is skipped.
         let _ = builder.append(Timestamp(timestamp), key, Some(&value), headers);
     }
+
     builder.build().into()
 }
 
@@ -271,6 +277,7 @@ fn consumer_group_heartbeat(
     let epoch = *random.choose(&[0, 0, 0, 1, 2, 3, 4, -1, -2, -3, i32::MAX]);
     let is_full = epoch == 0 || random.one_in(3);
     let by_regex = random.one_in(3);
+
     consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest {
         group_id: group(random),
         member_id: (*random.choose(&["m", "n", "o", "p", ""])).to_owned(),
@@ -327,10 +334,12 @@ fn offset_fetch(random: &mut Random) -> offset_fetch_request::OffsetFetchRequest
             ..Default::default()
         }
     });
+
     let topics = list(random, |random| offset_fetch_request::OffsetFetchRequestTopic {
         name: topic(random).0,
         partition_indexes: list(random, partition),
     });
+
     offset_fetch_request::OffsetFetchRequest {
         group_id: group(random),
         topics: Some(topics),
@@ -383,6 +392,7 @@ fn add_partitions_to_txn(random: &mut Random) -> add_partitions_to_txn_request::
             partitions: list(random, partition),
         })
     };
+
     add_partitions_to_txn_request::AddPartitionsToTxnRequest {
         transactions: list(random, |random| add_partitions_to_txn_request::AddPartitionsToTxnTransaction {
             transactional_id: transactional_id(random),

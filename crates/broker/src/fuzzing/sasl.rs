@@ -55,6 +55,7 @@ fn exchange<'a>(frames: impl Iterator<Item = &'a [u8]>) -> Option<Action> {
     let scram = &IMAGE.scram;
     let tokens = &IMAGE.delegation_tokens;
     let mut cx = LoginContext { scram, tokens, token_secret: None, secrets, now: START };
+
     let mut last = None;
     let mut has_failed = false;
     let mut has_bearer_token = false;
@@ -64,10 +65,12 @@ fn exchange<'a>(frames: impl Iterator<Item = &'a [u8]>) -> Option<Action> {
             has_bearer_token = true;
             action = session.on_verified(verification.run(), START);
         }
+
         if let Action::Serve(principal) = &action {
             assert!(!has_failed, "a request was served after a failure");
             assert!(has_bearer_token || ["alice", "bob", "a,b"].contains(&principal.name()));
         }
+
         has_failed |= matches!(action, Action::Fail { .. } | Action::RejectRequest | Action::Expired);
         last = Some(action);
     }
@@ -81,15 +84,21 @@ fn seed(random: &mut Random) -> Vec<u8> {
         1 => ("SCRAM-SHA-256", vec![SCRAM_FIRST.to_owned(), SCRAM_FINAL.clone()]),
         _ => ("OAUTHBEARER", vec![bearer("carol.9000000000000")]),
     };
+
     let mut frames = Vec::new();
     for _ in 0..=random.below(2) {
+        // After version 0 of the handshake, tokens are sent raw, and not in SaslAuthenticate requests.
         let is_raw = random.one_in(2);
         frames.push(wire::encode("fuzz", i16::from(!is_raw), &handshake(mechanism)));
-        frames.extend(tokens.iter().map(|token| match is_raw {
-            true => token.clone().into_bytes(),
-            false => wire::encode("fuzz", random.below(3) as i16, &authenticate(token)),
-        }));
+        for token in &tokens {
+            if is_raw {
+                frames.push(token.clone().into_bytes());
+            } else {
+                frames.push(wire::encode("fuzz", random.below(3) as i16, &authenticate(token)));
+            }
+        }
         frames.push(wire::encode("fuzz", 12, &MetadataRequest::default()));
     }
+
     frames.into_iter().flat_map(|frame| (frame.len() as u16).to_be_bytes().into_iter().chain(frame)).collect()
 }

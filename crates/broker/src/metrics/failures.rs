@@ -31,7 +31,7 @@ pub struct FailureKey {
     pub address: IpAddr,
     /// The API of the requests.
     pub api: ApiKey,
-    /// The error.
+    /// The error code in the responses.
     pub error: ErrorCode,
     /// The resource on which the requests have failed, if it is known.
     pub resource: Option<Resource>,
@@ -84,6 +84,8 @@ impl<V: Default> FailureTable<V> {
     /// Beyond the tenant's share of `rows_max`, it returns that of a row for [`OTHER_CLIENTS`], without a
     /// resource. Those rows have a second budget of the same size, beyond which the result is `None`.
     pub fn value_mut(&mut self, mut key: FailureKey, rows_max: usize) -> Option<&mut V> {
+        // The first pass tries the caller's key. If the tenant's share is used up, the key loses its client
+        // id and resource, and the second pass tries that key.
         for budget in [&self.named_rows, &self.other_rows] {
             if self.rows.contains_key(&key) {
                 break;
@@ -92,6 +94,7 @@ impl<V: Default> FailureTable<V> {
                 self.rows.insert(key.clone(), (V::default(), reservation));
                 break;
             }
+
             key.client_id = OTHER_CLIENTS.into();
             key.resource = None;
         }

@@ -40,6 +40,7 @@ impl Histogram {
             self.counts[0] += 1;
             return;
         }
+
         let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         self.counts[BOUNDS[..BUCKET_COUNT - 1].partition_point(|bound| *bound < nanos)] += 1;
         self.sum += u128::from(nanos);
@@ -81,6 +82,7 @@ impl Histogram {
     /// interpolated within its bucket.
     #[must_use]
     pub fn quantile_ms(&self, rank: f64) -> f64 {
+        // `rest` is the number of measurements up to the quantile that the earlier buckets do not have.
         let mut rest = rank * self.count() as f64;
         for (index, count) in self.counts.iter().enumerate().filter(|(_, count)| **count > 0) {
             let count = *count as f64;

@@ -47,7 +47,8 @@ impl BucketKey {
         Self { user: user.map(hash), client: client.map(hash), is_configured }
     }
 
-    /// Returns the key of the shared bucket that replaces this one while the table is full.
+    /// Returns the key of the shared bucket that replaces this one while the table is full. That of a client
+    /// id is its user's bucket, and that of a user is the one last bucket, without user and client.
     fn overflow(self) -> Self {
         Self { user: self.client.and(self.user), client: None, is_configured: false }
     }
@@ -85,15 +86,18 @@ impl<T: Bucket> Default for Buckets<T> {
 impl<T: Bucket> Buckets<T> {
     /// Calls `change` with the bucket of `key`, which no other shard can access meanwhile.
     pub fn update<R>(&self, mut key: BucketKey, now: Monotonic, change: impl FnOnce(&mut T) -> R) -> R {
+        // The loop ends after at most two overflows, because there is always capacity for the last bucket.
         loop {
             let mut stripe = self.lock(key);
             if let Some(bucket) = stripe.buckets.get_mut(&key) {
                 return change(bucket);
             }
+
             stripe.maybe_sweep(now);
             if stripe.has_capacity_for(key) {
                 return change(stripe.buckets.entry(key).or_default());
             }
+
             key = key.overflow();
         }
     }
@@ -113,11 +117,13 @@ impl<T: Bucket> Stripe<T> {
         }
     }
 
+    /// Returns `true` if the stripe may take a new bucket for `key`.
     fn has_capacity_for(&self, key: BucketKey) -> bool {
         match key {
             BucketKey { is_configured: true, .. } | BucketKey { user: None, client: None, .. } => true,
             BucketKey { client: None, .. } => self.buckets.len() < USERS_MAX,
             BucketKey { user, .. } => {
+                // Keys are ordered by user first, so the client ids of one user are adjacent.
                 let first = BucketKey { user, client: Some(0), is_configured: false };
                 let of_user = self.buckets.range(first..).take_while(|(other, _)| other.user == user);
                 self.buckets.len() < CLIENTS_MAX && of_user.count() < CLIENTS_PER_USER_MAX

@@ -33,11 +33,14 @@ impl QuotaAccount {
         if !quotas.has(quota_type) || context.principal == Principal::Internal {
             return None;
         }
+
         let user_name = context.principal.name();
         let client_name = context.client_id.as_deref().unwrap_or("");
         let ClientQuota { limit, user, client_id } = quotas.find(quota_type, user_name, client_name)?;
 
-        // Any tenant can claim the client id of a node's service, and must not use up that service's quota.
+        // Senders share a bucket unless the quota's entity has the component in which they differ. The user
+        // is always part of the key for the client id of a node's service: any tenant can claim that id, and
+        // must not use up the service's quota.
         let is_service = NODE_TOPICS.iter().any(|topic| topic.client_id == client_name);
         let key = BucketKey::new(
             (user != EntityMatch::Absent || is_service).then_some(user_name),
@@ -73,8 +76,9 @@ impl Bucket for Pace {
 }
 
 impl ClientQuotaUsage {
-    /// Returns `true` if `start` was called and has succeeded. It is not called until the `cost` of the
-    /// tenant's previous requests has elapsed, unless all of them together cost less than a second.
+    /// Calls `start` if the tenant may start a large request of this `cost`, and charges the cost if `start`
+    /// succeeds. Returns `true` in that case. A request waits until the cost of the tenant's previous
+    /// requests has elapsed, unless the remaining cost and its own are at most a second together.
     pub fn pace(
         &self,
         tenant: &Tenant,
@@ -120,12 +124,14 @@ impl Meter<'_> {
         self.usage.fetched_bytes.update(account.key, now, |rate| {
             let checked = size.min(account.burst(windows));
             let throttle = rate.throttle_time(checked as f64, account.limit, windows, now);
+
             // The samples of a batch that was larger than the burst expire before its throttle time ends.
             let throttle =
                 if throttle.is_zero() { rate.throttled_until(account.limit).since(now) } else { throttle };
             if !throttle.is_zero() {
                 return Err(throttle);
             }
+
             rate.record(size as f64, windows, now);
             Ok(rate.throttle_time(0.0, account.limit, windows, now))
         })
@@ -134,6 +140,7 @@ impl Meter<'_> {
     /// Records the time that a thread spent on a request. The throttle time is at most one window, so that
     /// one pause of the process does not mute a client for long.
     pub fn record_request_time(self, account: QuotaAccount, time: Duration) -> Duration {
+        // The quota `request_percentage` is in percent of one thread, so a second counts as 100.
         self.record(&self.usage.request_time, account, 100.0 * time.as_secs_f64(), self.windows.size)
     }
 
@@ -153,6 +160,8 @@ impl Meter<'_> {
         self.usage.request_time.update(account.key, self.now, |rate| rate.throttle(until, account.limit));
     }
 
+    /// Records `amount`, and returns the throttle time, which is at most `max`. The bucket keeps the end of
+    /// that time for the account's other connections.
     fn record(
         self,
         buckets: &Buckets<SampledRate>,

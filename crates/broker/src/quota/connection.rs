@@ -40,6 +40,7 @@ impl ConnectionLimits {
         let controllers = &config.node.controller_listener_names;
         let listeners = config.node.listeners.iter().filter(|listener| !controllers.contains(&listener.name));
         let limit = |name: &String| (name.clone(), listener_limit(layers, name, MAX_CONNECTIONS));
+
         Self {
             broker: count(config.network.connections_max),
             per_ip: count(config.network.connections_per_ip_max),
@@ -71,6 +72,7 @@ pub enum ConnectionRejection {
 #[derive(Clone, Debug)]
 pub struct ConnectionQuota {
     limits: ConnectionLimits,
+    /// Invariant: it equals the sum of `by_listener`, and that of `by_ip`. Neither map has a count of 0.
     total: u32,
     by_listener: BTreeMap<String, u32>,
     by_ip: BTreeMap<IpAddr, u32>,
@@ -95,11 +97,13 @@ impl ConnectionQuota {
         if !self.has_slot(listener) {
             return Err(ConnectionRejection::NoSlot);
         }
+
         let ip = ip.to_canonical();
         let max = self.limits.per_ip_overrides.get(&ip).copied().unwrap_or(self.limits.per_ip);
         if self.by_ip.get(&ip).copied().unwrap_or(0) >= max {
             return Err(ConnectionRejection::TooManyFromIp { ip, max });
         }
+
         self.total += 1;
         *self.by_ip.entry(ip).or_default() += 1;
         match self.by_listener.get_mut(listener) {
@@ -108,6 +112,7 @@ impl ConnectionQuota {
                 self.by_listener.insert(listener.to_owned(), 1);
             }
         }
+
         Ok(())
     }
 
@@ -120,14 +125,17 @@ impl ConnectionQuota {
             debug_assert!(false, "a connection of {ip} on {listener} was not admitted");
             return;
         };
+
         *of_listener -= 1;
         *of_ip -= 1;
+
         if *of_listener == 0 {
             self.by_listener.remove(listener);
         }
         if *of_ip == 0 {
             self.by_ip.remove(&ip);
         }
+
         self.total -= 1;
     }
 
@@ -165,6 +173,7 @@ pub(super) fn listener_limit(layers: &ConfigLayers, listener: &str, name: &str) 
     let key = format!("listener.name.{}.{name}", listener.to_lowercase());
     let def = broker_def(name).expect("the limit is a broker config");
     let own = layers.set_in(&key).find_map(|(_, text)| def.parse(text).ok());
+
     // A listener without its own limit uses the broker-wide value, which also limits the sum of all
     // listeners.
     match own.or_else(|| layers.value(def)) {
@@ -177,12 +186,14 @@ pub(super) fn listener_limit(layers: &ConfigLayers, listener: &str, name: &str) 
 fn overrides(layers: &ConfigLayers, resolve: impl Fn(&str) -> Option<IpAddr>) -> BTreeMap<IpAddr, u32> {
     let value = broker_def(PER_IP_OVERRIDES).and_then(|def| layers.value(def));
     let Some(ConfigValue::Text(text)) = value else { return BTreeMap::new() };
+
     let item = |item: &str| {
         let (host, max) = item.trim().rsplit_once(':')?;
         let host = host.trim().trim_start_matches('[').trim_end_matches(']');
         let ip = host.parse().ok().or_else(|| resolve(host))?;
         Some((ip.to_canonical(), max.trim().parse().ok()?))
     };
+
     text.split(',').filter_map(item).collect_map()
 }
 

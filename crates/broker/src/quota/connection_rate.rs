@@ -72,14 +72,20 @@ impl ConnectionRates {
 
     /// Applies a changed config. The measured rates are kept.
     pub fn configure(&mut self, config: &BrokerConfig, layers: &ConfigLayers) {
+        // The default of these configs is `i32::MAX`, which stands for no limit.
         let unless_default = |limit: f64| (limit < f64::from(i32::MAX)).then_some(limit);
         self.broker.limit = match broker_def(MAX_RATE).and_then(|def| layers.value(def)) {
             Some(ConfigValue::Int(limit)) => unless_default(limit.into()),
             _ => None,
         };
+
+        // With only one broker listener, the clients share the inter-broker listener, which is then not
+        // protected.
         let node = &config.node;
         let is_controller = |name: &String| node.controller_listener_names.contains(name);
-        let has_client_listener = node.listeners.iter().filter(|it| !is_controller(&it.name)).count() > 1;
+        let has_client_listener =
+            node.listeners.iter().filter(|listener| !is_controller(&listener.name)).count() > 1;
+
         let mut previous = std::mem::take(&mut self.listeners);
         for name in node.listeners.iter().map(|listener| &listener.name) {
             let mut listener = previous.remove(name).unwrap_or_default();
@@ -98,6 +104,7 @@ impl ConnectionRates {
             let Some((name, limit)) = entity.entries.get(IP_ENTITY).zip(values.get(IP_RATE)) else {
                 continue;
             };
+
             match name.as_deref().map(str::parse::<IpAddr>).transpose() {
                 Ok(ip) => _ = self.ip_limits.insert(ip.map(|ip| ip.to_canonical()), *limit),
                 // Only a Kafka controller stores a host name.
@@ -115,6 +122,9 @@ impl ConnectionRates {
         let windows = self.windows;
         let ip = ip.to_canonical();
         let listener = self.listeners.get_mut(listener);
+
+        // The limit of the address comes first, so that its rejected connections do not count against the
+        // rates of the broker and the listener.
         if let Some(limit) = self.ip_limits.get(&Some(ip)).or_else(|| self.ip_limits.get(&None)) {
             // As in Kafka, the controller counts separately: clients must not lock out a voter on their host.
             let is_controller = listener.as_ref().is_some_and(|listener| listener.is_controller);
@@ -126,10 +136,12 @@ impl ConnectionRates {
                 }
                 throttle
             });
+
             if !throttle.is_zero() {
                 return ConnectionThrottle::Reject(throttle.min(windows.size));
             }
         }
+
         let is_protected = listener.as_ref().is_some_and(|listener| listener.is_protected);
         let of_broker = if is_protected { Duration::ZERO } else { self.broker.record(windows, now) };
         let of_listener = listener.map_or(Duration::ZERO, |listener| listener.own.record(windows, now));

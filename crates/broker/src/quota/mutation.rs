@@ -22,9 +22,10 @@ use crate::request::RequestContext;
 const DEFAULT_RATE: f64 = 50.0;
 /// Partitions that the default quota allows at once: as many as the largest request creates.
 const DEFAULT_BURST: f64 = 10_000.0;
-/// Maximum number of topics that one request changes under the default quota, and the throttle time of the
-/// others. The controller needs 0.1 ms for each.
+/// Maximum number of topics that one request changes under the default quota. The controller needs 0.1 ms for
+/// each.
 const DEFAULT_TOPICS_MAX: usize = 1_000;
+/// Minimum throttle time of a topic that the default quota rejects.
 const NEXT_TOPICS_DELAY: Duration = Duration::from_millis(100);
 
 /// The usage of the mutation quotas on one controller.
@@ -71,17 +72,23 @@ impl MutationQuotas {
         restricted: Option<&Tenant>,
         now: Monotonic,
     ) -> RequestMutationQuota {
+        // The first version of each API in which a client understands `THROTTLING_QUOTA_EXCEEDED`.
         let strict_from = match context.api_key {
             ApiKey::CreateTopics => 6,
             ApiKey::DeleteTopics => 5,
             ApiKey::CreatePartitions => 3,
             _ => 0,
         };
+
         let account = QuotaAccount::find(quotas, ClientQuotaType::ControllerMutation, context);
-        let default = restricted.filter(|_| account.is_none()).map(|tenant| QuotaAccount {
-            key: BucketKey::new(Some(tenant), None::<()>, false),
-            limit: DEFAULT_RATE,
-        });
+        let default = match (account, restricted) {
+            (None, Some(tenant)) => {
+                let key = BucketKey::new(Some(tenant), None::<()>, false);
+                Some(QuotaAccount { key, limit: DEFAULT_RATE })
+            }
+            _ => None,
+        };
+
         RequestMutationQuota {
             topics_left: default.map(|_| DEFAULT_TOPICS_MAX),
             account: account.or(default).map(|account| (account, self.buckets.clone())),
@@ -107,20 +114,28 @@ impl MutationQuota for RequestMutationQuota {
         let Some((account, buckets)) = &self.account else { return Ok(()) };
         let now = self.now;
         let burst = self.burst;
+
+        // The default quota rejects topics in every version of a request.
         let is_strict = self.is_strict || self.topics_left.is_some();
+
         let throttle = buckets.update(account.key, now, |bucket| {
             bucket.rate = account.limit;
             bucket.taken = bucket.taken_at(now);
             bucket.updated_at = now;
+
             if let Some(topics_left) = &mut self.topics_left {
                 return bucket.take_default(partitions, topics_left);
             }
+
+            // A strict quota rejects the topic if the bucket is already overdrawn, and then takes no tokens.
+            // A permissive one always takes them, and throttles the client for the resulting overdraft.
             let before = bucket.overdraft(burst);
             if !is_strict || before.is_zero() {
                 bucket.taken += partitions as f64;
             }
             if is_strict { before } else { bucket.overdraft(burst) }
         });
+
         let throttle_time_ms = i32::try_from(throttle.as_millis()).unwrap_or(i32::MAX);
         self.throttle_time_ms = self.throttle_time_ms.max(throttle_time_ms);
         if is_strict && throttle_time_ms > 0 { Err(QuotaExceeded { throttle_time_ms }) } else { Ok(()) }
@@ -134,11 +149,13 @@ impl TokenBucket {
         if taken > DEFAULT_BURST || *topics_left == 0 {
             return throttle_time((taken - DEFAULT_BURST).max(0.0) / self.rate).max(NEXT_TOPICS_DELAY);
         }
+
         self.taken = taken;
         *topics_left -= 1;
         Duration::ZERO
     }
 
+    /// Returns the tokens that are still missing at `now`, after the refill since the last update.
     fn taken_at(&self, now: Monotonic) -> f64 {
         (self.taken - self.rate * now.since(self.updated_at).as_secs_f64()).max(0.0)
     }

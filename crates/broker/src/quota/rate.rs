@@ -21,7 +21,7 @@ pub(crate) struct SampledRate {
     samples: VecDeque<Sample>,
     /// The latest end of a throttle time. It may be long after the samples have expired.
     throttled_until: Monotonic,
-    /// The limit that has caused it.
+    /// The limit per second under which `throttled_until` was set.
     throttled_limit: f64,
 }
 
@@ -69,9 +69,13 @@ impl SampledRate {
         self.expire(now);
         let amount = self.samples.iter().map(|sample| sample.amount).sum::<f64>() + extra;
         let elapsed = self.samples.front().map_or(Duration::ZERO, |oldest| now.since(oldest.start));
+
         // A new client is measured as if it had been idle for all earlier windows.
         let full_windows = u32::try_from(elapsed.as_secs() / windows.size.as_secs()).unwrap_or(u32::MAX);
         let span = elapsed + windows.size * (windows.count - 1).saturating_sub(full_windows);
+
+        // At `limit`, the amount needs `amount / limit` seconds, of which `span` has passed. For example,
+        // 1,500 bytes in 10 s at 100 bytes per second give 5 s.
         throttle_time(amount / limit - span.as_secs_f64())
     }
 

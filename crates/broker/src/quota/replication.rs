@@ -36,6 +36,7 @@ impl ReplicationQuota {
             // There is no limit. Another shard, whose `now` is a little older, must not be throttled.
             return;
         }
+
         let extend = |throttled_until| Some((Monotonic(throttled_until).max(now) + delay).0);
         // The update cannot fail, because `extend` always returns `Some`.
         let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, extend);

@@ -194,7 +194,7 @@ impl ConnectionState {
 
     /// Returns the context of this connection's request with the header `head`.
     pub(crate) fn request_context(&mut self, head: &RequestHead<'_>) -> RequestContext {
-        // It comes first, because it may reset the account.
+        // The client id comes first, because a new one may reset `self.usage`, which the context copies.
         let client_id = self.share_client_id(head.client_id.as_deref());
         RequestContext {
             api_key: head.api_key,
@@ -213,6 +213,8 @@ impl ConnectionState {
     pub fn share_client_id(&mut self, client_id: Option<&str>) -> Option<Arc<str>> {
         if self.client_id.as_deref() != client_id {
             self.client_id = client_id.map(Arc::from);
+
+            // Client ids with the same pattern share a usage account, so only another pattern resets it.
             self.usage
                 .take_if(|account| account.sender.client != client_pattern(client_id.unwrap_or_default()));
         }

@@ -41,9 +41,11 @@ pub(crate) fn is_too_large(
         // At most lists of listeners, features, log directories or principals.
         _ => (2_000, 256 << 10),
     };
+
     let bytes = body.len();
     let elements = footprint(api, version, body).map_or(0, |footprint| footprint.elements);
     let is_too_large = elements > elements_max || bytes > bytes_max;
+
     if is_too_large && let Some(suppressed) = log.allow(now) {
         tracing::warn!(
             %api,
@@ -57,5 +59,6 @@ pub(crate) fn is_too_large(
             "request rejected as too large"
         );
     }
+
     is_too_large
 }

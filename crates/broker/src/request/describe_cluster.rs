@@ -16,6 +16,8 @@ const BROKERS: i8 = 1;
 /// `EndpointType` of controllers.
 const CONTROLLERS: i8 = 2;
 
+/// Describes the brokers that have an endpoint on the request's listener. Fenced brokers are included only on
+/// request. The first unfenced broker is reported as the controller.
 pub(crate) fn brokers(
     cluster_id: &str,
     image: &MetadataImage,
@@ -25,6 +27,7 @@ pub(crate) fn brokers(
     if request.endpoint_type != BROKERS {
         return rejected(request.endpoint_type, "BROKER");
     }
+
     let brokers = image.cluster.brokers.values();
     let brokers =
         brokers.filter(|broker| !broker.fenced || request.include_fenced_brokers).filter_map(|broker| {
@@ -36,6 +39,7 @@ pub(crate) fn brokers(
                 is_fenced: broker.fenced,
             })
         });
+
     DescribeClusterResponse {
         endpoint_type: BROKERS,
         cluster_id: cluster_id.to_owned(),
@@ -57,6 +61,7 @@ pub(crate) fn controllers(
     if request.endpoint_type != CONTROLLERS {
         return rejected(request.endpoint_type, "CONTROLLER");
     }
+
     let controllers = image.cluster.controllers.values().filter_map(|controller| {
         controller.endpoints.first().map(|endpoint| DescribeClusterBroker {
             broker_id: controller.id.0,
@@ -66,6 +71,7 @@ pub(crate) fn controllers(
             is_fenced: false,
         })
     });
+
     DescribeClusterResponse {
         endpoint_type: CONTROLLERS,
         cluster_id: cluster_id.to_owned(),
@@ -84,12 +90,14 @@ fn operations(request: &DescribeClusterRequest) -> i32 {
     }
 }
 
+/// Returns the error response for a request with another `endpoint_type` than `here`, that of the listener.
 fn rejected(endpoint_type: i8, here: &str) -> DescribeClusterResponse {
     let wanted = match endpoint_type {
         BROKERS => Some("BROKER"),
         CONTROLLERS => Some("CONTROLLER"),
         _ => None,
     };
+
     let (error, message) = match wanted {
         Some(wanted) => {
             let message = format!(

@@ -93,12 +93,15 @@ pub(crate) fn respond(
     let Some(response) = build(context.api_key, context.api_version, body, code) else {
         return Dispatch::Close;
     };
+
     let mut frame = FrameWriter::begin(sink, context);
     response.encode(&mut frame.writer, context.api_version);
     frame.end();
     Dispatch::Done
 }
 
+/// Builds the response that fails a whole request with `code`, or returns `None` as [`respond`] describes.
+/// The APIs without an arm have only a top-level error code, or no such response.
 fn build(api: ApiKey, version: i16, body: &[u8], code: ErrorCode) -> Option<ResponseKind> {
     /// Builds the response of a share coordinator API. As in Kafka, it is empty for an empty group id.
     macro_rules! share_state {
@@ -119,6 +122,7 @@ fn build(api: ApiKey, version: i16, body: &[u8], code: ErrorCode) -> Option<Resp
             })
         };
     }
+
     match api {
         ApiKey::Fetch if code == ErrorCode::TOPIC_AUTHORIZATION_FAILED || version < FETCH_ERROR_CODE_FROM => {
             per_item(body, version, code, fetch)
@@ -200,6 +204,8 @@ fn build(api: ApiKey, version: i16, body: &[u8], code: ErrorCode) -> Option<Resp
     }
 }
 
+/// Decodes the request, and passes it to `build`, which repeats `code` for each of its items. Returns `None`
+/// if `body` is malformed.
 fn per_item<R: Request<Response: Into<ResponseKind>>>(
     body: &[u8],
     version: i16,

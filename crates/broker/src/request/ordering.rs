@@ -87,6 +87,7 @@ fn produce(body: &[u8], version: i16) -> Option<RequestClass> {
     if let Some(acks) = ProduceView::acks_without_transaction(body, version) {
         return Some(RequestClass::Produce { has_response: acks != 0, transactional_producer: None });
     }
+
     let request = ProduceView::new(body, 0, version).ok()?;
     let mut transactional_producer = None;
     for partition in request.topics().flat_map(|topic| topic.partitions()) {
@@ -104,6 +105,7 @@ fn add_partitions(body: &[u8], version: i16) -> Option<RequestClass> {
     if body.len() > ADD_PARTITIONS_BYTES_MAX {
         return None;
     }
+
     let request = AddPartitionsToTxnRequest::decode(&mut Reader::new(body), version).ok()?;
     let [transaction] = &request.transactions[..] else { return None };
     Some(RequestClass::AddPartitionsToTxn(ProducerId(transaction.producer_id)))

@@ -59,6 +59,7 @@ impl RejectionLog {
         if is_routine(context.api_key, error) || !self.admit(context, error) {
             return;
         }
+
         let Cause { partition, reason } = cause();
         tracing::warn!(
             api = %context.api_key,
@@ -88,10 +89,13 @@ impl RejectionLog {
         }
     }
 
+    /// Counts a rejection. Returns `true` if it is the first of its combination in the interval, and the
+    /// limit allows logging it.
     fn admit(&self, context: &RequestContext, error: ErrorCode) -> bool {
         let api = context.api_key;
         let address = context.client_address.to_canonical();
         let key = Key { api, error, address, client_id: context.client_id.clone() };
+
         let window = &mut *self.window.borrow_mut();
         if let Some((_, count)) = window.entries.iter_mut().find(|(known, _)| *known == key) {
             *count += 1;
@@ -157,16 +161,18 @@ fn error_message(response: &ResponseKind, code: i16) -> Option<String> {
             Some(format!("{}: {}", item.$name, item.error_message.as_deref()?))
         }};
     }
+
     // A message about a broker config may quote a secret.
     let broker = ConfigResourceType::Broker.id();
+
     match response {
         ResponseKind::CreateTopics(body) => of_item!(body.topics.iter(), name),
         ResponseKind::CreatePartitions(body) => of_item!(body.results.iter(), name),
         ResponseKind::AlterConfigs(body) => {
-            of_item!(body.responses.iter().filter(|it| it.resource_type != broker), resource_name)
+            of_item!(body.responses.iter().filter(|resource| resource.resource_type != broker), resource_name)
         }
         ResponseKind::IncrementalAlterConfigs(body) => {
-            of_item!(body.responses.iter().filter(|it| it.resource_type != broker), resource_name)
+            of_item!(body.responses.iter().filter(|resource| resource.resource_type != broker), resource_name)
         }
         ResponseKind::ConsumerGroupHeartbeat(body) => body.error_message.clone(),
         ResponseKind::ShareGroupHeartbeat(body) => body.error_message.clone(),

@@ -78,6 +78,7 @@ impl ResponseSink {
         if self.splices.is_empty() {
             return Some(self.bytes);
         }
+
         let mut all = Vec::with_capacity(self.size() as usize);
         let mut copied = 0;
         for Splice { at, file, position, size } in &self.splices {
@@ -87,6 +88,7 @@ impl ResponseSink {
             ottla_storage::io::read_exact_at(&**file, &mut all[start..], *position).ok()?;
             copied = *at;
         }
+
         all.extend_from_slice(&self.bytes[copied..]);
         Some(all)
     }
@@ -98,6 +100,7 @@ impl ResponseSink {
             *self = later;
             return;
         }
+
         let base = self.bytes.len();
         self.bytes.append(&mut later.bytes);
         self.splices
@@ -140,6 +143,7 @@ pub(crate) fn respond<M: Response>(
 pub(crate) struct FrameWriter<'a> {
     sink: &'a mut ResponseSink,
     start: FrameStart,
+    /// Bytes of the file regions in this frame, which count in its size.
     spliced: usize,
     /// Writes the frame's bytes.
     pub writer: Writer,
@@ -169,6 +173,7 @@ impl<'a> FrameWriter<'a> {
     pub fn end(mut self) {
         let framed = frame::end_frame(&mut self.writer, self.start, self.spliced);
         self.sink.bytes = self.writer.into_vec();
+
         if let Err(error) = framed {
             tracing::warn!(%error, "a response is too large");
             *self.sink = ResponseSink { is_broken: true, ..ResponseSink::default() };

@@ -62,21 +62,27 @@ impl ClientInstances {
         change: impl FnOnce(&mut ClientInstance) -> T,
     ) -> T {
         let mut table = self.lock();
-        let known =
-            table.remove(id).filter(|it| it.subscription_id == subscription.id && it.expires_at > now);
+        let known = table
+            .remove(id)
+            .filter(|entry| entry.subscription_id == subscription.id && entry.expires_at > now);
         let mut instance = known.map(|entry| entry.instance).unwrap_or_default();
         let result = change(&mut instance);
+
         // Each request adds at most one entry, so removing one keeps the table bounded.
         if let Some(&(expires_at, oldest)) = table.by_expiry.first()
             && (expires_at <= now || table.entries.len() >= INSTANCES_MAX)
         {
             table.remove(oldest);
         }
+
         let expires_at = now + subscription.expiry();
         table.by_expiry.insert((expires_at, id));
         table
             .entries
             .insert(id, Entry { connection, subscription_id: subscription.id, expires_at, instance });
+        debug_assert_eq!(table.by_expiry.len(), table.entries.len(), "each instance has one expiry");
+        debug_assert!(table.entries.len() <= INSTANCES_MAX);
+
         result
     }
 
@@ -135,6 +141,7 @@ impl ClientInstance {
             self.has_pushed = true;
             validity
         };
+
         self.is_terminating |= is_terminating;
         self.needs_subscription = matches!(
             result,

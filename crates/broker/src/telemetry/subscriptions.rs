@@ -56,7 +56,8 @@ pub(crate) struct ClientSubscription<'a> {
 
 impl Subscriptions {
     pub fn new(image: &MetadataImage) -> Self {
-        let resources = image.configs.iter().filter(|(it, _)| it.kind == ConfigResourceType::ClientMetrics);
+        let resources =
+            image.configs.iter().filter(|(resource, _)| resource.kind == ConfigResourceType::ClientMetrics);
         Self(resources.map(|(resource, configs)| Subscription::new(&resource.name, configs)).collect())
     }
 
@@ -84,13 +85,15 @@ impl Subscriptions {
     pub fn of(&self, client: &ClientProperties<'_>) -> ClientSubscription<'_> {
         let mut metrics = BTreeSet::new();
         let mut interval_ms = INTERVAL_MS_DEFAULT;
-        for subscription in self.0.iter().filter(|it| it.matches(client)) {
+        for subscription in self.0.iter().filter(|subscription| subscription.matches(client)) {
             metrics.extend(subscription.metrics.iter().map(String::as_str));
             interval_ms = interval_ms.min(subscription.interval_ms);
         }
+
         if metrics.contains(ALL_METRICS) {
             metrics = BTreeSet::from([ALL_METRICS]);
         }
+
         let id = crc32c(format!("{metrics:?}{interval_ms}{}", client.instance_id).as_bytes()).cast_signed();
         ClientSubscription { id, metrics, interval_ms }
     }
@@ -102,10 +105,12 @@ impl Subscription {
             let items = configs.get(key).into_iter().flat_map(|text| text.split(','));
             items.map(str::trim).filter(|item| !item.is_empty())
         };
+
         let patterns = list("match")
             .filter_map(|item| item.split_once('='))
             .map(|(selector, pattern)| (selector.trim().to_owned(), Pattern::new(pattern.trim())));
         let interval_ms = configs.get("interval.ms").and_then(|text| text.trim().parse().ok());
+
         Self {
             name: name.to_owned(),
             metrics: list("metrics").map(str::to_owned).collect(),
@@ -123,6 +128,8 @@ impl Subscription {
 }
 
 impl ClientProperties<'_> {
+    /// Returns the property that `selector` names, or `None` if the selector is unknown, or the client id is
+    /// missing or too long.
     fn select(&self, selector: &str) -> Option<String> {
         Some(match selector {
             "client_instance_id" => self.instance_id.to_string(),
