@@ -123,10 +123,10 @@ impl<'a> Access<'a> {
 
     /// Returns the `ClusterAuthorizedOperations` bit field, which is 0 without `DESCRIBE` on the cluster.
     pub fn cluster_operations(self) -> i32 {
-        match self.allows_on_cluster(AclOperation::Describe) {
-            true => self.operations(ResourceType::Cluster, CLUSTER_NAME),
-            false => 0,
+        if !self.allows_on_cluster(AclOperation::Describe) {
+            return 0;
         }
+        self.operations(ResourceType::Cluster, CLUSTER_NAME)
     }
 }
 

@@ -62,11 +62,14 @@ impl Authorizer {
 
     /// Creates an authorizer that allows only super users until the first [`Self::update`].
     pub fn unloaded(config: &BrokerConfig, audit_queue: &AuditQueue) -> Self {
-        Self(config.authorizer.is_enabled.then(|| {
-            let config = Arc::new(config.authorizer.clone());
-            let audit_log = Arc::new(AuditLog::new(audit_queue.clone()));
-            Arc::new(Policy { config, acls: None, local_acls: None, is_from_client: false, audit_log })
-        }))
+        if !config.authorizer.is_enabled {
+            return Self(None);
+        }
+
+        let config = Arc::new(config.authorizer.clone());
+        let audit_log = Arc::new(AuditLog::new(audit_queue.clone()));
+        let policy = Policy { config, acls: None, local_acls: None, is_from_client: false, audit_log };
+        Self(Some(Arc::new(policy)))
     }
 
     /// Lets `acls` decide the requests of elections and of metadata replication until the first
@@ -237,9 +240,13 @@ impl Authorizer {
 
     /// Returns the policy that applies to the request, or `None` if it is allowed everything.
     fn policy(&self, context: &RequestContext) -> Option<&Policy> {
-        self.0.as_deref().filter(|_| context.principal != Principal::Internal)
+        if context.principal == Principal::Internal {
+            return None;
+        }
+        self.0.as_deref()
     }
 
+    /// Decides an attempted access, and records a denial for the audit topic.
     fn check_access(&self, event: &Event<'_>) -> bool {
         let is_allowed = self.check(event, AuditLog::access);
         if !is_allowed && let Some(policy) = &self.0 {
@@ -249,9 +256,11 @@ impl Authorizer {
         is_allowed
     }
 
+    /// Returns `true` if the operation of `event` is allowed, and passes the rule that has decided to `log`.
     fn check(&self, event: &Event<'_>, log: fn(&AuditLog, &Event<'_>, Rule<'_>)) -> bool {
         let Event { context, operation, resource_type, name } = *event;
         let Some(policy @ Policy { config, audit_log, .. }) = self.policy(context) else { return true };
+
         let acls = policy.acls(context);
         let requester = Requester { user: context.principal.name(), address: context.client_address };
         let mut rule = match (acls, name) {
@@ -262,6 +271,9 @@ impl Authorizer {
             (None, _) if config.is_super_user(requester.user) => Rule::SuperUser,
             (None, _) => Rule::DefaultDeny,
         };
+
+        // With `ottla.authorizer.node.acls.enable`, ClusterAction on the cluster also allows the accesses
+        // that a node needs. That applies only if no ACL has decided, so an explicit denial still holds.
         if let (Rule::DefaultDeny, Some(acls)) = (rule, acls)
             && config.has_node_acls
             && !policy.is_from_client
@@ -270,11 +282,12 @@ impl Authorizer {
             let operation = AclOperation::ClusterAction;
             let cluster = ResourceType::Cluster;
             let as_node = authorizer::decide(config, acls, requester, operation, cluster, CLUSTER_NAME);
-            // `allow.everyone.if.no.acl.found` would make every client a node.
+            // Only an ACL counts, because `allow.everyone.if.no.acl.found` would make every client a node.
             if let Rule::Allow(_) = as_node {
                 rule = as_node;
             }
         }
+
         log(audit_log, event, rule);
         rule.is_allowed()
     }
@@ -283,6 +296,7 @@ impl Authorizer {
 impl Policy {
     /// Returns the ACLs that decide the request, or `None` if only super users are served yet.
     fn acls(&self, context: &RequestContext) -> Option<&AclsImage> {
+        // The local ACLs may not be committed, so they decide only the requests of the quorum.
         self.acls.as_ref().or(self.local_acls.as_ref().filter(|_| is_of_quorum(context.api_key)))
     }
 }
@@ -305,12 +319,17 @@ fn is_needed_by_node(event: &Event<'_>) -> bool {
     if event.context.client_id.as_deref().is_some_and(is_mirror_client) {
         return true;
     }
+
     match event.context.api_key {
         ApiKey::DescribeTopicPartitions => event.operation == AclOperation::Describe,
+
+        // The writer of audit events is an idempotent producer.
         ApiKey::InitProducerId => {
             event.operation == AclOperation::IdempotentWrite
                 && event.context.client_id.as_deref() == Some(AUDIT_TOPIC.client_id)
         }
+
+        // The service that releases delayed records reads, writes and deletes them, but creates no topic.
         ApiKey::Metadata
         | ApiKey::Fetch
         | ApiKey::OffsetForLeaderEpoch

@@ -53,7 +53,7 @@ pub struct SaslListener {
 
 /// A mechanism with its limits on one listener.
 pub struct EnabledMechanism {
-    /// The mechanism.
+    /// The mechanism, with the source of its credentials.
     pub mechanism: Mechanism,
     /// `connections.max.reauth.ms`, or `None` if only the credential's expiry ends a session.
     pub session_lifetime_max: Option<Duration>,
@@ -217,6 +217,8 @@ fn decode_sasl_name(encoded: &str) -> Option<String> {
     if encoded.is_empty() || !encoded.is_ascii() || encoded.contains('\0') {
         return None;
     }
+
+    // Each part after the first has followed an equals sign, so it must begin with the rest of an escape.
     let mut parts = encoded.split('=');
     let mut name = parts.next()?.to_owned();
     for part in parts {

@@ -13,10 +13,8 @@ pub use argument::{ScramArgumentError, credential_of_argument};
 /// Derives the stored credential from an AlterUserScramCredentials upsertion, whose mechanism must already be
 /// validated.
 pub(crate) fn credential_of_upsertion(upsertion: &ScramCredentialUpsertion) -> UserScramCredentialRecord {
-    let mechanism = match upsertion.mechanism == ScramMechanism::Sha512.wire_id() {
-        true => ScramMechanism::Sha512,
-        false => ScramMechanism::Sha256,
-    };
+    let is_sha512 = upsertion.mechanism == ScramMechanism::Sha512.wire_id();
+    let mechanism = if is_sha512 { ScramMechanism::Sha512 } else { ScramMechanism::Sha256 };
     mechanism.credential(
         &upsertion.name,
         &upsertion.salt,

@@ -140,12 +140,16 @@ impl AuditLog {
         std::mem::replace(&mut *window, next).suppressed
     }
 
+    /// Counts a denial, and returns `true` if the rate limit allows logging it.
     fn admit_denial(&self) -> bool {
         let mut window = self.window();
-        let is_admitted = window.logged < DENIALS_MAX;
-        window.logged += u32::from(is_admitted);
-        window.suppressed += u64::from(!is_admitted);
-        is_admitted
+        if window.logged >= DENIALS_MAX {
+            window.suppressed += 1;
+            return false;
+        }
+
+        window.logged += 1;
+        true
     }
 
     fn window(&self) -> MutexGuard<'_, Window> {

@@ -43,13 +43,15 @@ impl SaslListener {
     /// Returns `true` if PLAIN or SCRAM is enabled.
     #[must_use]
     pub fn accepts_passwords(&self) -> bool {
-        self.mechanisms.iter().any(|it| matches!(it.mechanism, Mechanism::Plain(_) | Mechanism::Scram(_)))
+        self.mechanisms
+            .iter()
+            .any(|enabled| matches!(enabled.mechanism, Mechanism::Plain(_) | Mechanism::Scram(_)))
     }
 
     /// Returns `true` if OAUTHBEARER is enabled.
     #[must_use]
     pub fn accepts_bearer_tokens(&self) -> bool {
-        self.mechanisms.iter().any(|it| matches!(it.mechanism, Mechanism::OAuthBearer(_)))
+        self.mechanisms.iter().any(|enabled| matches!(enabled.mechanism, Mechanism::OAuthBearer(_)))
     }
 
     /// Returns `true` if `user` has a password for an enabled mechanism.
@@ -82,6 +84,7 @@ impl SaslListener {
                 .map(|credential| Credential::Scram(*mechanism, Arc::clone(credential))),
             Mechanism::OAuthBearer(_) | Mechanism::Gssapi(_) => None,
         });
+
         Ok(Login { user, credential: credential.ok_or("unknown user or wrong password")? })
     }
 
@@ -93,6 +96,7 @@ impl SaslListener {
             Mechanism::OAuthBearer(validator) => Some(validator),
             _ => None,
         });
+
         match validator.ok_or("OAUTHBEARER is not enabled")?.validate(token, now) {
             Ok(jwt) if now < jwt.expires_at => Ok(Login {
                 user: jwt.subject.into(),
@@ -118,6 +122,7 @@ fn is_password_of(credential: &ScramCredential, mechanism: ScramMechanism, passw
     if !(ScramMechanism::ITERATIONS_MIN..=ScramMechanism::ITERATIONS_MAX).contains(&iterations) {
         return false;
     }
+
     let salted = mechanism.salted_password(password, &credential.salt, iterations);
     let derived = mechanism.credential("", &credential.salt, &salted, iterations);
     derived.stored_key.ct_eq(&credential.stored_key).into()

@@ -31,17 +31,26 @@ pub enum JwtError {
     InsufficientScope(String),
 }
 
+/// The parts of the client's first message that a login needs.
+struct ClientMessage<'a> {
+    authorization_id: Option<String>,
+    /// The word before the token, which must be `Bearer`.
+    scheme: &'a str,
+    token: &'a str,
+}
+
 /// Handles the client's first message: `n,[a=name],^Aauth=Bearer token^A[key=value^A...]^A`.
 pub(super) fn first(
     validator: &Arc<dyn JwtValidator>,
     message: &[u8],
     now: Timestamp,
 ) -> Result<Step, Failure> {
-    let (authorization_id, scheme, token) =
+    let ClientMessage { authorization_id, scheme, token } =
         parse(message).ok_or_else(|| Failure::general("malformed message"))?;
     if !scheme.eq_ignore_ascii_case("bearer") {
         return Err(Failure::without_response("the scheme is not Bearer"));
     }
+
     let validator = Arc::clone(validator);
     let token = token.to_owned();
     Ok(Step::verify(move || match validator.validate(&token, now) {
@@ -58,6 +67,7 @@ fn accept(Jwt { subject, expires_at }: &Jwt, authorization_id: Option<String>) -
         );
         return Step::Failure(Failure::with_text("the authorization id is not the token's subject", text));
     }
+
     let principal = Principal::User(subject.as_str().into());
     Step::Success(Success { principal, token: Some(Vec::new()), expires_at: Some(*expires_at) })
 }
@@ -73,16 +83,20 @@ fn challenge(error: &JwtError) -> Step {
     Step::Challenge(status.clone().into(), Exchange::OAuthAcknowledgement(Failure::with_text(reason, status)))
 }
 
-/// Returns the authorization id, the scheme and the token. Extensions are checked and dropped.
-fn parse(message: &[u8]) -> Option<(Option<String>, &str, &str)> {
+/// Parses the client's first message. Extensions are checked and dropped.
+fn parse(message: &[u8]) -> Option<ClientMessage<'_>> {
     let (authorization_id, rest) = split_gs2_header(str::from_utf8(message).ok()?)?;
     let pairs = rest.strip_prefix('\x01')?.strip_suffix("\x01\x01")?.split('\x01');
     let is_value_byte = |byte: u8| byte.is_ascii_graphic() || b" \t\r\n".contains(&byte);
     if !pairs.clone().all(|pair| is_extension(pair) && pair.bytes().all(is_value_byte)) {
         return None;
     }
+
     let (scheme, token) = pairs.filter_map(|pair| pair.strip_prefix("auth=")).next_back()?.split_once(' ')?;
     let token = token.trim_start_matches(' ');
     let is_token_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~+/=".contains(&byte);
-    (!token.is_empty() && token.bytes().all(is_token_byte)).then_some((authorization_id, scheme, token))
+    if token.is_empty() || !token.bytes().all(is_token_byte) {
+        return None;
+    }
+    Some(ClientMessage { authorization_id, scheme, token })
 }

@@ -52,15 +52,18 @@ impl PlainUsers {
         if password.is_empty() {
             return Err(Failure::revealed("password not specified"));
         }
+
         // An unknown user costs the same hash and comparison as a wrong password.
         let user = str::from_utf8(name).ok().and_then(|name| self.0.get_key_value(name));
         let is_match = hash(password).ct_eq(user.map_or(&[0; 32], |(_, expected)| expected));
-        let Some((name, _)) = user.filter(|_| is_match.into()) else {
+        let (Some((name, _)), true) = (user, bool::from(is_match)) else {
             return Err(Failure::revealed("Invalid username or password"));
         };
+
         if !authorization_id.is_empty() && authorization_id != name.as_bytes() {
             return Err(Failure::other_authorization_id());
         }
+
         let principal = Principal::User(name.as_str().into());
         Ok(Success { principal, token: Some(Vec::new()), expires_at: None })
     }

@@ -55,20 +55,30 @@ struct ClientFirst<'a> {
     is_token: bool,
 }
 
-/// Handles the client's first message.
+struct ClientFinal<'a> {
+    /// The message up to the proof. It is the last part of the signed text.
+    without_proof: &'a str,
+    nonce: &'a str,
+    proof: Vec<u8>,
+}
+
+/// Handles the client's first message, and returns the challenge with the nonce, the salt and the number of
+/// iterations.
 pub(super) fn first(
     mechanism: ScramMechanism,
     message: &[u8],
     cx: &mut LoginContext<'_>,
 ) -> Result<Step, Failure> {
     let first = parse_first(message).ok_or_else(|| Failure::general("malformed first message"))?;
-    let account = match first.is_token {
-        true => token_account(&first.name, cx)?,
-        false => user_account(mechanism, &first.name, cx)?,
+    let account = if first.is_token {
+        token_account(&first.name, cx)?
+    } else {
+        user_account(mechanism, &first.name, cx)?
     };
     if first.authorization_id.is_some_and(|id| id != first.name) {
         return Err(Failure::other_authorization_id());
     }
+
     let (salt, iterations) = match &account.secret {
         Secret::Stored(credential) => (&credential.salt[..], i64::from(credential.iterations)),
         Secret::Token { salt, .. } => (&salt[..], i64::from(TOKEN_ITERATIONS)),
@@ -76,6 +86,7 @@ pub(super) fn first(
     if iterations < ScramMechanism::ITERATIONS_MIN.into() {
         return Err(Failure::general("the stored credential has too few iterations"));
     }
+
     let nonce = format!("{}{}", first.nonce, server_nonce(cx.secrets));
     let challenge = format!("r={nonce},s={},i={iterations}", BASE64.encode(salt));
     let transcript = format!("{},{challenge},", first.bare);
@@ -100,18 +111,24 @@ pub(super) fn claimed_user(message: &[u8], cx: &LoginContext<'_>) -> Option<Arc<
 impl Challenged {
     /// Handles the client's final message.
     pub(super) fn finish(mut self, message: &[u8]) -> Result<Step, Failure> {
-        let (without_proof, nonce, proof) =
+        let ClientFinal { without_proof, nonce, proof } =
             parse_final(message).ok_or_else(|| Failure::general("malformed final message"))?;
-        // A mere suffix would allow a replay (CVE-2024-56128).
+
+        // The whole nonce must be equal. Accepting one that merely ends with it would allow a replay
+        // (CVE-2024-56128).
         if nonce != self.nonce {
             return Err(Failure::general(super::WRONG_NONCE));
         }
+
         self.transcript.push_str(without_proof);
+
+        // The keys of a delegation token must first be derived, which is too slow for the shard's thread.
         let is_slow = matches!(self.account.secret, Secret::Token { .. });
         let check = move || self.check(&proof).map_or_else(Step::Failure, Step::Success);
         Ok(if is_slow { Step::verify(check) } else { check() })
     }
 
+    /// Verifies the client's proof, and returns the login with the server's signature.
     fn check(self, proof: &[u8]) -> Result<Success, Failure> {
         let Self { mechanism, account, transcript, .. } = self;
         let (stored_key, server_key) = match &account.secret {
@@ -122,11 +139,16 @@ impl Challenged {
                 (record.stored_key, record.server_key)
             }
         };
+
+        // The proof is the client's key XOR the signature of the transcript. So the XOR with that signature
+        // gives the key, whose hash must be the stored key.
         let signature = mechanism.hmac(&stored_key, transcript.as_bytes());
         let client_key: Vec<u8> = signature.iter().zip(proof).map(|(left, right)| left ^ right).collect();
         if proof.len() != signature.len() || !bool::from(mechanism.hash(&client_key).ct_eq(&stored_key)) {
             return Err(Failure::general("wrong password"));
         }
+
+        // The server proves in turn that it has the credential.
         let verifier = format!("v={}", BASE64.encode(mechanism.hmac(&server_key, transcript.as_bytes())));
         let Account { principal, expires_at, .. } = account;
         Ok(Success { principal, token: Some(verifier.into_bytes()), expires_at })
@@ -168,17 +190,22 @@ fn parse_first(message: &[u8]) -> Option<ClientFirst<'_>> {
     if !is_printable || !attributes.clone().all(is_extension) {
         return None;
     }
+
     let token_flag = attributes.filter_map(|attribute| attribute.strip_prefix("tokenauth=")).next_back();
     let is_token = token_flag.is_some_and(|value| value.eq_ignore_ascii_case("true"));
     Some(ClientFirst { authorization_id, bare, name, nonce, is_token })
 }
 
-/// Parses `c=binding,r=nonce[,key=value...],p=proof` into the text before the proof, the nonce and the proof.
+/// Parses `c=binding,r=nonce[,key=value...],p=proof`.
 /// As in Kafka, the binding is signed but not compared with the GS2 header.
-fn parse_final(message: &[u8]) -> Option<(&str, &str, Vec<u8>)> {
+fn parse_final(message: &[u8]) -> Option<ClientFinal<'_>> {
     let (without_proof, proof) = str::from_utf8(message).ok()?.rsplit_once(",p=")?;
     let mut attributes = without_proof.split(',');
     BASE64.decode(attributes.next()?.strip_prefix("c=")?).ok()?;
     let nonce = attributes.next()?.strip_prefix("r=")?;
-    attributes.all(is_extension).then_some((without_proof, nonce, BASE64.decode(proof).ok()?))
+    if !attributes.all(is_extension) {
+        return None;
+    }
+
+    Some(ClientFinal { without_proof, nonce, proof: BASE64.decode(proof).ok()? })
 }

@@ -165,6 +165,8 @@ impl Session {
         match self.state {
             State::Start { .. } if size > size_max => None,
             State::Start { .. } | State::Exchanging { .. } if size > self.listener.receive_size_max => None,
+
+            // One byte above the limit suffices for `on_token_frame` to see that the frame is too large.
             _ => Some(size.min(size_max + 1)),
         }
     }
@@ -209,8 +211,13 @@ impl Session {
         self.login.as_ref()?.expires_at
     }
 
+    /// Handles a frame of a client that has logged in: it starts a re-authentication, or is served while the
+    /// session lasts.
     fn on_request(&mut self, frame: &[u8], now: Monotonic) -> Action {
         let Some(Login { principal, expires_at }) = &self.login else { return Action::Expired };
+
+        // Only a session that expires can be renewed. The renewal comes before the check of the expiry, so a
+        // client that has been idle beyond it can still log in again.
         if frame.starts_with(&(ApiKey::SaslHandshake as i16).to_be_bytes())
             && expires_at.is_some()
             && now >= self.may_renew_at
@@ -219,19 +226,26 @@ impl Session {
             self.may_renew_at = now + REAUTHENTICATION_INTERVAL_MIN;
             return self.on_handshake(&head, frame);
         }
+
         if expires_at.is_some_and(|expires_at| now >= expires_at) {
             return Action::Expired;
         }
+
         self.state = State::Authenticated;
         Action::Serve(principal.clone())
     }
 
+    /// Selects the mechanism that a SaslHandshake names, and responds with the list of the enabled ones.
     fn on_handshake(&mut self, head: &RequestHead<'_>, frame: &[u8]) -> Action {
         let version = head.api_version;
         let mut body = Reader::new(&frame[head.body_start..]);
-        let request = (frame.len() <= SMALL_FRAME_SIZE_MAX)
-            .then(|| SaslHandshakeRequest::decode(&mut body, version).ok());
-        let Some(request) = request.flatten() else { return close("malformed SaslHandshake request") };
+        let request = if frame.len() <= SMALL_FRAME_SIZE_MAX {
+            SaslHandshakeRequest::decode(&mut body, version).ok()
+        } else {
+            None
+        };
+        let Some(request) = request else { return close("malformed SaslHandshake request") };
+
         let names = self.listener.mechanisms.iter().map(|enabled| enabled.mechanism.name());
         let mechanisms: Vec<_> = names.map(str::to_owned).collect();
         let index = mechanisms.iter().position(|name| *name == request.mechanism);
@@ -241,7 +255,9 @@ impl Session {
         let Some(index) = index else {
             return Action::Fail { response, reason: "the requested mechanism is not enabled".to_owned() };
         };
-        // As in Kafka, a change of the mechanism fails only at the next frame.
+
+        // A re-authentication must keep the mechanism. As in Kafka, a change fails only at the next frame:
+        // the state stays `Failed`, as `receive` has set it.
         if self.login.is_none() || index == self.mechanism_index {
             self.mechanism_index = index;
             self.state = State::Exchanging { is_raw: version == 0, exchange: Exchange::First };
@@ -249,6 +265,8 @@ impl Session {
         Action::Respond(response)
     }
 
+    /// Handles a frame that carries the client's next token: the bare token if `is_raw`, and otherwise a
+    /// SaslAuthenticate request.
     fn on_token_frame(
         &mut self,
         is_raw: bool,
@@ -268,6 +286,7 @@ impl Session {
             Ok(_) => return Action::RejectRequest,
             Err(_) => return close("malformed request"),
         };
+
         let step = match framing {
             // The host has passed only the start of such a frame.
             _ if frame.len() > self.mechanism().frame_size_max => Err(Failure::general("message too large")),
@@ -278,9 +297,12 @@ impl Session {
                     .and_then(|request| self.evaluate(exchange, &request.auth_bytes, cx))
             }
         };
+
         self.apply(step.unwrap_or_else(Step::Failure), framing, cx.now)
     }
 
+    /// Passes a token to the mechanism. The first one also sets the claimed user, which the audit event of a
+    /// failure names.
     fn evaluate(
         &mut self,
         exchange: Exchange,
@@ -308,6 +330,7 @@ impl Session {
         }
     }
 
+    /// Enters the state that follows a mechanism's `step`, and returns the action for the shard.
     fn apply(&mut self, step: Step, framing: Framing, now: Now) -> Action {
         match step {
             Step::Challenge(token, exchange) => {
@@ -323,6 +346,7 @@ impl Session {
         }
     }
 
+    /// Completes a login, unless it is a re-authentication as another user.
     fn succeed(&mut self, success: Success, framing: Framing, now: Now) -> Action {
         let Success { principal, token, expires_at } = success;
         if let Some(before) = self.login.as_ref().map(|login| login.principal.name())
@@ -333,6 +357,9 @@ impl Session {
                 format!("Cannot change principals during re-authentication from User.{before}: User.{after}");
             return self.fail(Failure::with_text("re-authentication as another user", text), framing);
         }
+
+        // The session ends with the credential, or after `connections.max.reauth.ms`, whichever comes first.
+        // Without either, the response has a lifetime of 0, which stands for no limit.
         let remaining_ms = expires_at.map(|end| u64::try_from(end.0.saturating_sub(now.wall.0)).unwrap_or(0));
         let limits = [remaining_ms.map(Duration::from_millis), self.mechanism().session_lifetime_max];
         let lifetime = limits.into_iter().flatten().min();
@@ -341,9 +368,12 @@ impl Session {
         Action::Respond(framing.token(token, lifetime.unwrap_or_default()))
     }
 
+    /// Returns the action for a failed login. The state stays `Failed`. Raw tokens have no form for an error,
+    /// so their connection is closed without a response.
     fn fail(&self, failure: Failure, framing: Framing) -> Action {
         let name = self.mechanism().mechanism.name();
         let reason = format!("{name}: {}", failure.reason);
+
         let Framing::SaslAuthenticate { version, correlation_id } = framing else { return close(&reason) };
         let text = match failure.message {
             FailureMessage::None => return close(&reason),
@@ -353,6 +383,7 @@ impl Session {
                 if self.has_logged_in() { "re-authentication" } else { "authentication" }
             ),
         };
+
         let mut response = SaslAuthenticateResponse::from_error(ErrorCode::SASL_AUTHENTICATION_FAILED);
         // A text may quote names from a token, and must fit in a string of the protocol.
         response.error_message = Some(text[..text.floor_char_boundary(SMALL_FRAME_SIZE_MAX)].to_owned());

@@ -52,6 +52,7 @@ impl StandaloneLogin {
         let mut cx = LoginContext { scram, tokens, token_secret: None, secrets: &mut self.secrets, now };
         let mut session = self.session.lock();
         let delay = session.failure_delay();
+
         let mut action = session.receive(frame, &mut cx);
         loop {
             action = match action {

@@ -84,6 +84,7 @@ pub fn credential_of_argument(
     random: &mut SecretRandom,
 ) -> Result<UserScramCredentialRecord, ScramArgumentError> {
     use ScramArgumentError as Error;
+
     let (mechanism, mut parts) = mechanism_and_parts(argument.trim())?;
     let name = parts.remove("name").ok_or(Error::NoName)?;
     let salt = match parts.remove("salt") {
@@ -94,6 +95,8 @@ pub fn credential_of_argument(
         Some(text) => text.parse::<i32>().map_err(|_| Error::Iterations(text.to_owned()))?.into(),
         None => ITERATIONS_DEFAULT,
     };
+
+    // A password takes precedence over a salted one, which is useless without its salt.
     let password = parts.remove("password").or(password);
     let salted_password = parts.remove("saltedpassword");
     let salted_password = match (password, salted_password, &salt) {
@@ -102,10 +105,13 @@ pub fn credential_of_argument(
         (None, Some(_), None) => return Err(Error::NoSalt),
         (None, Some(text), Some(_)) => Some(BASE64.decode(text).map_err(|_| Error::SaltedPassword)?),
     };
+
+    // Each known key was removed above, so the remaining ones are unknown.
     if !parts.is_empty() {
         return Err(Error::Unknown);
     }
     let iterations = checked(mechanism, iterations)?;
+
     let salt = salt.unwrap_or_else(|| random.bytes::<SALT_SIZE>().to_vec());
     let salted_password = salted_password
         .unwrap_or_else(|| mechanism.salted_password(password.unwrap_or_default(), &salt, iterations));
@@ -114,6 +120,7 @@ pub fn credential_of_argument(
 
 type Parts<'a> = BTreeMap<&'a str, &'a str>;
 
+/// Splits `MECHANISM=[key=value,...]`, and removes the quotes around values.
 fn mechanism_and_parts(argument: &str) -> Result<(ScramMechanism, Parts<'_>), ScramArgumentError> {
     use ScramArgumentError as Error;
     let (name, config) = argument.split_once('=').ok_or(Error::NoMechanism)?;
@@ -121,6 +128,7 @@ fn mechanism_and_parts(argument: &str) -> Result<(ScramMechanism, Parts<'_>), Sc
         ScramMechanism::from_name(name).ok_or_else(|| Error::UnknownMechanism(name.to_owned()))?;
     let config = config.strip_prefix('[').ok_or(Error::NoOpeningBracket)?;
     let config = config.strip_suffix(']').ok_or(Error::NoClosingBracket)?;
+
     let mut parts = BTreeMap::new();
     for part in config.split(',') {
         let (key, value) = part.split_once('=').ok_or(Error::NoValue)?;
@@ -130,6 +138,7 @@ fn mechanism_and_parts(argument: &str) -> Result<(ScramMechanism, Parts<'_>), Sc
     Ok((mechanism, parts))
 }
 
+/// Returns `iterations` if it is within the bounds of SCRAM.
 fn checked(mechanism: ScramMechanism, iterations: i64) -> Result<u32, ScramArgumentError> {
     let min = ScramMechanism::ITERATIONS_MIN;
     let max = ScramMechanism::ITERATIONS_MAX;
