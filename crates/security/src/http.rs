@@ -81,6 +81,7 @@ impl Endpoint {
             .https_only(tls.is_some())
             .proxy(None)
             .max_idle_connections(0);
+
         let connector = ().chain(TcpConnector::default()).chain(proxy.clone()).chain(TlsConnector(tls));
         let agent = Agent::with_parts(config.build(), connector, proxy);
         Self { url: url.to_owned(), agent }
@@ -119,13 +120,14 @@ impl Endpoint {
         let uri = self.uri_of(path).map_err(|error| failed(&error))?;
         let request = ureq::http::Request::builder().method(method).uri(uri);
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-        let (request, body) = match body {
-            "" => (request, ureq::SendBody::none()),
-            _ => {
-                let reader = std::io::Cursor::new(body.to_owned());
-                (request.header("content-length", body.len()), ureq::SendBody::from_owned_reader(reader))
-            }
+
+        let (request, body) = if body.is_empty() {
+            (request, ureq::SendBody::none())
+        } else {
+            let reader = std::io::Cursor::new(body.to_owned());
+            (request.header("content-length", body.len()), ureq::SendBody::from_owned_reader(reader))
         };
+
         let request = self.agent.configure_request(request.body(body).map_err(|error| failed(&error))?);
         let request = request.http_status_as_error(false).max_redirects(0).build();
         let mut response = self.agent.run(request).map_err(|error| failed(&error))?;
@@ -159,7 +161,8 @@ impl Endpoint {
 }
 
 fn read_body(response: Result<Response<Body>, ureq::Error>) -> Result<Vec<u8>, HttpError> {
-    let body = response.and_then(|mut it| it.body_mut().with_config().limit(BODY_SIZE_MAX).read_to_vec());
+    let body = response
+        .and_then(|mut response| response.body_mut().with_config().limit(BODY_SIZE_MAX).read_to_vec());
     body.map_err(|error| match error {
         ureq::Error::StatusCode(status) => HttpError::Status(status),
         error => HttpError::Transport(error.to_string()),
@@ -182,6 +185,7 @@ impl<Tcp: Transport> Connector<Tcp> for TlsConnector {
         let Some(tls) = &self.0 else { return Ok(Some(Either::A(tcp))) };
         let host = details.uri.host().unwrap_or_default().trim_matches(['[', ']']);
         let (config, name) = tls.for_host(host);
+
         // The first write performs the handshake.
         let connection = ClientConnection::new(config, name).map_err(std::io::Error::other)?;
         let socket = TransportAdapter::new(tcp, Arc::clone(&details.current_time));

@@ -84,6 +84,7 @@ pub fn parse_file(
             Token::Text(name) => name,
             Token::Symbol(_) => return Err(lexer.error("expected a section name, such as KafkaServer")),
         };
+
         lexer.expect('{', "expected '{' after the section name")?;
         let mut modules = Vec::new();
         loop {
@@ -92,6 +93,7 @@ pub fn parse_file(
                 first => modules.push(entry(first, &mut lexer, Some(properties))?),
             }
         }
+
         lexer.expect(';', "expected ';' after the section's '}'")?;
         if sections.insert(name, modules).is_some() {
             return Err(lexer.error("the section's name is used twice"));
@@ -107,10 +109,12 @@ fn entry(
 ) -> Result<LoginModule, JaasError> {
     const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
     let Token::Text(class) = first else { return Err(lexer.error("expected a login module's class name")) };
+
     match lexer.next_token()? {
         Token::Text(flag) if FLAGS.iter().any(|known| flag.eq_ignore_ascii_case(known)) => {}
         _ => return Err(lexer.error("expected required, requisite, sufficient or optional after the class")),
     }
+
     let mut options = BTreeMap::new();
     loop {
         let key = match lexer.next_token()? {
@@ -122,6 +126,7 @@ fn entry(
         let Token::Text(value) = lexer.next_token()? else {
             return Err(lexer.error("expected a value after '='"));
         };
+
         let value = match properties {
             Some(properties) => jvm::expand(&value, properties)
                 .ok_or_else(|| lexer.error("a ${property} is not set; add -Dproperty=value to KAFKA_OPTS"))?,
@@ -131,9 +136,9 @@ fn entry(
     }
 }
 
-/// Returns the name of the JVM property that names another listener, whose section in the JAAS file
-/// `listener` uses if it has none of its own. The controller listener of a ZooKeeper configuration has this
-/// property.
+/// Returns the name of the JVM property that gives `listener` a substitute section in the JAAS file. Its
+/// value is the name of another listener, whose section applies if `listener` has none of its own. The
+/// controller listener of a ZooKeeper configuration has this property.
 #[must_use]
 pub fn section_property(listener: &str) -> String {
     format!("ottla.jaas.section.{}", listener.to_lowercase())

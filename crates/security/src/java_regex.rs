@@ -30,6 +30,7 @@ impl Substitution {
     pub fn new(pattern: &str, replacement: &str) -> Result<Self, String> {
         let invalid = |reason: &str| format!("pattern `{pattern}` is invalid or not supported: {reason}");
         let translated = translate(pattern).map_err(invalid)?;
+
         let compile = |text: &str| {
             let mut builder = RegexBuilder::new(text);
             // Java's `(?i)` folds only ASCII, which the crate does only when it matches bytes.
@@ -38,6 +39,7 @@ impl Substitution {
         };
         let pattern = compile(&translated)?;
         let whole = compile(&format!(r"\A(?:{translated})\z"))?;
+
         let replacement = parse_replacement(replacement, &pattern).ok_or_else(|| {
             format!(
                 "replacement `{replacement}` has a `$` that names no group; write `\\$` for a dollar sign"
@@ -61,6 +63,7 @@ impl Substitution {
         let mut result = Vec::new();
         let mut copied = 0;
         let mut start = 0;
+
         // Unlike the crate's iterator, Java reports an empty match directly after another match.
         while count > 0
             && start <= bytes.len()
@@ -68,12 +71,18 @@ impl Substitution {
         {
             let found = groups.get(0)?;
             result.extend_from_slice(&bytes[copied..found.start()]);
+
             for piece in &self.replacement {
                 match *piece {
                     Piece::Literal(character) => result.extend(character.encode_utf8(&mut [0; 4]).bytes()),
-                    Piece::Group(index) => result.extend(groups.get(index).iter().flat_map(|m| m.as_bytes())),
+                    Piece::Group(index) => {
+                        result.extend(groups.get(index).iter().flat_map(|group| group.as_bytes()))
+                    }
                 }
             }
+
+            // After an empty match, the search continues at the next character, or it would find that match
+            // again.
             count -= 1;
             copied = found.end();
             start = copied + usize::from(found.is_empty());
@@ -81,11 +90,13 @@ impl Substitution {
                 start += 1;
             }
         }
+
         result.extend_from_slice(&bytes[copied..]);
         String::from_utf8(result).ok()
     }
 }
 
+/// Returns `true` if a group of `pattern` sets the flag `i`, as in `(?i)` or `(?si:...)`.
 fn ignores_case(pattern: &str) -> bool {
     let mut groups = pattern.split("(?").skip(1);
     groups.any(|group| group.chars().take_while(char::is_ascii_lowercase).any(|flag| flag == 'i'))
@@ -103,9 +114,13 @@ fn translate(pattern: &str) -> Result<String, &'static str> {
             // The crate would read `a*+` as `(a*)+`, which matches more.
             '+' if follows_quantifier => return Err("possessive quantifiers are not supported"),
             '\\' => characters = translate_escape(characters.as_str(), &mut output)?.chars(),
+
+            // In a class, the crate reads `--` and `~~` as operations on sets, so the second character is
+            // escaped.
             '-' | '~' if class_depth > 0 && output.ends_with(character) => output.extend(['\\', character]),
             _ => output.push(character),
         }
+
         class_depth = match character {
             '[' => class_depth + 1,
             ']' => class_depth.saturating_sub(1),
@@ -121,11 +136,14 @@ fn translate_escape<'a>(text: &'a str, output: &mut String) -> Result<&'a str, &
     let mut characters = text.chars();
     let letter = characters.next().ok_or("it ends with a backslash")?;
     let mut rest = characters.as_str();
+
     let mut push_class = |name: &str| {
         let negation = if letter.is_ascii_uppercase() { "^" } else { "" };
         output.push_str(&format!("[[:{negation}{name}:]]"));
     };
+
     match letter {
+        // In Java these classes have only ASCII characters, and in the crate they would have all of Unicode.
         'd' | 'D' => push_class("digit"),
         's' | 'S' => push_class("space"),
         'w' | 'W' => push_class("word"),
@@ -169,8 +187,10 @@ fn parse_replacement(text: &str, pattern: &Regex) -> Option<Vec<Piece>> {
                 if digit_count == 0 {
                     return None;
                 }
-                // The longest prefix of the digits that numbers a group is the reference.
-                let group = |count: usize| rest[..count].parse().ok().filter(|&n| n < pattern.captures_len());
+                // The longest prefix of the digits that numbers a group is the reference. For example, with
+                // two groups, `$12` is group 1 followed by `2`.
+                let group =
+                    |count: usize| rest[..count].parse().ok().filter(|&index| index < pattern.captures_len());
                 match (1..=digit_count.min(4)).rev().find_map(|count| Some((count, group(count)?))) {
                     Some((count, index)) => {
                         characters = rest[count..].chars();

@@ -45,6 +45,8 @@ pub fn check_value_count(text: &[u8], value_count_max: usize) -> Result<(), Erro
     let mut count = 0;
     let mut is_in_string = false;
     let mut is_escaped = false;
+
+    // Each value in an object or a list follows an opening bracket or a comma, so those are counted.
     for byte in text {
         match byte {
             _ if is_escaped => is_escaped = false,

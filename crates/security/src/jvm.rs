@@ -40,9 +40,14 @@ pub fn options(variable: &str, text: &str) -> Vec<String> {
             (None, '"' | '\'') if variable.contains("JAVA_") => quote = Some(character),
             (Some(open), _) if open == character => quote = None,
             (None, _) if character.is_whitespace() => options.push(String::new()),
-            _ => options.last_mut().into_iter().for_each(|option| option.push(character)),
+            _ => {
+                if let Some(option) = options.last_mut() {
+                    option.push(character);
+                }
+            }
         }
     }
+
     options.retain(|option| !option.is_empty());
     options
 }
@@ -89,10 +94,13 @@ pub fn expand(mut text: &str, properties: &Properties) -> Option<String> {
 /// Returns the path of the JAAS file: that of [`JAAS_FILE`], or else `~/.java.login.config` if it exists.
 #[must_use]
 pub fn jaas_file(properties: &Properties) -> Option<String> {
-    let Some(location) = properties.get(JAAS_FILE).map(|it| it.trim()).filter(|it| !it.is_empty()) else {
+    let Some(location) =
+        properties.get(JAAS_FILE).map(|location| location.trim()).filter(|location| !location.is_empty())
+    else {
         return expand("${user.home}/.java.login.config", properties)
             .filter(|path| fs::metadata(path).is_ok());
     };
+
     // Java accepts a URL, and a second `=` that turns off its default files.
     let path = location.trim_start_matches('=').trim_start_matches("file:");
     Some(expand(path, properties).unwrap_or_else(|| path.to_owned()))
@@ -117,9 +125,12 @@ pub fn trust_store(properties: &Properties) -> (Option<Config>, Option<Config>) 
 pub(crate) fn proxy<'a>(properties: &'a Properties, scheme: &str, host: &str) -> Option<(&'a str, u16)> {
     const LOCAL_HOSTS: &str = "localhost|127.*|[::1]|0.0.0.0|[::0]";
     let get = |name: String| properties.get(&name).map(String::as_str).filter(|value| !value.is_empty());
+
+    // Local hosts are reached directly, in addition to those of `http.nonProxyHosts`. Only an empty value of
+    // that property sends them through the proxy too.
     let exempt = match properties.get("http.nonProxyHosts") {
         Some(hosts) if hosts.is_empty() => String::new(),
-        hosts => format!("{}|{LOCAL_HOSTS}", hosts.map_or("", |it| it.trim_matches(['"', '\'']))),
+        hosts => format!("{}|{LOCAL_HOSTS}", hosts.map_or("", |list| list.trim_matches(['"', '\'']))),
     };
     let host = host.to_lowercase();
     let is_exempt = exempt.to_lowercase().split('|').any(|pattern| {
@@ -131,12 +142,19 @@ pub(crate) fn proxy<'a>(properties: &'a Properties, scheme: &str, host: &str) ->
             (false, false) => host == text,
         }
     });
+
+    if is_exempt {
+        return None;
+    }
+
+    // `https.proxyHost` or `http.proxyHost` comes before `proxyHost`, and likewise for the port.
     let prefixes = [format!("{scheme}.proxy"), "proxy".to_owned()];
-    let proxy = prefixes.iter().find_map(|prefix| get(format!("{prefix}Host"))).filter(|_| !is_exempt)?;
+    let proxy = prefixes.iter().find_map(|prefix| get(format!("{prefix}Host")))?;
     let port = prefixes.iter().find_map(|prefix| get(format!("{prefix}Port"))?.parse().ok());
     Some((proxy, port.unwrap_or(if scheme == "https" { 443 } else { 80 })))
 }
 
+/// Returns the value of a property that a JVM has without a `-D` option, or `None` for other names.
 fn built_in(name: &str) -> Option<String> {
     let constant = match (name, env::consts::ARCH) {
         ("/" | "file.separator", _) => "/",

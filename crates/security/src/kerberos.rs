@@ -54,10 +54,12 @@ impl ShortNameRules {
     pub fn apply(&self, principal: &str) -> Option<String> {
         let Some((name, realm)) = principal.split_once('@') else { return Some(principal.to_owned()) };
         let parts: Vec<_> = [realm].into_iter().chain(name.split('/')).collect();
+
         // An escaped separator would be split in the wrong place.
         if parts.len() > 3 || realm.contains(['/', '@']) || principal.contains('\\') {
             return None;
         }
+
         let short_name = self.rules.iter().find_map(|rule| match rule {
             Rule::Default => (self.default_realm.as_deref() == Some(realm)).then(|| parts[1].to_owned()),
             Rule::Format(rule) => rule.apply(&parts),
@@ -71,17 +73,22 @@ impl FormatRule {
         let malformed =
             || format!("`{rule}` is neither DEFAULT nor RULE:[n:format](filter)s/from/to/[g][/L|/U]");
         let (head, mut rest) =
-            rule.strip_prefix("RULE:[").and_then(|it| it.split_once(']')).ok_or_else(malformed)?;
+            rule.strip_prefix("RULE:[").and_then(|body| body.split_once(']')).ok_or_else(malformed)?;
         let (count, format) = head.split_once(':').ok_or_else(malformed)?;
         let component_count: usize = count.parse().map_err(|_| malformed())?;
+
+        // A trial with empty parts rejects a format that names a missing component. `$0` is the realm, and a
+        // principal has at most two components.
         expand(format, &[""; 3][..=component_count.min(2)]).ok_or_else(malformed)?;
+
         let mut filter = None;
         let mut substitution = None;
         let mut is_global = false;
-        if let Some((pattern, after)) = rest.strip_prefix('(').and_then(|it| it.split_once(')')) {
+        if let Some((pattern, after)) = rest.strip_prefix('(').and_then(|body| body.split_once(')')) {
             filter = Some(Substitution::new(pattern, "")?);
             rest = after;
         }
+
         if let Some(body) = rest.strip_prefix("s/") {
             let [from, to, after] = body.splitn(3, '/').collect::<Vec<_>>()[..] else {
                 return Err(malformed());
@@ -90,6 +97,7 @@ impl FormatRule {
             is_global = after.starts_with('g');
             rest = &after[usize::from(is_global)..];
         }
+
         let change_case = match rest.strip_prefix('/').unwrap_or(rest) {
             "" => str::to_owned,
             "L" => str::to_lowercase,
@@ -101,10 +109,15 @@ impl FormatRule {
 
     /// Applies the rule to the realm and the components of a principal.
     fn apply(&self, parts: &[&str]) -> Option<String> {
-        let text = expand(&self.format, parts).filter(|_| parts.len() - 1 == self.component_count)?;
+        if parts.len() - 1 != self.component_count {
+            return None;
+        }
+
+        let text = expand(&self.format, parts)?;
         if self.filter.as_ref().is_some_and(|filter| !filter.matches_whole(&text)) {
             return None;
         }
+
         let text = match &self.substitution {
             Some(substitution) if self.is_global => substitution.replace_all(&text)?,
             Some(substitution) => substitution.replace(&text, 1)?,
@@ -120,7 +133,8 @@ fn expand(format: &str, parts: &[&str]) -> Option<String> {
     let mut text = pieces.next()?.to_owned();
     for piece in pieces {
         let literal = piece.trim_start_matches(|character: char| character.is_ascii_digit());
-        text.push_str(parts.get(piece[..piece.len() - literal.len()].parse::<usize>().ok()?)?);
+        let index: usize = piece[..piece.len() - literal.len()].parse().ok()?;
+        text.push_str(parts.get(index)?);
         text.push_str(literal);
     }
     Some(text)

@@ -46,6 +46,7 @@ impl Resolver for Proxy {
         let Some(address) = self.address_for(uri) else {
             return DefaultResolver::default().resolve(uri, config, timeout);
         };
+
         let proxy = format!("http://{address}").parse::<Uri>().ok();
         let resolved =
             proxy.and_then(|proxy| DefaultResolver::default().resolve(&proxy, config, timeout).ok());
@@ -65,10 +66,14 @@ impl<Tcp: Transport> Connector<Tcp> for Proxy {
         let Some(tcp) = tcp else { return Ok(None) };
         let Some(proxy) = self.address_for(uri) else { return Ok(Some(Proxied { tcp, origin: None })) };
         let host = uri.host().unwrap_or_default();
+
+        // For `http`, the proxy gets the request itself, with the whole URL in place of the path.
         if !details.needs_tls() {
             let port = uri.port().map(|port| format!(":{port}")).unwrap_or_default();
             return Ok(Some(Proxied { tcp, origin: Some(format!("http://{host}{port}")) }));
         }
+
+        // For `https`, the proxy only relays the bytes, so that TLS reaches the server.
         let mut socket = TransportAdapter::new(tcp, Arc::clone(&details.current_time));
         socket.set_timeout(details.timeout);
         open_tunnel(&mut socket, &format!("{host}:{}", uri.port_u16().unwrap_or(443)))
@@ -77,15 +82,23 @@ impl<Tcp: Transport> Connector<Tcp> for Proxy {
     }
 }
 
+/// Sends CONNECT for `target`, a `host:port`, and reads the head of the proxy's response.
 fn open_tunnel(socket: &mut (impl Read + Write), target: &str) -> io::Result<()> {
     socket.write_all(format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n\r\n").as_bytes())?;
+
+    // The head is read byte by byte, so that no byte of the tunnel is consumed with it.
     let mut head = Vec::new();
     let mut byte = [0];
     while !head.ends_with(b"\r\n\r\n") && head.len() < HEAD_SIZE_MAX {
         socket.read_exact(&mut byte)?;
         head.extend(byte);
     }
-    match String::from_utf8_lossy(&head).split_whitespace().nth(1).and_then(|it| it.parse::<u16>().ok()) {
+
+    match String::from_utf8_lossy(&head)
+        .split_whitespace()
+        .nth(1)
+        .and_then(|status| status.parse::<u16>().ok())
+    {
         Some(200..300) => Ok(()),
         Some(status) => Err(io::Error::other(format!("HTTP status {status}"))),
         None => Err(io::Error::other("the response is not HTTP")),
@@ -107,13 +120,16 @@ impl<Tcp: Transport> Transport for Proxied<Tcp> {
 
     fn transmit_output(&mut self, mut amount: usize, timeout: NextTimeout) -> Result<(), ureq::Error> {
         if let Some(origin) = self.origin.take() {
+            // The request line is `METHOD /path HTTP/1.1`, so the origin goes after its first space.
             let output = self.tcp.buffers().output();
-            let path_start = output[..amount].iter().position(|byte| *byte == b' ').map_or(0, |it| it + 1);
+            let path_start =
+                output[..amount].iter().position(|byte| *byte == b' ').map_or(0, |space| space + 1);
             let head = [&output[..path_start], origin.as_bytes(), &output[path_start..amount]].concat();
             amount = head.len();
             let output = output.get_mut(..amount).ok_or_else(|| io::Error::other("the URL is too long"))?;
             output.copy_from_slice(&head);
         }
+
         self.tcp.transmit_output(amount, timeout)
     }
 

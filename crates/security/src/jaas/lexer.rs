@@ -35,8 +35,10 @@ impl<'a> Lexer<'a> {
         }
     }
 
+    /// Consumes the next token, and the white space and comments before it.
     pub fn next_token(&mut self) -> Result<Token, JaasError> {
         self.skip_space_and_comments()?;
+
         match self.rest.chars().next() {
             None => Ok(Token::End),
             Some(symbol @ ('=' | ';' | '{' | '}')) => {
@@ -67,6 +69,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
+    /// Consumes the string at the start of `rest`, which begins with `quote`, and returns its content.
     fn quoted(&mut self, quote: char) -> Result<String, JaasError> {
         let mut chars = self.rest[1..].chars();
         let mut text = String::new();
@@ -78,6 +81,7 @@ impl<'a> Lexer<'a> {
                 Some(next) => text.push(next),
             }
         }
+
         self.rest = chars.as_str();
         Ok(text)
     }
@@ -98,9 +102,11 @@ fn unescape(chars: &mut std::str::Chars<'_>) -> Option<char> {
         't' => '\t',
         'v' => '\x0b',
         first @ '0'..='7' => {
-            // Up to three octal digits, while the value fits in a byte.
+            // An octal escape has up to three digits, but its value must fit in a byte. So `\377` is one
+            // character, while `\477` is `\47` followed by `7`.
             let mut code = first.to_digit(8)?;
-            for _ in 0..if first <= '3' { 2 } else { 1 } {
+            let further_digits_max = if first <= '3' { 2 } else { 1 };
+            for _ in 0..further_digits_max {
                 let Some(digit) = chars.clone().next().and_then(|next| next.to_digit(8)) else { break };
                 code = code * 8 + digit;
                 chars.next();

@@ -44,10 +44,14 @@ pub struct MissingEnvironment(Vec<(&'static str, String)>);
 pub fn check_environment(variable: &'static str, keytab: Option<&str>) -> Result<(), EnvironmentError> {
     let krb5_conf = jvm::of_process().get("java.security.krb5.conf").map(String::as_str);
     let mut missing = Vec::new();
+
+    // A client with a key table obtains its own tickets, which must not replace those of the operating
+    // system's user.
     let has_private_cache = env::var(TICKET_CACHE).is_ok_and(|cache| cache == PRIVATE_CACHE);
     if variable == CLIENT_KEYTAB && keytab.is_some() && !has_private_cache {
         missing.push((TICKET_CACHE, PRIVATE_CACHE.to_owned()));
     }
+
     for (variable, path) in [(variable, keytab), (CONFIG, krb5_conf)] {
         match (path, env::var(variable).ok()) {
             (Some(path), None) => missing.push((variable, path.to_owned())),
@@ -59,6 +63,7 @@ pub fn check_environment(variable: &'static str, keytab: Option<&str>) -> Result
             _ => {}
         }
     }
+
     if missing.is_empty() { Ok(()) } else { Err(MissingEnvironment(missing).into()) }
 }
 
