@@ -45,11 +45,13 @@ impl ClientTls {
                 return Err(TlsConfigError::new(&config.key, reason));
             }
         };
+
         let verifier = Arc::new(ServerVerifier { trust_store: stores.trust(), checks_host_name, host: None });
         let mut config = policy::config_builder(configs, Role::Client, ClientConfig::builder_with_provider)?
             .dangerous()
             .with_custom_certificate_verifier(Arc::<ServerVerifier>::clone(&verifier))
             .with_client_cert_resolver(KeySelector::new(&stores.keys));
+
         // Sessions are cached by host name, but brokers on one host differ only in their port.
         config.resumption = Resumption::disabled();
         Ok(Self { config: Arc::new(config), verifier: Some(verifier) })
@@ -80,6 +82,9 @@ impl ClientTls {
         if let Ok(name) = ServerName::try_from(host.to_owned()) {
             return (self.config(), name);
         }
+
+        // rustls sends no server name for an IP address, so it gets a placeholder address. The verifier
+        // compares the certificate with `host` instead.
         let mut config = ClientConfig::clone(&self.config);
         if let Some(verifier) = &self.verifier {
             let verifier = ServerVerifier { host: Some(host.to_owned()), ..ServerVerifier::clone(verifier) };

@@ -20,6 +20,9 @@ impl<'a> Element<'a> {
     /// Returns the element at the start of `input`, or `None` if it is malformed.
     pub fn parse(input: &'a [u8]) -> Option<Self> {
         let (&[tag, first], rest) = input.split_first_chunk()?;
+
+        // A length below 128 is the byte itself. Otherwise its low bits are the number of bytes that follow
+        // with the length, in big-endian order.
         let (size, rest) = match first {
             0..=0x7f => (usize::from(first), rest),
             0x81..=0x84 => {
@@ -28,6 +31,7 @@ impl<'a> Element<'a> {
             }
             _ => return None,
         };
+
         let content = rest.get(..size)?;
         Some(Self { tag, content, encoded: &input[..input.len() - rest.len() + size] })
     }

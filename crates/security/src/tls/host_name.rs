@@ -11,6 +11,7 @@ use x509_parser::prelude::{GeneralName, X509Certificate};
 pub(super) fn matches(certificate: &X509Certificate<'_>, host: &str) -> bool {
     let Ok(extension) = certificate.subject_alternative_name() else { return false };
     let names = extension.map_or(&[][..], |extension| &extension.value.general_names);
+
     let octets = match host.parse() {
         Ok(IpAddr::V4(address)) => address.octets().to_vec(),
         Ok(IpAddr::V6(address)) => address.octets().to_vec(),
@@ -23,8 +24,10 @@ pub(super) fn matches(certificate: &X509Certificate<'_>, host: &str) -> bool {
             return patterns.iter().any(|pattern| matches_pattern(pattern, host));
         }
     };
+
     names.iter().any(|name| matches!(name, GeneralName::IPAddress(bytes) if *bytes == octets))
 }
+
 fn dns_name<'a>(name: &GeneralName<'a>) -> Option<&'a str> {
     if let GeneralName::DNSName(name) = name { Some(name) } else { None }
 }
@@ -33,6 +36,7 @@ fn dns_name<'a>(name: &GeneralName<'a>) -> Option<&'a str> {
 pub(super) fn matches_pattern(pattern: &str, host: &str) -> bool {
     let pattern = pattern.to_ascii_lowercase();
     let host = host.trim_end_matches('.').to_ascii_lowercase();
+
     let (Some((first, domain)), Some((label, host_domain))) = (pattern.split_once('.'), host.split_once('.'))
     else {
         return pattern == host;

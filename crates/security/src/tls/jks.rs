@@ -14,6 +14,7 @@ const TRUSTED_CERTIFICATE_ENTRY: u32 = 2;
 /// The constant that the format hashes between the password and the content.
 const INTEGRITY_SALT: &[u8] = b"Mighty Aphrodite";
 
+/// Parses a JKS store. Its private keys are decrypted only for [`Purpose::Keys`].
 pub(super) fn parse(
     bytes: &[u8],
     passwords: Passwords<'_>,
@@ -22,11 +23,14 @@ pub(super) fn parse(
     let mut reader = Reader { rest: bytes, version: 0 };
     let entries = reader.entries().ok_or_else(corrupt)?;
     let content = &bytes[..bytes.len() - reader.rest.len()];
+
+    // The store ends with a digest of the password and of all bytes before it.
     if let Some(password) = passwords.store {
         let stored = reader.take(SHA1_OUTPUT_LEN).ok_or_else(corrupt)?;
         let computed = sha1(&[&utf16(password), INTEGRITY_SALT, content]);
         verify_slices_are_equal(stored, computed.as_ref()).map_err(|_| StoreError::StorePassword)?;
     }
+
     let mut contents = StoreContents::default();
     for Entry { protected_key, chain } in entries {
         // Java also trusts the leaf certificate of a key entry.
@@ -60,6 +64,7 @@ impl<'a> Reader<'a> {
         let kind = self.u32()?;
         let _alias = self.string()?;
         let _creation_time = self.take(8)?;
+
         let (protected_key, certificate_count) = match kind {
             PRIVATE_KEY_ENTRY => (Some(self.bytes()?), self.u32()?),
             TRUSTED_CERTIFICATE_ENTRY => (None, 1),
@@ -101,12 +106,14 @@ fn decrypt_key(protected: &[u8], password: &[u8]) -> Result<Zeroizing<Vec<u8>>, 
     let data = Element::parse(protected).and_then(|info| info.child(1)).ok_or_else(corrupt)?.content;
     let (salt, rest) = data.split_first_chunk::<SHA1_OUTPUT_LEN>().ok_or_else(corrupt)?;
     let (encrypted, checksum) = rest.split_last_chunk::<SHA1_OUTPUT_LEN>().ok_or_else(corrupt)?;
+
     let mut key = Zeroizing::new(encrypted.to_vec());
     let mut mask = sha1(&[password, salt]);
     for block in key.chunks_mut(SHA1_OUTPUT_LEN) {
         block.iter_mut().zip(mask.as_ref()).for_each(|(byte, mask)| *byte ^= mask);
         mask = sha1(&[password, mask.as_ref()]);
     }
+
     verify_slices_are_equal(sha1(&[password, &key]).as_ref(), checksum)
         .map_err(|_| StoreError::KeyPassword)?;
     Ok(key)

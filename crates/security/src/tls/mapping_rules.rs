@@ -41,6 +41,7 @@ impl PrincipalMappingRules {
             if rest.is_empty() {
                 return Ok(Self { rules });
             }
+
             let number = rules.len() + 1;
             let (rule, after) = parse_rule(rest).map_err(|reason| format!("rule {number}: {reason}"))?;
             rules.push(rule);
@@ -55,6 +56,7 @@ impl PrincipalMappingRules {
             Rule::Default => true,
             Rule::Replace(substitution, _) => substitution.matches_whole(subject),
         })?;
+
         let Rule::Replace(substitution, case) = rule else { return Some(subject.to_owned()) };
         let name = substitution.replace_all(subject)?;
         Some(match case {
@@ -72,6 +74,7 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), String> {
         let (word, rest) = text.split_once(',').unwrap_or((text, ""));
         return if word.trim_end() == "DEFAULT" { Ok((Rule::Default, rest)) } else { Err(malformed()) };
     };
+
     let (pattern, rest) = split_at_slash(body).ok_or_else(malformed)?;
     let (replacement, rest) = split_at_slash(rest).ok_or_else(malformed)?;
     let (flag, rest) = rest.split_once(',').unwrap_or((rest, ""));

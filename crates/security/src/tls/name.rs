@@ -40,11 +40,12 @@ impl CanonicalName {
             let value = attribute.child(1)?;
             let text = decode_string(&value).map(|text| {
                 let text = text.nfkd().collect::<String>().to_uppercase().to_lowercase();
-                let words = text.split(|it| it <= ' ').filter(|word| !word.is_empty());
+                let words = text.split(|character| character <= ' ').filter(|word| !word.is_empty());
                 Value::Text(words.collect::<Vec<_>>().join(" "))
             });
             Some((oid.content.to_vec(), text.unwrap_or_else(|| Value::Encoded(value.encoded.to_vec()))))
         };
+
         let rdns = Element::parse(name)?.children()?;
         rdns.iter()
             .map(|rdn| rdn.children()?.iter().map(attribute).collect())
@@ -71,6 +72,8 @@ pub(super) fn rfc2253(name: &[u8]) -> Option<String> {
     Some(rdns.iter().rev().map(format_rdn).collect::<Option<Vec<_>>>()?.join(","))
 }
 
+/// Formats one attribute as `CN=text`. Unless its type has a keyword and its value is valid text, the value
+/// is written as `#` and the hexadecimal digits of its encoding.
 fn format_attribute(attribute: &Element<'_>) -> Option<String> {
     let oid = attribute.child(0)?.oid();
     let value = attribute.child(1)?;
@@ -93,6 +96,7 @@ fn decode_string(value: &Element<'_>) -> Option<String> {
     const IA5: u8 = 22;
     const GENERAL: u8 = 27;
     const BMP: u8 = 30;
+
     match value.tag {
         UTF8 | PRINTABLE | IA5 | GENERAL => String::from_utf8(value.content.to_vec()).ok(),
         TELETEX => Some(value.content.iter().copied().map(char::from).collect()),
@@ -104,9 +108,11 @@ fn decode_string(value: &Element<'_>) -> Option<String> {
     }
 }
 
+/// Escapes the special characters of RFC 2253, and the blanks at both ends of `text`.
 fn escape(text: &str) -> String {
     let blanks = [' ', '\r'];
     let inner = text.len() - text.trim_start_matches(blanks).len()..text.trim_end_matches(blanks).len();
+
     let mut escaped = String::new();
     for (index, character) in text.char_indices() {
         if character == '\0' {

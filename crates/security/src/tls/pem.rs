@@ -26,9 +26,12 @@ pub(super) fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, S
         .map(|(_, body)| {
             // OpenSSL appends its trust settings to a trusted certificate. Java ignores them.
             let bytes = decode(body)?;
-            Ok(CertificateDer::from(Element::parse(&bytes).map_or(&bytes[..], |it| it.encoded).to_vec()))
+            Ok(CertificateDer::from(
+                Element::parse(&bytes).map_or(&bytes[..], |element| element.encoded).to_vec(),
+            ))
         })
         .collect::<Result<Vec<_>, StoreError>>()?;
+
     if certificates.is_empty() {
         return Err(StoreError::invalid("the PEM text contains no CERTIFICATE block"));
     }
@@ -43,6 +46,7 @@ pub(super) fn private_key(text: &str, password: Option<&str>) -> Result<Zeroizin
         let count = keys.len();
         return Err(StoreError::invalid(format!("the PEM text must contain one private key, not {count}")));
     };
+
     match (label.as_str(), password) {
         // OpenSSL's legacy encryption is declared in a header, and not in the label.
         _ if body.contains("Proc-Type:") => Err(unsupported("the legacy encryption of the private key")),

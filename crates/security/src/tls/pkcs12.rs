@@ -16,6 +16,8 @@ const DATA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 7, 1];
 /// 1.2.840.113549.1.12.10.1.2, the type of a bag with an encrypted key.
 const SHROUDED_KEY_BAG: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 12, 10, 1, 2];
 
+/// Parses a PKCS12 store. It is read as a whole if the store's password also decrypts the keys, and otherwise
+/// part by part.
 pub(super) fn parse(
     bytes: &[u8],
     passwords: Passwords<'_>,
@@ -30,13 +32,17 @@ pub(super) fn parse(
         }
         Some(Err(error)) => return Err(unreadable(&error)),
     };
+
     // Java trusts a certificate that has its trust attribute or belongs to a key.
     let trusted = archive.certs.iter().filter(|bag| bag.trusted || bag.local_key_id.is_some());
     let mut contents = StoreContents { keys: Vec::new(), trusted: trusted.map(certificate).collect() };
+
+    // A key's certificate has the same local key id. If the store has only one key, its first certificate is
+    // the fallback.
     for key in &archive.keys {
         let id = key.local_key_id.as_ref().map(AsRef::<[u8]>::as_ref);
         let leaf = archive.certs.iter().find(|bag| id.is_some() && bag.local_key_id.as_deref() == id);
-        let leaf = leaf.or_else(|| archive.certs.first().filter(|_| archive.keys.len() == 1));
+        let leaf = if leaf.is_none() && archive.keys.len() == 1 { archive.certs.first() } else { leaf };
         let chain = leaf.map(|leaf| chain(leaf, &archive.certs)).unwrap_or_default();
         contents.keys.push(KeyEntry { key: Zeroizing::new(key.key.as_der().to_vec()), chain });
     }
@@ -59,8 +65,11 @@ fn parse_parts(
 ) -> Result<Pkcs12Archive, StoreError> {
     let corrupt = || StoreError::invalid("the PKCS12 store is truncated or corrupt");
     let parts = Element::parse(bytes).and_then(|pfx| data_items(&pfx.child(1)?)).ok_or_else(corrupt)?;
+
     let mut archive = Pkcs12Archive::default();
     for part in parts {
+        // An unencrypted part has the keys, each encrypted in its own bag. A trust store skips those bags,
+        // because their password may be unknown.
         let parsed = if has_type(&part, DATA) {
             let mut bags = data_items(&part).ok_or_else(corrupt)?;
             bags.retain(|bag| purpose == Purpose::Keys || !has_type(bag, SHROUDED_KEY_BAG));
@@ -68,20 +77,25 @@ fn parse_parts(
             let password = passwords.key.or(passwords.store).unwrap_or_default();
             parse_part(&data_part(&bags), password).map_err(|error| key_error(&error))?
         } else {
-            parse_part(part.encoded, passwords.store.unwrap_or_default()).map_err(|error| match passwords
-                .store
-            {
-                _ if matches!(error, Error::UnsupportedEncryptionScheme) => unreadable(&error),
-                Some(_) => StoreError::StorePassword,
-                None => StoreError::invalid("the PKCS12 store is encrypted; set its password"),
+            let password = passwords.store.unwrap_or_default();
+            parse_part(part.encoded, password).map_err(|error| {
+                if matches!(error, Error::UnsupportedEncryptionScheme) {
+                    unreadable(&error)
+                } else if passwords.store.is_some() {
+                    StoreError::StorePassword
+                } else {
+                    StoreError::invalid("the PKCS12 store is encrypted; set its password")
+                }
             })?
         };
+
         archive.keys.extend(parsed.keys);
         archive.certs.extend(parsed.certs);
     }
     Ok(archive)
 }
 
+/// Wraps `part` in an archive of its own, without an integrity check, and parses that.
 fn parse_part(part: &[u8], password: &str) -> Result<Pkcs12Archive, Error> {
     let version = encode(INTEGER, &[&[3]]);
     Pkcs12Archive::from_pkcs12(&encode(SEQUENCE, &[&version, &data_part(&[part])]), password)
@@ -105,6 +119,8 @@ fn has_type(element: &Element<'_>, oid: &[u8]) -> bool {
 /// Returns `leaf` and its issuers. The archive stores certificates in no particular order.
 fn chain(leaf: &CertificateBag, bags: &[CertificateBag]) -> Vec<CertificateDer<'static>> {
     let mut chain = vec![leaf];
+
+    // No subject is taken twice, so the chain ends at a root, which is its own issuer, or at a cycle.
     while let Some(issuer) = bags.iter().find(|bag| {
         bag.cert.subject() == chain[chain.len() - 1].cert.issuer()
             && chain.iter().all(|link| link.cert.subject() != bag.cert.subject())

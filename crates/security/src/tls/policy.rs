@@ -32,6 +32,7 @@ pub(super) fn config_builder<Side: ConfigSide>(
 ) -> Result<ConfigBuilder<Side, WantsVerifier>, TlsConfigError> {
     check_plugins(configs)?;
     let versions = versions(configs, role)?;
+
     let mut provider =
         CryptoProvider { cipher_suites: CIPHER_SUITES.clone(), ..CryptoProvider::clone(&PROVIDER) };
     let listed = non_blank(configs, "ssl.cipher.suites");
@@ -39,9 +40,11 @@ pub(super) fn config_builder<Side: ConfigSide>(
         let find = |name| CIPHER_SUITES.iter().copied().find(|suite| iana_name(*suite) == name);
         provider.cipher_suites = entries(listed).filter_map(find).collect();
     }
+
     // A version without a cipher suite must not be negotiated: the handshake would fail.
     let has_suite = |version| provider.cipher_suites.iter().any(|suite| suite.version() == version);
     let versions: Vec<_> = versions.into_iter().filter(|version| has_suite(*version)).collect();
+
     start(Arc::new(provider)).with_protocol_versions(&versions).map_err(|_| {
         let supported: Vec<_> = PROVIDER.cipher_suites.iter().copied().map(iana_name).collect();
         let reason = format!(
@@ -58,16 +61,19 @@ pub(super) fn unsupported_entries(configs: &dyn Configs) -> Vec<TlsConfigError> 
     let versions = vec!["TLSv1.2".to_owned(), "TLSv1.3".to_owned()];
     let unsupported = |(key, supported): (&str, Vec<String>)| {
         let list = non_blank(configs, key)?;
-        let names: Vec<_> = entries(&list).filter(|name| !supported.iter().any(|it| it == name)).collect();
+        let names: Vec<_> =
+            entries(&list).filter(|name| !supported.iter().any(|known| known == name)).collect();
         let reason = format!("{}: not supported, so peers need another entry of the list", names.join(", "));
         (!names.is_empty()).then(|| TlsConfigError::new(&list.key, reason))
     };
+
     [("ssl.enabled.protocols", versions), ("ssl.cipher.suites", suites)]
         .into_iter()
         .filter_map(unsupported)
         .collect()
 }
 
+/// Returns the versions that `ssl.protocol` and `ssl.enabled.protocols` both allow, newest first.
 fn versions(
     configs: &dyn Configs,
     role: Role,
@@ -77,6 +83,7 @@ fn versions(
         let reason = format!("`{}` allows no supported protocol; use TLSv1.2 or TLSv1.3", config.value);
         TlsConfigError::new(&config.key, reason)
     };
+
     if let Some(protocol) = non_blank(configs, "ssl.protocol") {
         match (protocol.value.to_uppercase().as_str(), role) {
             // In Java this config caps the version of clients only.
@@ -85,12 +92,14 @@ fn versions(
             _ => return Err(unsupported(&protocol)),
         }
     }
+
     if let Some(enabled) = non_blank(configs, "ssl.enabled.protocols") {
         versions.retain(|(name, _)| entries(&enabled).any(|entry| entry == *name));
         if versions.is_empty() {
             return Err(unsupported(&enabled));
         }
     }
+
     Ok(versions.into_iter().map(|(_, version)| version).collect())
 }
 

@@ -25,6 +25,7 @@ pub fn check_replacement(configs: &dyn Configs, old: &Stores, new: &Stores) -> R
         let reason = "a trust store cannot be added to or removed from a running listener";
         return Err(TlsConfigError::new(&new.trust_store_key, reason));
     }
+
     let fail = |reason: String| Err(TlsConfigError::new(&new.key_store_key, reason));
     if old.keys.len() != new.keys.len() {
         return fail(format!(
@@ -33,19 +34,23 @@ pub fn check_replacement(configs: &dyn Configs, old: &Stores, new: &Stores) -> R
             new.keys.len()
         ));
     }
+
     let allows =
         |key| non_blank(configs, key).is_some_and(|config| config.value.eq_ignore_ascii_case("true"));
     for (old, new) in identities(&old.keys).into_iter().zip(identities(&new.keys)) {
+        // An invalid certificate may replace another invalid one, but not a valid one.
         let mut changes = old.invalidities.iter().zip(&new.invalidities);
-        if let Some(invalidity) = changes.find_map(|(old, new)| new.as_ref().filter(|_| old.is_none())) {
+        if let Some((None, Some(invalidity))) = changes.find(|(old, new)| old.is_none() && new.is_some()) {
             return fail(format!("{invalidity}, and must not replace a valid certificate"));
         }
+
         if old.subject != new.subject && !allows("ssl.allow.dn.changes") {
             return fail(format!(
                 "the subject changes from {} to {}; set ssl.allow.dn.changes=true to allow this",
                 old.subject, new.subject
             ));
         }
+
         if let Some(lost) = old.alternative_names.iter().find(|name| !new.alternative_names.contains(name))
             && !allows("ssl.allow.san.changes")
         {
@@ -55,6 +60,7 @@ pub fn check_replacement(configs: &dyn Configs, old: &Stores, new: &Stores) -> R
             ));
         }
     }
+
     Ok(())
 }
 
@@ -72,6 +78,7 @@ pub fn check_handshake(
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_client_cert_resolver(KeySelector::new(&client.keys));
+
     let result = handshake(Arc::new(client_config), ServerTls::new(configs, server)?.config(), "node");
     result.map(drop).map_err(|error| {
         let reason = format!(
@@ -92,6 +99,7 @@ pub(super) fn handshake(
     let host = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
     let mut client = Connection::from(ClientConnection::new(client, host).map_err(io::Error::other)?);
     let mut server = Connection::from(ServerConnection::new(server).map_err(io::Error::other)?);
+
     while client.wants_write() || server.wants_write() {
         transfer(&mut client, &mut server)?;
         transfer(&mut server, &mut client)?;
@@ -104,6 +112,7 @@ fn transfer(sender: &mut Connection, receiver: &mut Connection) -> io::Result<()
     while sender.wants_write() {
         sender.write_tls(&mut bytes)?;
     }
+
     let mut unread = &bytes[..];
     while !unread.is_empty() && receiver.read_tls(&mut unread)? > 0 {
         receiver.process_new_packets().map_err(io::Error::other)?;
@@ -131,6 +140,7 @@ fn identities(keys: &[Arc<CertifiedKey>]) -> Vec<Identity> {
             invalidities: invalidities(key),
         }
     };
+
     let mut identities: Vec<_> = keys.iter().map(identity).collect();
     identities.sort();
     identities
@@ -140,11 +150,17 @@ fn identities(keys: &[Arc<CertifiedKey>]) -> Vec<Identity> {
 /// cross-certificate that peers skip, and they ignore the dates of a root.
 fn invalidities(key: &CertifiedKey) -> [Option<String>; 2] {
     let chain: Vec<_> = key.cert.iter().filter_map(|der| parse_certificate(der).ok()).collect();
-    let issuers =
-        chain[1..].iter().filter(|it| it.subject() == chain[0].issuer() && it.subject() != it.issuer());
+    let issuers = chain[1..]
+        .iter()
+        .filter(|issuer| issuer.subject() == chain[0].issuer() && issuer.subject() != issuer.issuer());
+
+    // A chain may have several versions of the issuer, of which one valid version suffices.
     [vec![&chain[0]], issuers.collect()].map(|versions| {
-        let has_valid = versions.iter().any(|it| check_validity(it, UnixTime::now()).is_ok());
-        let invalid = versions.first().filter(|_| !has_valid)?;
+        if versions.iter().any(|version| check_validity(version, UnixTime::now()).is_ok()) {
+            return None;
+        }
+
+        let invalid = versions.first()?;
         let subject = name::rfc2253(invalid.subject().as_raw())?;
         let validity = invalid.validity();
         Some(format!(

@@ -49,11 +49,13 @@ impl ServerTls {
                           ssl.keystore.certificate.chain";
             return Err(TlsConfigError::new(&stores.key_store_key, reason));
         }
+
         let rules = match non_blank(configs, "ssl.principal.mapping.rules") {
             Some(config) => PrincipalMappingRules::parse(&config.value)
                 .map_err(|reason| TlsConfigError::new(&config.key, reason))?,
             None => PrincipalMappingRules::default(),
         };
+
         let client_auth = client_auth(configs)?;
         Ok(Self {
             config: rustls_config(configs, stores, client_auth)?,
@@ -130,9 +132,11 @@ fn rustls_config(
         })),
     };
     let mut config = builder.with_cert_resolver(KeySelector::new(&stores.keys));
+
     // A resumed session would skip the validation of a certificate that has expired since.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
+
     // As in Java, the order of `ssl.cipher.suites` is the server's preference.
     config.ignore_client_order = non_blank(configs, "ssl.cipher.suites").is_some();
     Ok(Arc::new(config))

@@ -45,6 +45,7 @@ pub(super) static CIPHER_SUITES: LazyLock<Vec<SupportedCipherSuite>> = LazyLock:
 
 /// Hides the server name in a received TLS `record` if rustls would reject it, and returns that name.
 pub fn hide_server_name(record: &mut [u8]) -> Option<String> {
+    // A handshake record has the type 0x16, two bytes of version and two bytes of length.
     let [0x16, _, _, _, _, message @ ..] = record else { return None };
     let (position, name) = find_rejected_name(message, SERVER_NAME)?;
     message[position..][..2].copy_from_slice(&HIDDEN);
@@ -57,19 +58,24 @@ pub(super) fn restore(messages: &[u8]) -> Cow<'_, [u8]> {
     [&messages[..position], &SERVER_NAME, &messages[position + 2..]].concat().into()
 }
 
-/// Returns the position of the extension with type `id` in a `ClientHello`, and its server name.
+/// Returns the position of the extension with type `id` in a `ClientHello`, and its server name. Returns
+/// `None` if there is no such extension, or if rustls accepts the name.
 fn find_rejected_name(messages: &[u8], id: [u8; 2]) -> Option<(usize, String)> {
     const VERSION_AND_RANDOM_SIZE: usize = 2 + 32;
     let mut rest = messages.strip_prefix(&[CLIENT_HELLO])?;
     let mut hello = take(&mut rest, 3)?.get(VERSION_AND_RANDOM_SIZE..)?;
-    // The session id, the cipher suites and the compression methods.
+
+    // Skips the session id, the cipher suites and the compression methods.
     [1, 2, 1].into_iter().try_for_each(|prefix_size| take(&mut hello, prefix_size).map(drop))?;
+
     let mut extensions = take(&mut hello, 2)?;
     loop {
+        // The three slices are the bytes that are not consumed yet, so all others precede this extension.
         let position = messages.len() - rest.len() - hello.len() - extensions.len();
         let is_found = extensions.split_off(..2)? == id;
         let mut content = take(&mut extensions, 2)?;
         if is_found {
+            // The content is a list of names. Its first entry must have the type 0, a host name.
             let mut entry = take(&mut content, 2)?.strip_prefix(&[0])?;
             let name = str::from_utf8(take(&mut entry, 2)?).ok()?;
             let is_accepted = DnsName::try_from(name).is_ok() || name.parse::<IpAddr>().is_ok();

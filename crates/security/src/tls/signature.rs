@@ -56,7 +56,7 @@ pub(super) struct PublicKey<'a> {
 impl<'a> PublicKey<'a> {
     /// Parses a `SubjectPublicKeyInfo`.
     pub fn parse(key_info: &'a [u8]) -> Result<Self, CertificateError> {
-        match Element::parse(key_info).and_then(|it| it.children()).as_deref() {
+        match Element::parse(key_info).and_then(|info| info.children()).as_deref() {
             Some(&[algorithm, Element { content: [0, bytes @ ..], .. }]) => Ok(Self { algorithm, bytes }),
             _ => Err(CertificateError::BadEncoding),
         }
@@ -76,7 +76,7 @@ impl<'a> PublicKey<'a> {
         if self.is_rsa() {
             return RsaParameters::public_modulus_len(self.bytes).is_ok_and(|bits| bits >= RSA_KEY_BITS_MIN);
         }
-        all_algorithms().any(|it| it.public_key_alg_id().as_ref() == self.algorithm.content)
+        all_algorithms().any(|algorithm| algorithm.public_key_alg_id().as_ref() == self.algorithm.content)
     }
 
     /// Returns `true` if this is the public half of `key`.
@@ -94,15 +94,18 @@ impl<'a> PublicKey<'a> {
         if !self.is_supported() {
             return Err(violation("an issuer's key, such as RSA below 2048 bits, is not supported"));
         }
+
         let algorithm = signature_algorithm(certificate).ok_or(CertificateError::BadEncoding)?;
         let is_valid = match rsa_parameters(&algorithm) {
             Some(parameters) => self.is_rsa() && self.verifies_rsa(&parameters, signed, signature),
             None => {
-                let named = all_algorithms().filter(|it| is_same(&it.signature_alg_id(), algorithm.content));
+                let named =
+                    all_algorithms().filter(|known| is_same(&known.signature_alg_id(), algorithm.content));
                 self.verifies(named, signed, signature)
             }
         };
-        is_valid.then_some(()).ok_or(CertificateError::BadSignature)
+
+        if is_valid { Ok(()) } else { Err(CertificateError::BadSignature) }
     }
 
     /// Checks the `signature` of a handshake. rustls has compared `scheme` with the cipher suite of TLS 1.2.
@@ -116,8 +119,11 @@ impl<'a> PublicKey<'a> {
         use SignatureScheme::{RSA_PKCS1_SHA256, RSA_PKCS1_SHA384, RSA_PKCS1_SHA512};
         let is_tls12 = version == ProtocolVersion::TLSv1_2;
         let is_valid = match PSS_KEY_SCHEMES.iter().find(|(own, ..)| *own == scheme) {
+            // The schemes `rsa_pss_pss_*` are valid only for a key that is restricted to RSASSA-PSS.
             Some((.., digest)) => RsaParameters::get(RsaSignaturePadding::PSS, digest, KeySize::Rsa2048)
                 .is_some_and(|parameters| self.is_pss() && self.verifies_rsa(parameters, message, signature)),
+
+            // TLS 1.3 does not allow PKCS#1 padding in a handshake.
             None if !is_tls12 && matches!(scheme, RSA_PKCS1_SHA256 | RSA_PKCS1_SHA384 | RSA_PKCS1_SHA512) => {
                 false
             }
@@ -132,7 +138,8 @@ impl<'a> PublicKey<'a> {
                 )
             }
         };
-        is_valid.then_some(()).ok_or(CertificateError::BadSignature)
+
+        if is_valid { Ok(()) } else { Err(CertificateError::BadSignature) }
     }
 
     fn verifies(
@@ -163,13 +170,14 @@ pub(super) fn supported_schemes() -> Vec<SignatureScheme> {
 pub(super) fn has_supported_signature(certificate: &X509Certificate<'_>) -> bool {
     signature_algorithm(certificate).is_some_and(|algorithm| {
         rsa_parameters(&algorithm).is_some()
-            || all_algorithms().any(|it| is_same(&it.signature_alg_id(), algorithm.content))
+            || all_algorithms().any(|known| is_same(&known.signature_alg_id(), algorithm.content))
     })
 }
 
 /// Prepares a private key in PKCS#8, PKCS#1 or SEC1 form for signing. Returns `None` if it is not supported.
 pub(super) fn signing_key(der: &[u8]) -> Option<Arc<dyn SigningKey>> {
     match Element::parse(der)?.children()?[..] {
+        // rustls rejects a PKCS#8 key that is restricted to RSASSA-PSS, so it gets the PKCS#1 key inside.
         [_version, algorithm, key, ..] if algorithm.tag == SEQUENCE && oid(&algorithm) == RSASSA_PSS => {
             let key = any_supported_type(&PrivatePkcs1KeyDer::from(key.content).into()).ok()?;
             let digest = match algorithm.child(1) {
@@ -195,7 +203,8 @@ struct PssSigner(Box<dyn Signer>, SignatureScheme);
 
 impl SigningKey for PssKey {
     fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
-        let mut allowed = PSS_KEY_SCHEMES.iter().filter(|(.., it)| self.digest.is_none_or(|own| own == *it));
+        let mut allowed =
+            PSS_KEY_SCHEMES.iter().filter(|(.., digest)| self.digest.is_none_or(|own| own == *digest));
         let &(scheme, equivalent, _) = allowed.find(|(scheme, ..)| offered.contains(scheme))?;
         Some(Box::new(PssSigner(self.key.choose_scheme(&[equivalent])?, scheme)))
     }
@@ -225,13 +234,13 @@ fn all_algorithms() -> impl Iterator<Item = &'static dyn SignatureVerificationAl
 
 /// Compares the contents of two `AlgorithmIdentifier`s. Issuers differ in whether they write NULL parameters.
 fn is_same(left: &[u8], right: &[u8]) -> bool {
-    let [left, right] = [left, right].map(|it| it.strip_suffix(&[5, 0]).unwrap_or(it));
+    let [left, right] = [left, right].map(|content| content.strip_suffix(&[5, 0]).unwrap_or(content));
     left == right
 }
 
 /// Returns the OID of an `AlgorithmIdentifier`, or an empty string if it is malformed.
 fn oid(algorithm: &Element<'_>) -> String {
-    algorithm.child(0).map(|it| it.oid()).unwrap_or_default()
+    algorithm.child(0).map(|first| first.oid()).unwrap_or_default()
 }
 
 /// Returns the `AlgorithmIdentifier` in the signed part, which follows the version and the serial number.
@@ -240,6 +249,8 @@ fn signature_algorithm<'a>(certificate: &'a X509Certificate<'_>) -> Option<Eleme
     fields.into_iter().find(|field| field.tag == SEQUENCE)
 }
 
+/// Returns the padding and the digest of an RSA signature algorithm, or `None` for any other or unsupported
+/// algorithm.
 fn rsa_parameters(algorithm: &Element<'_>) -> Option<RsaParameters> {
     let id = oid(algorithm);
     let (padding, (digest, salt)) = match DIGESTS.iter().find(|(.., signature)| *signature == id) {
@@ -250,20 +261,25 @@ fn rsa_parameters(algorithm: &Element<'_>) -> Option<RsaParameters> {
     Some(RsaParameters::get(padding, digest, KeySize::Rsa2048)?.copy_with_pss_salt_length(salt))
 }
 
-/// Parses `RSASSA-PSS-params`. The mask must use the digest of the message, and SHA-1 is the default.
+/// Parses `RSASSA-PSS-params` into the digest and the size of the salt. The mask must use the digest of the
+/// message. A missing digest or mask stands for SHA-1, which is not supported.
 fn pss_parameters(parameters: &Element<'_>) -> Option<(&'static digest::Algorithm, RsaPssSaltLength)> {
     const SALT_SIZE_DEFAULT: u16 = 20;
     let fields = parameters.children()?;
-    let field = |number: u8| fields.iter().find(|it| it.tag == CONTEXT_0 + number)?.child(0);
+    let field = |number: u8| fields.iter().find(|field| field.tag == CONTEXT_0 + number)?.child(0);
+
     let digest = oid(&field(0)?);
     let mask = field(1)?;
-    let salt_size = match field(2).map(|it| it.content) {
+    let salt_size = match field(2).map(|salt| salt.content) {
         None => SALT_SIZE_DEFAULT,
         Some(&[size]) => size.into(),
         Some(&[high, low]) => u16::from_be_bytes([high, low]),
         Some(_) => return None,
     };
-    let is_supported = oid(&mask) == MGF1 && oid(&mask.child(1)?) == digest;
-    let (digest, ..) = DIGESTS.iter().find(|(_, id, _)| is_supported && *id == digest)?;
+
+    if oid(&mask) != MGF1 || oid(&mask.child(1)?) != digest {
+        return None;
+    }
+    let (digest, ..) = DIGESTS.iter().find(|(_, id, _)| *id == digest)?;
     Some((digest, RsaPssSaltLength::Custom(salt_size)))
 }

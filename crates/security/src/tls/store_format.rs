@@ -76,6 +76,7 @@ impl StoreContents {
         Self::parse(bytes, Passwords { store: password, key: None }, Purpose::Trust)
     }
 
+    /// Detects the format by the first bytes: the magic numbers of JKS and JCEKS, or the sequence of PKCS12.
     fn parse(bytes: &[u8], passwords: Passwords<'_>, purpose: Purpose) -> Result<Self, StoreError> {
         match bytes {
             [0xfe, 0xed, 0xfe, 0xed, ..] => jks::parse(bytes, passwords, purpose),

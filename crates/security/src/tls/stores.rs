@@ -73,8 +73,11 @@ impl fmt::Debug for Stores {
 /// Returns the paths of the files that [`Stores::load`] reads for `configs`.
 #[must_use]
 pub fn store_files(configs: &dyn Configs) -> Vec<PathBuf> {
-    let key_store = non_blank(configs, "ssl.keystore.location").into_iter().flat_map(|it| key_files(&it));
-    key_store.chain(non_blank(configs, "ssl.truststore.location").map(|it| it.value.into())).collect()
+    let key_store =
+        non_blank(configs, "ssl.keystore.location").into_iter().flat_map(|location| key_files(&location));
+    key_store
+        .chain(non_blank(configs, "ssl.truststore.location").map(|location| location.value.into()))
+        .collect()
 }
 
 fn key_files(location: &Config) -> Vec<PathBuf> {
@@ -92,14 +95,19 @@ fn read_key_store(location: &Config) -> Result<Zeroizing<Vec<u8>>, TlsConfigErro
     Ok(Zeroizing::new(files.iter().map(|file| file.as_slice()).collect::<Vec<_>>().join(&b'\n')))
 }
 
+/// Loads the keys from `ssl.keystore.location`, or from the PEM text of `ssl.keystore.key` and its chain.
+/// Returns them with the name of the config that gave them. Without these configs there is no key.
 fn load_key_store(configs: &dyn Configs) -> Result<(String, Vec<Arc<CertifiedKey>>), TlsConfigError> {
     check_type(configs, "ssl.keystore.type")?;
+
     let store_password = non_blank(configs, "ssl.keystore.password");
     let key_password = non_blank(configs, "ssl.key.password");
     let passwords = Passwords { store: value(store_password.as_ref()), key: value(key_password.as_ref()) };
+
     let location = non_blank(configs, "ssl.keystore.location");
     let inline =
         (non_blank(configs, "ssl.keystore.key"), non_blank(configs, "ssl.keystore.certificate.chain"));
+
     match (location, inline) {
         (Some(location), (None, None)) => {
             let fail = |error| file_error(&location, &error);
@@ -133,15 +141,22 @@ fn load_key_store(configs: &dyn Configs) -> Result<(String, Vec<Arc<CertifiedKey
     }
 }
 
+/// Loads the trust store from `ssl.truststore.location`, or from the PEM text of
+/// `ssl.truststore.certificates`. Returns it with the name of the config that gave it. `None` stands for the
+/// public roots of the operating system.
 fn load_trust_store(configs: &dyn Configs) -> Result<(String, Option<TrustStore>), TlsConfigError> {
     check_type(configs, "ssl.truststore.type")?;
+
     let [location, inline, password] =
         ["ssl.truststore.location", "ssl.truststore.certificates", "ssl.truststore.password"]
             .map(|key| non_blank(configs, key));
+
+    // The JVM properties apply only if none of the three configs is set.
     let (location, password) = match (location, &inline, password) {
         (None, None, None) => jvm::trust_store(jvm::of_process()),
         (location, _, password) => (location, password),
     };
+
     match (location, inline, &password) {
         (Some(location), None, _) => {
             let trust_store = StoreContents::parse_trust_store(&read(&location)?, value(password.as_ref()))
@@ -181,6 +196,7 @@ fn certified_key(entry: KeyEntry) -> Result<Arc<CertifiedKey>, StoreError> {
              P-521, or Ed25519",
         )
     })?;
+
     let leaf = entry.chain.first().and_then(|leaf| parse_certificate(leaf).ok());
     let leaf = leaf.ok_or_else(|| StoreError::invalid("the private key has no valid certificate"))?;
     if !PublicKey::parse(leaf.public_key().raw).is_ok_and(|public_key| public_key.belongs_to(&*key)) {
@@ -188,6 +204,7 @@ fn certified_key(entry: KeyEntry) -> Result<Arc<CertifiedKey>, StoreError> {
             "the private key does not match the first certificate; the chain must start with the leaf",
         ));
     }
+
     Ok(Arc::new(CertifiedKey::new(entry.chain, key)))
 }
 
@@ -212,6 +229,7 @@ fn read_file(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
     if !metadata.is_file() || metadata.len() > FILE_SIZE_MAX {
         return Err(io::Error::other("not a regular file of at most 16 MiB"));
     }
+
     let mut bytes = Zeroizing::new(Vec::with_capacity(metadata.len() as usize));
     File::open(path)?.take(FILE_SIZE_MAX).read_to_end(&mut bytes)?;
     Ok(bytes)

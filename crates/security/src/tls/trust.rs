@@ -47,6 +47,7 @@ impl TrustStore {
             store.subjects.push(certificate.x509.subject().as_raw().to_vec().into());
             store.by_subject.entry(certificate.subject).or_default().insert(der.to_vec());
         }
+
         if store.subjects.is_empty() {
             return Err(StoreError::invalid(
                 "the trust store contains no trusted certificate; add one with `keytool -importcert`, or use \
@@ -67,21 +68,25 @@ impl TrustStore {
         let der = leaf;
         let leaf = Certificate::parse(leaf)?;
         check_validity(&leaf.x509, now)?;
+
+        // A leaf that is itself in the trust store needs no chain.
         if self.by_subject.get(&leaf.subject).is_some_and(|trusted| trusted.contains(der)) {
             return Ok(());
         }
+
         check_usage(&leaf.x509, role)?;
         if intermediates.len() > INTERMEDIATE_COUNT_MAX {
             return Err(violation("the chain has more than 10 certificates"));
         }
+
         let intermediates: Vec<_> =
-            intermediates.iter().filter_map(|it| Certificate::parse(it).ok()).collect();
+            intermediates.iter().filter_map(|der| Certificate::parse(der).ok()).collect();
         let mut search =
             Search { store: self, intermediates: &intermediates, role, now, signature_count: 0, error: None };
-        match search.extend(&mut vec![&leaf]) {
-            true => Ok(()),
-            false => Err(search.error.unwrap_or(CertificateError::UnknownIssuer)),
+        if search.extend(&mut vec![&leaf]) {
+            return Ok(());
         }
+        Err(search.error.unwrap_or(CertificateError::UnknownIssuer))
     }
 
     /// Returns the trusted certificates.
@@ -151,6 +156,8 @@ impl<'a> Search<'a> {
     /// Returns `true` if `path`, which starts with the leaf, can be extended to a valid path.
     fn extend(&mut self, path: &mut Vec<&'a Certificate<'a>>) -> bool {
         let last = path[path.len() - 1];
+
+        // The path is complete if a trust anchor has signed its last certificate.
         for anchor in self.store.named(&last.issuer).filter(Certificate::is_trust_anchor) {
             if self.is_signed_by(last, &anchor) {
                 match check_path(path, &anchor, self.role, self.now) {
@@ -159,10 +166,13 @@ impl<'a> Search<'a> {
                 }
             }
         }
-        let intermediate_count = path[1..].iter().filter(|it| !it.is_self_issued()).count();
+
+        // Otherwise each sent certificate that could have issued the last one is tried in turn. Self-issued
+        // certificates do not count against the path length that a CA allows.
+        let intermediate_count = path[1..].iter().filter(|link| !link.is_self_issued()).count();
         for issuer in self.intermediates {
             if issuer.subject == last.issuer
-                && !path.iter().any(|it| std::ptr::eq(*it, issuer))
+                && !path.iter().any(|link| std::ptr::eq(*link, issuer))
                 && issuer.may_issue(intermediate_count)
                 && self.is_signed_by(last, issuer)
             {
@@ -173,17 +183,27 @@ impl<'a> Search<'a> {
                 path.pop();
             }
         }
+
         false
     }
 
+    /// Returns `true` if `issuer` has signed `certificate`. After [`SIGNATURE_COUNT_MAX`] checks it returns
+    /// `false`, which ends the search.
     fn is_signed_by(&mut self, certificate: &Certificate<'_>, issuer: &Certificate<'_>) -> bool {
         self.signature_count += 1;
         if self.signature_count > SIGNATURE_COUNT_MAX {
             return false;
         }
+
         let key = PublicKey::parse(issuer.x509.public_key().raw);
         let result = key.and_then(|key| key.verify_certificate(&certificate.x509));
-        result.map_err(|error| self.error.get_or_insert(error)).is_ok()
+        match result {
+            Ok(()) => true,
+            Err(error) => {
+                self.error.get_or_insert(error);
+                false
+            }
+        }
     }
 }
 
@@ -198,7 +218,9 @@ fn check_path(
         check_validity(&certificate.x509, now)?;
         check_extensions(&certificate.x509)?;
     }
-    // Java ignores the constraints of a trusted certificate, which would then allow more than it says.
+
+    // The name constraints of each CA apply to all certificates below it. Java ignores those of the anchor,
+    // which would then allow more names than it states.
     for (index, issuer) in path.iter().copied().chain([anchor]).enumerate().skip(1) {
         name_constraints::check(issuer, &path[..index], role)?;
     }
@@ -228,14 +250,15 @@ fn check_usage(leaf: &X509Certificate<'_>, role: Role) -> Result<(), Certificate
     let is_client = role == Role::Client;
     let is_allowed = leaf.extensions().iter().all(|extension| match extension.parsed_extension() {
         ParsedExtension::KeyUsage(usage) => usage.digital_signature(),
-        ParsedExtension::ExtendedKeyUsage(it) => {
-            it.any || if is_client { it.client_auth } else { it.server_auth }
+        ParsedExtension::ExtendedKeyUsage(usage) => {
+            usage.any || if is_client { usage.client_auth } else { usage.server_auth }
         }
-        ParsedExtension::NSCertType(it) if is_client => it.ssl_client(),
-        ParsedExtension::NSCertType(it) => it.ssl_server(),
+        ParsedExtension::NSCertType(kind) if is_client => kind.ssl_client(),
+        ParsedExtension::NSCertType(kind) => kind.ssl_server(),
         _ => true,
     });
-    is_allowed.then_some(()).ok_or(CertificateError::InvalidPurpose)
+
+    if is_allowed { Ok(()) } else { Err(CertificateError::InvalidPurpose) }
 }
 
 /// Rejects a critical extension that is not evaluated, and an evaluated one that is malformed or repeated.
@@ -251,9 +274,10 @@ fn check_extensions(certificate: &X509Certificate<'_>) -> Result<(), Certificate
         oids::OID_X509_EXT_POLICY_MAPPINGS,
         oids::OID_X509_EXT_SUBJECT_ALT_NAME,
     ];
+
     for extension in certificate.extensions_map().map_err(|_| CertificateError::BadEncoding)?.values() {
         match (evaluated.contains(&extension.oid), extension.parsed_extension()) {
-            // Without policies a path is never more valid.
+            // Malformed policies that are not critical count as missing, which never makes a path more valid.
             (true, _) if extension.oid == oids::OID_X509_EXT_CERTIFICATE_POLICIES && !extension.critical => {}
             (true, ParsedExtension::ParseError { .. } | ParsedExtension::UnsupportedExtension { .. }) => {
                 return Err(CertificateError::BadEncoding);

@@ -163,7 +163,8 @@ impl ClientCertVerifier for ClientVerifier {
 
 impl ResolvesServerCert for KeySelector {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let usable = self.keys.iter().filter(|it| it.key.choose_scheme(hello.signature_schemes()).is_some());
+        let usable =
+            self.keys.iter().filter(|entry| entry.key.choose_scheme(hello.signature_schemes()).is_some());
         best_key(&usable.collect::<Vec<_>>(), self.server_name.as_deref().or(hello.server_name()))
     }
 }
@@ -172,11 +173,13 @@ impl ResolvesClientCert for KeySelector {
     /// Sends no certificate if the server lists none of its issuers, as Java does. A server that only
     /// requests a certificate then accepts the client as anonymous.
     fn resolve(&self, issuers: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        let issuers: Vec<_> = issuers.iter().filter_map(|it| CanonicalName::parse(it)).collect();
+        let issuers: Vec<_> = issuers.iter().filter_map(|name| CanonicalName::parse(name)).collect();
         let is_listed = |der: &CertificateDer<'_>| {
-            Certificate::parse(der)
-                .is_ok_and(|it| issuers.contains(&it.issuer) || issuers.contains(&it.subject))
+            Certificate::parse(der).is_ok_and(|certificate| {
+                issuers.contains(&certificate.issuer) || issuers.contains(&certificate.subject)
+            })
         };
+
         let usable = self.keys.iter().filter(|entry| entry.key.choose_scheme(schemes).is_some());
         let listed = usable.filter(|entry| issuers.is_empty() || entry.cert.iter().any(is_listed));
         best_key(&listed.collect::<Vec<_>>(), None)

@@ -36,14 +36,21 @@ pub(super) fn check(
     let Some(lists) = extension(issuer, &OID_X509_EXT_NAME_CONSTRAINTS)? else { return Ok(()) };
     let constraints = subtrees(&lists, CONTEXT_0).zip(subtrees(&lists, CONTEXT_0 + 1));
     let (permitted, excluded) = constraints.ok_or_else(|| violation("a name constraint is not supported"))?;
+
     for (index, certificate) in issued.iter().enumerate() {
+        // RFC 5280 exempts a self-issued certificate, unless it is the leaf.
         if index > 0 && certificate.is_self_issued() {
             continue;
         }
+
         let names = names(certificate, (index == 0).then_some(role))?;
         if names.len() * (permitted.len() + excluded.len()) > COMPARISON_COUNT_MAX {
             return Err(violation("a certificate has too many names for the name constraints"));
         }
+
+        // Only the constraints of a name's form apply to it, such as those for DNS names. It must be in one
+        // of the permitted subtrees, if there are any, and in no excluded one. A comparison that cannot be
+        // decided counts against the name.
         let is_allowed = |name: &Name| {
             let mut permitted = permitted.iter().filter(|base| base.has_form_of(name)).peekable();
             let mut excluded = excluded.iter().filter(|base| base.has_form_of(name));
@@ -63,8 +70,8 @@ fn extension<'a>(
     oid: &Oid<'_>,
 ) -> Result<Option<Vec<Element<'a>>>, CertificateError> {
     let extension = certificate.x509.get_extension_unique(oid).map_err(|_| CertificateError::BadEncoding)?;
-    let elements = extension.map(|it| Element::parse(it.value).and_then(|it| it.children()));
-    elements.map(|it| it.ok_or(CertificateError::BadEncoding)).transpose()
+    let elements = extension.map(|extension| Element::parse(extension.value)?.children());
+    elements.map(|elements| elements.ok_or(CertificateError::BadEncoding)).transpose()
 }
 
 /// Returns the bases of the list with `tag`, or `None` if a subtree has a minimum or a maximum.
@@ -86,28 +93,40 @@ fn names(certificate: &Certificate<'_>, role: Option<Role>) -> Result<Vec<Name>,
     let alternatives = extension(certificate, &OID_X509_EXT_SUBJECT_ALT_NAME)?;
     let names: Option<Vec<_>> = alternatives.iter().flatten().map(Name::parse).collect();
     let mut names = names.ok_or(CertificateError::BadEncoding)?;
+
     let subject = certificate.x509.subject();
     if !certificate.subject.is_empty() {
         names.push(Name::Directory(certificate.subject.clone()));
     }
-    for address in subject.iter_email().filter(|_| alternatives.is_none()) {
-        names.push(Name::Email(address.as_str().map_err(|_| CertificateError::BadEncoding)?.to_lowercase()));
+
+    // The email addresses in the subject count only if the certificate has no alternative names.
+    if alternatives.is_none() {
+        for address in subject.iter_email() {
+            let address = address.as_str().map_err(|_| CertificateError::BadEncoding)?;
+            names.push(Name::Email(address.to_lowercase()));
+        }
     }
+
     // The common name stands in for a missing host name, so it must not escape the constraints.
-    let common_name = subject.iter_common_name().last().and_then(|it| it.as_str().ok());
+    let common_name = subject.iter_common_name().last().and_then(|attribute| attribute.as_str().ok());
     let fallback = common_name.zip(role).and_then(|(name, role)| match name.parse() {
         Ok(IpAddr::V4(address)) => Some(Name::Ip(address.octets().into())),
         Ok(IpAddr::V6(address)) => Some(Name::Ip(address.octets().into())),
         Err(_) => {
-            // A server's name is compared with hosts, whatever it looks like.
+            // A server's name is compared with hosts, whatever it looks like. A client's name counts as a
+            // host only if it has a letter and no empty label.
             let is_server = role == Role::Server;
             let symbols = if is_server { ".-_*" } else { ".-" };
-            let is_host = name.chars().all(|it| it.is_ascii_alphanumeric() || symbols.contains(it))
+            let is_host = name
+                .chars()
+                .all(|character| character.is_ascii_alphanumeric() || symbols.contains(character))
                 && (is_server || (name.contains(char::is_alphabetic) && !name.split('.').any(str::is_empty)));
             is_host.then(|| Name::Dns(name.to_lowercase()))
         }
     });
-    if let Some(fallback) = fallback.filter(|it| !names.iter().any(|name| name.has_form_of(it))) {
+    if let Some(fallback) = fallback
+        && !names.iter().any(|name| name.has_form_of(&fallback))
+    {
         names.push(fallback);
     }
     Ok(names)
@@ -153,6 +172,8 @@ impl Name {
             }
             // Active Directory writes an empty address for "any".
             (Self::Ip(base), Self::Ip(_)) if base.is_empty() => true,
+
+            // An IPv4 constraint contains no IPv6 address, and the reverse.
             (Self::Ip(base), Self::Ip(_)) if [8, 32].contains(&base.len()) => false,
             _ => return None,
         })

@@ -20,30 +20,46 @@ type Policies<'a> = BTreeSet<&'a [u8]>;
 /// Checks `path`, which starts with the leaf and does not contain the trust anchor.
 pub(super) fn check(path: &[&Certificate<'_>]) -> Result<(), CertificateError> {
     let mut valid = Policies::from([ANY_POLICY]);
+
     // The number of certificates after which a policy is required, mappings end, and anyPolicy ends.
     let [mut until_required, mut until_no_mapping, mut until_no_any] = [u32::MAX; 3];
+
+    // The path is processed from the anchor's side down to the leaf, which has the index 0. A self-issued CA
+    // does not count as a step, and may always assert anyPolicy.
     for (index, certificate) in path.iter().enumerate().rev() {
         let is_counted = index == 0 || !certificate.is_self_issued();
         valid = intersect(&valid, certificate, until_no_any > 0 || !is_counted);
-        for extension in certificate.extensions().filter(|_| index > 0) {
-            if let ParsedExtension::PolicyMappings(it) = extension {
-                valid = map(&valid, &it.mappings, until_no_mapping > 0)?;
+
+        // A mapping concerns the certificates below, so that of the leaf has no effect.
+        if index > 0 {
+            for extension in certificate.extensions() {
+                if let ParsedExtension::PolicyMappings(extension) = extension {
+                    valid = map(&valid, &extension.mappings, until_no_mapping > 0)?;
+                }
             }
         }
+
         for count in [&mut until_required, &mut until_no_mapping, &mut until_no_any] {
             *count = count.saturating_sub(is_counted.into());
         }
+
+        // A certificate can only shorten the distances that those above it have set.
         for extension in certificate.extensions() {
             match extension {
-                ParsedExtension::PolicyConstraints(it) => {
-                    until_required = until_required.min(it.require_explicit_policy.unwrap_or(u32::MAX));
-                    until_no_mapping = until_no_mapping.min(it.inhibit_policy_mapping.unwrap_or(u32::MAX));
+                ParsedExtension::PolicyConstraints(constraints) => {
+                    until_required =
+                        until_required.min(constraints.require_explicit_policy.unwrap_or(u32::MAX));
+                    until_no_mapping =
+                        until_no_mapping.min(constraints.inhibit_policy_mapping.unwrap_or(u32::MAX));
                 }
-                ParsedExtension::InhibitAnyPolicy(it) => until_no_any = until_no_any.min(it.skip_certs),
+                ParsedExtension::InhibitAnyPolicy(inhibition) => {
+                    until_no_any = until_no_any.min(inhibition.skip_certs)
+                }
                 _ => {}
             }
         }
     }
+
     // An empty set stays empty, and a requirement stays, so one check at the end is enough.
     if until_required == 0 && valid.is_empty() {
         return Err(violation("the chain requires a certificate policy, and has no common one"));
@@ -62,8 +78,11 @@ fn intersect<'a>(
         let ParsedExtension::CertificatePolicies(policies) = extension else { continue };
         for policy in policies {
             match policy.policy_id.as_bytes() {
-                ANY_POLICY => valid.extend(expected.iter().filter(|_| allows_any)),
-                id if expected.contains(id) || expected.contains(ANY_POLICY) => drop(valid.insert(id)),
+                ANY_POLICY if allows_any => valid.extend(expected),
+                ANY_POLICY => {}
+                id if expected.contains(id) || expected.contains(ANY_POLICY) => {
+                    valid.insert(id);
+                }
                 _ => {}
             }
         }
@@ -77,11 +96,13 @@ fn map<'a>(
     mappings: &'a [PolicyMapping<'_>],
     is_allowed: bool,
 ) -> Result<Policies<'a>, CertificateError> {
-    let pairs =
-        mappings.iter().map(|it| (it.issuer_domain_policy.as_bytes(), it.subject_domain_policy.as_bytes()));
+    let pairs = mappings
+        .iter()
+        .map(|mapping| (mapping.issuer_domain_policy.as_bytes(), mapping.subject_domain_policy.as_bytes()));
     if pairs.clone().any(|(from, to)| from == ANY_POLICY || to == ANY_POLICY) {
         return Err(violation("a policy mapping names anyPolicy"));
     }
+
     let mut expected = valid - &pairs.clone().map(|(from, _)| from).collect();
     expected.extend(pairs.filter(|(from, _)| is_allowed && valid.contains(from)).map(|(_, to)| to));
     Ok(expected)
