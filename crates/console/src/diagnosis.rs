@@ -35,7 +35,10 @@ async fn load(session: &Session, params: &ListParams) -> Result<Model, HttpError
     params.reject_sort()?;
     let diagnosis = diagnose(&session.cluster).await?;
     session.findings.store(&diagnosis);
+
     let Diagnosis { health, mut findings } = diagnosis;
+
+    // A cause stays in the list if it, or one of its effects, matches both the subject and the filter.
     let subject = params.get("subject");
     let is_selected = |finding: &Finding| {
         let mut keys = badges::shown_on(finding).into_iter().map(badges::subject_key);

@@ -45,6 +45,7 @@ pub(super) async fn page(
 ) -> Result<Markup, HttpError> {
     let Acls { list, has_authorizer } = load(&session, &params, &options).await?;
     let page = Page::new(&session, Section::Acls, "ACLs");
+
     if !has_authorizer {
         let help = html! {
             "Every client may do everything. To restrict clients, authenticate them, list the nodes and an "
@@ -53,6 +54,7 @@ pub(super) async fn page(
         };
         return Ok(page.render(card("", empty_state(Icon::Shield, "This cluster has no authorizer", help))));
     }
+
     let principal = html! {
         @if !options.principal.is_empty() {
             input type="hidden" name="principal" value=(options.principal);
@@ -60,6 +62,7 @@ pub(super) async fn page(
             a.small href="/acls" { "Show all principals" }
         }
     };
+
     let page = page
         .subtitle(html! { (format::plural(list.total, "ACL")) ". A denial overrides every permission." })
         .actions(open_button("add", "Add ACLs"));
@@ -94,6 +97,7 @@ pub(super) async fn delete(
     Json(entry): Json<Entry>,
 ) -> Result<Json<Entry>, HttpError> {
     confirmation.require(&entry.resource_name)?;
+
     let acl = Acl {
         resource_type: parse(&entry.resource_type)?,
         resource_name: entry.resource_name,
@@ -103,15 +107,18 @@ pub(super) async fn delete(
         operation: parse(&entry.operation)?,
         permission: parse(&entry.permission)?,
     };
+
+    // `MATCH` is valid only in a filter, where it would select and delete several ACLs.
     if acl.pattern_type == PatternType::MATCH {
         return Err(HttpError::bad_request("`pattern_type` must be LITERAL or PREFIXED"));
     }
+
     let deleted = session.cluster.admin().delete_acls(&[acl.into()]).await?.pop();
     Ok(Json(Entry::from(&deleted.ok_or_else(|| HttpError::not_found("this ACL does not exist"))?)))
 }
 
 async fn load(session: &Session, params: &ListParams, options: &Options) -> Result<Acls, HttpError> {
-    let principal = Some(options.principal.clone()).filter(|it| !it.is_empty());
+    let principal = if options.principal.is_empty() { None } else { Some(options.principal.clone()) };
     let filter = AclFilter { principal, ..AclFilter::default() };
     let mut acls = match session.cluster.admin().describe_acls(&filter).await {
         Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {
@@ -119,10 +126,11 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
         }
         result => result?,
     };
+
     let params = params.clone();
     let selecting = crate::blocking::run(move || {
         acls.retain(|acl| {
-            [&acl.principal, &acl.resource_name, &acl.host].iter().any(|it| params.matches(it))
+            [&acl.principal, &acl.resource_name, &acl.host].iter().any(|text| params.matches(text))
         });
         columns().select(&params, acls.iter().map(Entry::from).collect())
     });
@@ -131,11 +139,11 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
 
 fn columns() -> Table<'static, Entry> {
     Table::<Entry>::new("")
-        .text("Principal", "principal", |it| &it.principal)
-        .text("Permission", "permission", |it| &it.permission)
-        .text("Operation", "operation", |it| &it.operation)
-        .text("Resource", "resource_name", |it| &it.resource_name)
-        .text("Host", "host", |it| &it.host)
+        .text("Principal", "principal", |acl| &acl.principal)
+        .text("Permission", "permission", |acl| &acl.permission)
+        .text("Operation", "operation", |acl| &acl.operation)
+        .text("Resource", "resource_name", |acl| &acl.resource_name)
+        .text("Host", "host", |acl| &acl.host)
         .actions()
 }
 

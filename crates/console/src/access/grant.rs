@@ -73,23 +73,32 @@ enum Preset {
     Consumer,
 }
 
-/// The type and name of a resource, and the operations on it.
-type GrantedResource<'a> = (ResourceType, &'a str, Vec<Op>);
+/// A resource, and the operations that a grant covers on it. Each operation becomes one ACL.
+struct GrantedResource<'a> {
+    resource_type: ResourceType,
+    name: &'a str,
+    operations: Vec<Op>,
+}
 
 impl Grant {
+    /// Returns one ACL for each resource and operation of the grant.
+    ///
     /// Errors: status 400 if a field is missing or invalid, or if an ACL could never match.
     pub(super) fn to_acls(&self) -> Result<Vec<Acl>, HttpError> {
         let permission = self.permission.as_deref().map_or(Ok(AclPermission::ALLOW), parse)?;
         let pattern_type = self.pattern_type.as_deref().map_or(Ok(PatternType::LITERAL), parse)?;
         let principal = to_principal(&self.principal)?;
         let host = to_host(self.host.as_deref().unwrap_or("*"))?;
+
         let mut acls = Vec::new();
-        for (resource_type, name, operations) in self.resources()? {
+        for GrantedResource { resource_type, name, operations } in self.resources()? {
+            // The cluster has one fixed name, so the pattern type of the form does not apply to it.
             let pattern_type =
                 if resource_type == ResourceType::CLUSTER { PatternType::LITERAL } else { pattern_type };
             if pattern_type == PatternType::PREFIXED && name.ends_with('*') {
                 return Err(HttpError::bad_request("`*` is no wildcard in a prefix; omit it"));
             }
+
             acls.extend(operations.into_iter().map(|operation| Acl {
                 resource_type,
                 resource_name: name.to_owned(),
@@ -100,34 +109,45 @@ impl Grant {
                 permission,
             }));
         }
+
         Ok(acls)
     }
 
     fn resources(&self) -> Result<Vec<GrantedResource<'_>>, HttpError> {
-        let topic = |operations| {
-            Ok::<_, HttpError>((ResourceType::TOPIC, required(&self.topic, "topic")?, operations))
+        let mut resources = Vec::new();
+        let mut add = |resource_type, name, operations| {
+            resources.push(GrantedResource { resource_type, name, operations });
         };
-        Ok(match self.preset {
+
+        match self.preset {
             Some(Preset::Producer) => {
-                let id = self.transactional_id.as_deref();
-                let id = id.map(|id| (ResourceType::TRANSACTIONAL_ID, id, vec![Op::WRITE, Op::DESCRIBE]));
-                [topic(vec![Op::WRITE, Op::DESCRIBE, Op::CREATE])?].into_iter().chain(id).collect()
+                let topic = required(&self.topic, "topic")?;
+                add(ResourceType::TOPIC, topic, vec![Op::WRITE, Op::DESCRIBE, Op::CREATE]);
+                if let Some(id) = self.transactional_id.as_deref() {
+                    add(ResourceType::TRANSACTIONAL_ID, id, vec![Op::WRITE, Op::DESCRIBE]);
+                }
             }
             Some(Preset::Consumer) => {
-                let group = self.group.as_deref().map(|id| (ResourceType::GROUP, id, vec![Op::READ]));
-                [topic(vec![Op::READ, Op::DESCRIBE])?].into_iter().chain(group).collect()
+                let topic = required(&self.topic, "topic")?;
+                add(ResourceType::TOPIC, topic, vec![Op::READ, Op::DESCRIBE]);
+                if let Some(id) = self.group.as_deref() {
+                    add(ResourceType::GROUP, id, vec![Op::READ]);
+                }
             }
             None => {
                 let resource_type = parse(required(&self.resource_type, "resource_type")?)?;
                 let operation = parse(required(&self.operation, "operation")?)?;
                 check_operation(resource_type, operation)?;
+
                 let name = match resource_type {
                     ResourceType::CLUSTER => Acl::CLUSTER_NAME,
                     _ => required(&self.resource_name, "resource_name")?,
                 };
-                vec![(resource_type, name, vec![operation])]
+                add(resource_type, name, vec![operation]);
             }
-        })
+        }
+
+        Ok(resources)
     }
 }
 
@@ -138,7 +158,8 @@ pub(super) fn parse<T: FromStr<Err = String>>(text: &str) -> Result<T, HttpError
 
 /// Returns a name such as `TRANSACTIONAL_ID` as `Transactional id`.
 pub(super) fn label(name: &str) -> String {
-    let lower = name.chars().skip(1).map(|it| if it == '_' { ' ' } else { it.to_ascii_lowercase() });
+    let lower =
+        name.chars().skip(1).map(|letter| if letter == '_' { ' ' } else { letter.to_ascii_lowercase() });
     name.chars().take(1).chain(lower).collect()
 }
 
@@ -147,6 +168,7 @@ pub(super) fn dialog(principal: &str) -> Markup {
     let mut operations: Vec<_> = OPERATIONS.iter().flat_map(|row| row.1).chain([&Op::ALL]).collect();
     operations.sort();
     operations.dedup();
+
     let option = |name: String| html! { option value=(name) selected[name == "READ"] { (label(&name)) } };
     FormDialog::new("add", "Add ACLs", "POST", "/api/v1/acls").done("Added the ACLs.").render(html! {
         (field("Principal", "", html! {
@@ -173,10 +195,14 @@ pub(super) fn dialog(principal: &str) -> Markup {
         div.stack data-when="preset=" {
             div.columns {
                 (field("Operation", "", html! {
-                    select name="operation" { @for it in operations { (option(it.to_string())) } }
+                    select name="operation" {
+                        @for operation in operations { (option(operation.to_string())) }
+                    }
                 }))
                 (field("Resource type", "", html! {
-                    select name="resource_type" { @for (it, _) in OPERATIONS { (option(it.to_string())) } }
+                    select name="resource_type" {
+                        @for (resource_type, _) in OPERATIONS { (option(resource_type.to_string())) }
+                    }
                 }))
             }
             (field("Resource name", "`*` matches every name. The cluster needs none.", html! {
@@ -207,10 +233,12 @@ fn check_operation(resource_type: ResourceType, operation: Op) -> Result<(), Htt
     if operation == Op::ALL || valid.contains(&operation) {
         return Ok(());
     }
+
     let names = valid.iter().map(Op::to_string).collect::<Vec<_>>().join(", ");
     Err(HttpError::bad_request(format!("{resource_type} has no {operation}, only {names}")))
 }
 
+/// Returns `text` as a principal. A name without a type, such as `alice`, becomes `User:alice`.
 fn to_principal(text: &str) -> Result<String, HttpError> {
     match text {
         "" => Err(HttpError::bad_request("`principal` must not be empty")),
@@ -219,7 +247,8 @@ fn to_principal(text: &str) -> Result<String, HttpError> {
     }
 }
 
-/// Returns `host` as Java writes it, because brokers compare hosts as text.
+/// Returns `host` as Java writes it, because brokers compare hosts as text. For example, `::1` becomes
+/// `0:0:0:0:0:0:0:1`.
 fn to_host(host: &str) -> Result<String, HttpError> {
     match host.parse::<IpAddr>().map(|address| address.to_canonical()) {
         Ok(IpAddr::V4(address)) => Ok(address.to_string()),

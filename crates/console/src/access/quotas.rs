@@ -22,8 +22,8 @@ const KEYS: [(&str, &str); 5] = [
     ("connection_creation_rate", "New connections of an IP address per second"),
 ];
 
-/// One quota of one entity, as a form sends it. A name that `scope` includes is `None` for the default
-/// entity.
+/// One quota of one entity, as a form sends it. If `scope` includes a component whose name is `None`, the
+/// quota is a default. For example, the scope `User` without a `user` applies to each user.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Quota {
@@ -45,6 +45,19 @@ enum Scope {
     Ip,
 }
 
+/// One of the three parts that the entity of a quota can have.
+#[derive(Clone, Copy)]
+struct Component<'a> {
+    /// Kafka's entity type, such as `client-id`.
+    kind: &'static str,
+    /// The words for the type in pages and errors, such as `client id`.
+    label: &'static str,
+    /// The name, or `None` for the default entity.
+    name: Option<&'a str>,
+    /// `true` if the quota's scope includes this component.
+    is_included: bool,
+}
+
 pub(super) async fn json(session: Session, params: ListParams) -> Result<Json<Paged<Quotas>>, HttpError> {
     params.reject_sort()?;
     let all = matching(&session, &params).await?;
@@ -54,6 +67,7 @@ pub(super) async fn json(session: Session, params: ListParams) -> Result<Json<Pa
 
 pub(super) async fn page(session: Session, params: ListParams) -> Result<Markup, HttpError> {
     let quotas = load(&session, &params).await?;
+
     let page = Page::new(&session, Section::Quotas, "Quotas")
         .subtitle(
             html! { "Limits on each broker. A user's quota, even the default, overrides a client id's." },
@@ -91,12 +105,16 @@ pub(super) async fn delete(
     Json(quota): Json<Quota>,
 ) -> Result<Json<Quotas>, HttpError> {
     confirmation.require(&quota.key)?;
+
     let admin = session.cluster.admin();
     let entity = quota.entity()?;
-    let value = admin.describe_client_quotas().await?.get(&entity).and_then(|it| it.get(&quota.key).copied());
+
+    let quotas = admin.describe_client_quotas().await?;
+    let value = quotas.get(&entity).and_then(|limits| limits.get(&quota.key).copied());
     if value.is_none() {
         return Err(HttpError::not_found("this quota does not exist"));
     }
+
     admin.alter_client_quotas(&entity, &[(&quota.key, None)]).await?;
     Ok(Json(Quotas { entity, quotas: [(quota.key, None)].into() }))
 }
@@ -118,7 +136,7 @@ async fn matching(session: &Session, params: &ListParams) -> Result<Vec<Quotas>,
         limits.retain(|key, _| is_match || params.matches(key));
         Quotas::new(entity, limits)
     });
-    Ok(filtered.filter(|it| !it.quotas.is_empty()).collect())
+    Ok(filtered.filter(|matched| !matched.quotas.is_empty()).collect())
 }
 
 /// Returns the rows of the page.
@@ -131,30 +149,46 @@ async fn load(session: &Session, params: &ListParams) -> Result<Paged<Quota>, Ht
             [false, true] => Scope::ClientId,
             [false, false] => Scope::Ip,
         };
+
         for (key, value) in quotas {
             let [user, client_id, ip] =
                 ["user", "client-id", "ip"].map(|kind| entity.get(kind).cloned().flatten());
             rows.push(Quota { scope, user, client_id, ip, key, value });
         }
     }
+
     columns().select(params, rows)
 }
 
 impl Quota {
-    /// Returns Kafka's entity type, a label and the name of each component, and whether `scope` includes it.
-    fn components(&self) -> [(&'static str, &'static str, Option<&str>, bool); 3] {
-        let is_in = |own| [own, Scope::UserAndClientId].contains(&self.scope);
+    /// Returns the user, the client id and the address, including those that are outside of `scope`.
+    fn components(&self) -> [Component<'_>; 3] {
         [
-            ("user", "user", self.user.as_deref(), is_in(Scope::User)),
-            ("client-id", "client id", self.client_id.as_deref(), is_in(Scope::ClientId)),
-            ("ip", "address", self.ip.as_deref(), self.scope == Scope::Ip),
+            Component {
+                kind: "user",
+                label: "user",
+                name: self.user.as_deref(),
+                is_included: matches!(self.scope, Scope::User | Scope::UserAndClientId),
+            },
+            Component {
+                kind: "client-id",
+                label: "client id",
+                name: self.client_id.as_deref(),
+                is_included: matches!(self.scope, Scope::ClientId | Scope::UserAndClientId),
+            },
+            Component {
+                kind: "ip",
+                label: "address",
+                name: self.ip.as_deref(),
+                is_included: self.scope == Scope::Ip,
+            },
         ]
     }
 
     /// Errors: status 400 for a name outside of `scope`. Ignoring it would select more clients than intended.
     fn entity(&self) -> Result<QuotaEntity, HttpError> {
         let mut entity = QuotaEntity::new();
-        for (kind, label, name, is_included) in self.components() {
+        for Component { kind, label, name, is_included } in self.components() {
             if is_included {
                 entity.insert(kind.to_owned(), name.map(str::to_owned));
             } else if name.is_some() {
@@ -167,11 +201,11 @@ impl Quota {
 
 fn columns() -> Table<'static, Quota> {
     Table::<Quota>::new("")
-        .text("Applies to", "entity", |it| {
-            it.components().into_iter().find_map(|it| it.2).unwrap_or_default()
+        .text("Applies to", "entity", |quota| {
+            quota.components().into_iter().find_map(|component| component.name).unwrap_or_default()
         })
-        .text("Quota", "key", |it| &it.key)
-        .number("Limit", "value", |it| it.value)
+        .text("Quota", "key", |quota| &quota.key)
+        .number("Limit", "value", |quota| quota.value)
         .actions()
 }
 
@@ -179,9 +213,10 @@ fn rows(params: &ListParams, quotas: &[Quota]) -> Markup {
     let rows = html! {
         @for quota in quotas {
             @let components = quota.components();
+            @let included = components.iter().filter(|component| component.is_included);
             tr {
                 td {
-                    @for (index, (_, label, own_name, _)) in components.iter().filter(|it| it.3).enumerate() {
+                    @for (index, Component { label, name: own_name, .. }) in included.enumerate() {
                         @if index > 0 { span.muted { ", " } }
                         @match own_name {
                             Some(text) => { span.muted { (label) " " } (name(text)) }
@@ -192,8 +227,9 @@ fn rows(params: &ListParams, quotas: &[Quota]) -> Markup {
                 td.mono { (quota.key) }
                 td.num { (format::optional(quota.value, |value| format_quota(&quota.key, value))) }
                 td.end.write {
-                    // The form sends an empty name as the default entity.
-                    @if components.iter().all(|it| it.2 != Some("")) {
+                    // The form sends an empty name as the default entity. It would therefore change the
+                    // default quota, instead of the quota of an entity whose name is really empty.
+                    @if components.iter().all(|component| component.name != Some("")) {
                         button.button.small type="button" data-open="set" data-fill=(json!(quota)) {
                             "Change"
                         }

@@ -25,7 +25,8 @@ pub(super) struct User {
     mechanisms: Vec<&'static str>,
 }
 
-/// It has no `Debug`, so that the password cannot reach a log.
+/// The body of a request that creates a user or changes a password. It has no `Debug`, so that the password
+/// cannot reach a log.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct NewPassword {
@@ -41,12 +42,13 @@ pub(super) struct Selection {
 pub(super) async fn json(session: Session, params: ListParams) -> Result<Json<Paged<Credential>>, HttpError> {
     params.reject_sort()?;
     let mut credentials = session.cluster.admin().describe_scram_credentials().await?;
-    credentials.retain(|it| params.matches(&it.user));
+    credentials.retain(|credential| params.matches(&credential.user));
     Ok(Json(params.select(credentials.iter().map(Credential::from), credentials.len())))
 }
 
 pub(super) async fn page(session: Session, params: ListParams) -> Result<Markup, HttpError> {
     let users = load(&session, &params).await?;
+
     let password = |label| {
         field(
             label,
@@ -56,6 +58,7 @@ pub(super) async fn page(session: Session, params: ListParams) -> Result<Markup,
     };
     let create = FormDialog::new("create", "Create user", "POST", "/api/v1/users");
     let alter = FormDialog::new("password", "Change password", "PUT", "/api/v1/users");
+
     let page = Page::new(&session, Section::Users, "Users")
         .subtitle(html! { "SCRAM credentials, which clients use on SASL listeners." })
         .actions(open_button("create", "Create user"));
@@ -92,6 +95,7 @@ pub(super) async fn create(session: Session, Json(new): Json<NewPassword>) -> Re
     if new.name.starts_with("User:") {
         return Err(HttpError::bad_request("give the name without `User:`"));
     }
+
     let admin = session.cluster.admin();
     if !credentials_of(&admin, &new.name).await?.is_empty() {
         return Err(HttpError::new(
@@ -99,6 +103,7 @@ pub(super) async fn create(session: Session, Json(new): Json<NewPassword>) -> Re
             "this user already exists; change its password instead",
         ));
     }
+
     let credential =
         |mechanism| ScramCredential { user: new.name.clone(), mechanism, iterations: ITERATIONS };
     set_password(&admin, &[ScramMechanism::Sha256, ScramMechanism::Sha512].map(credential), new).await
@@ -115,10 +120,12 @@ pub(super) async fn delete(
     confirmation: Confirmation,
 ) -> Result<Json<Value>, HttpError> {
     confirmation.require(&name)?;
+
     let admin = session.cluster.admin();
     for credential in existing_credentials_of(&admin, &name).await? {
         admin.delete_scram_credential(&name, credential.mechanism).await?;
     }
+
     let filter = AclFilter { principal: Some(format!("User:{name}")), ..AclFilter::default() };
     // The request fails on a cluster without an authorizer.
     let remaining_acl_count = admin.describe_acls(&filter).await.map_or(0, |acls| acls.len());
@@ -127,17 +134,27 @@ pub(super) async fn delete(
 
 async fn load(session: &Session, params: &ListParams) -> Result<Paged<User>, HttpError> {
     let credentials = session.cluster.admin().describe_scram_credentials().await?;
-    let users = credentials.chunk_by(|a, b| a.user == b.user).filter(|it| params.matches(&it[0].user));
-    columns().select(params, users.map(|it| to_user(it[0].user.clone(), it)).collect())
+
+    // The credentials of one user are adjacent in the response.
+    let users = credentials.chunk_by(|a, b| a.user == b.user).filter(|own| params.matches(&own[0].user));
+    columns().select(params, users.map(|own| to_user(own[0].user.clone(), own)).collect())
 }
 
 async fn credentials_of(admin: &Admin, user: &str) -> Result<Vec<ScramCredential>, HttpError> {
-    Ok(admin.describe_scram_credentials().await?.into_iter().filter(|it| it.user == user).collect())
+    Ok(admin
+        .describe_scram_credentials()
+        .await?
+        .into_iter()
+        .filter(|credential| credential.user == user)
+        .collect())
 }
 
 async fn existing_credentials_of(admin: &Admin, user: &str) -> Result<Vec<ScramCredential>, HttpError> {
-    let credentials = Some(credentials_of(admin, user).await?).filter(|it| !it.is_empty());
-    credentials.ok_or_else(|| HttpError::not_found("this user does not exist"))
+    let credentials = credentials_of(admin, user).await?;
+    if credentials.is_empty() {
+        return Err(HttpError::not_found("this user does not exist"));
+    }
+    Ok(credentials)
 }
 
 async fn set_password(
@@ -148,7 +165,8 @@ async fn set_password(
     if password.is_empty() {
         return Err(HttpError::bad_request("the password must not be empty"));
     }
-    // Brokers reject a request that changes one user twice.
+
+    // Brokers reject a request that changes one user twice, so each mechanism has its own request.
     for credential in credentials {
         admin.set_scram_credential(credential, &password).await?;
     }
@@ -156,13 +174,13 @@ async fn set_password(
 }
 
 fn to_user(name: String, credentials: &[ScramCredential]) -> User {
-    User { name, mechanisms: credentials.iter().map(|it| it.mechanism.name()).collect() }
+    User { name, mechanisms: credentials.iter().map(|credential| credential.mechanism.name()).collect() }
 }
 
 fn columns() -> Table<'static, User> {
     Table::<User>::new("user")
-        .text("Name", "user", |it| &it.name)
-        .ranked("Mechanisms", "mechanisms", |it| it.mechanisms.len())
+        .text("Name", "user", |user| &user.name)
+        .ranked("Mechanisms", "mechanisms", |user| user.mechanisms.len())
         .unsorted("Related")
         .actions()
 }
@@ -194,5 +212,6 @@ fn rows(params: &ListParams, users: &[User]) -> Markup {
             }
         }
     };
+
     columns().render(params, rows)
 }

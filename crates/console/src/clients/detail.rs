@@ -61,6 +61,7 @@ pub(super) async fn page(
     params: ListParams,
 ) -> Result<Markup, HttpError> {
     let clients = load(&session, &query).await?;
+
     let content = html! {
         (unavailable(&clients.unavailable))
         @if clients.is_truncated {
@@ -79,8 +80,10 @@ pub(super) async fn page(
     Ok(Page::detail(&session, Section::Clients, &query.id).render(live("client", content)))
 }
 
+/// Asks every broker for its clients with one client id, and merges those with the same principal and host.
 async fn load(session: &Session, query: &ClientQuery) -> Result<Clients, HttpError> {
     let all = session.cluster.query_all(query).await?;
+
     let mut clients = BTreeMap::new();
     let mut is_truncated = false;
     for (broker, listing) in all.results {
@@ -90,17 +93,21 @@ async fn load(session: &Session, query: &ClientQuery) -> Result<Clients, HttpErr
                 .entry((summary.principal.clone(), summary.host.clone()))
                 .and_modify(|client: &mut Client| merge(&mut client.summary, &summary))
                 .or_insert(Client { summary, connections: Vec::new(), telemetry: Vec::new() });
+
             client
                 .connections
                 .extend(connections.into_iter().map(|report| Connection { broker: broker.0, report }));
             client.telemetry.extend(telemetry);
         }
     }
+
     for Client { telemetry, .. } in clients.values_mut() {
-        // An instance that has changed its broker has an older push on the previous one.
+        // An instance that has changed its broker has an older push on the previous one. Sort the newest push
+        // of each instance first, and keep only that one.
         telemetry.sort_by(|a, b| (&a.instance_id, b.received_at).cmp(&(&b.instance_id, a.received_at)));
         telemetry.dedup_by(|a, b| a.instance_id == b.instance_id);
     }
+
     Ok(Clients { items: clients.into_values().collect(), is_truncated, unavailable: all.unavailable })
 }
 
@@ -145,14 +152,14 @@ fn render(params: &ListParams, Client { summary, connections, telemetry }: &Clie
 
 fn connection_table(params: &ListParams, connections: &[Connection]) -> Markup {
     let columns = Table::<Connection>::new("broker")
-        .text("Address", "address", |it| &it.report.address)
-        .index("Broker", "broker", |it| it.broker)
-        .text("Listener", "listener", |it| &it.report.listener)
-        .ranked("Connected", "connected_at", |it| it.report.connected_at)
-        .number("Requests", "request_count", |it| it.report.request_count)
-        .number("Sent", "bytes_in", |it| it.report.bytes_in)
-        .number("Received", "bytes_out", |it| it.report.bytes_out)
-        .number("Throttled", "throttle_time_ms", |it| it.report.throttle_time_ms);
+        .text("Address", "address", |connection| &connection.report.address)
+        .index("Broker", "broker", |connection| connection.broker)
+        .text("Listener", "listener", |connection| &connection.report.listener)
+        .ranked("Connected", "connected_at", |connection| connection.report.connected_at)
+        .number("Requests", "request_count", |connection| connection.report.request_count)
+        .number("Sent", "bytes_in", |connection| connection.report.bytes_in)
+        .number("Received", "bytes_out", |connection| connection.report.bytes_out)
+        .number("Throttled", "throttle_time_ms", |connection| connection.report.throttle_time_ms);
     columns.show(params, connections, |Connection { broker, report }| {
         html! {
             tr {
@@ -178,10 +185,11 @@ fn telemetry_card(params: &ListParams, report: &TelemetryReport) -> Markup {
     let aside = html! {
         span { "Instance " code { (report.instance_id) } ", pushed " (format::ago(report.received_at)) }
     };
+
     let columns = Table::<TelemetrySeries>::new("name")
         .parameter("sort_metrics")
-        .text("Metric", "name", |it| &it.name)
-        .number("Value", "value", |it| it.value);
+        .text("Metric", "name", |series| &series.name)
+        .number("Value", "value", |series| series.value);
     let table = columns.show(params, &report.series, |series| {
         html! {
             @let labels: Vec<_> = series.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
@@ -195,6 +203,7 @@ fn telemetry_card(params: &ListParams, report: &TelemetryReport) -> Markup {
             }
         }
     });
+
     let content = html! {
         (table)
         @if report.is_truncated {

@@ -16,8 +16,8 @@ use crate::view::{
 };
 use crate::{HttpError, Session};
 
-/// Minimum number of clients that each node returns. Nodes share clients, so the total is exact only if they
-/// return all of them.
+/// Minimum number of clients that are requested from each node. A client can be connected to several nodes,
+/// so the nodes' counts cannot be added: the total is exact only if every node returns all its clients.
 const COUNTED_CLIENTS: usize = 1000;
 /// Maximum number of errors on the page.
 const SHOWN_ERRORS_MAX: usize = 20;
@@ -53,12 +53,14 @@ pub(super) async fn page(
     let (clients, subscriptions) =
         tokio::join!(load(&session, &params, &options), subscriptions::load(&session));
     let Clients { list, errors, unavailable: missing } = clients?;
+
     let internal = html! {
         label.check {
             input type="checkbox" name="internal" value="true" checked[options.internal];
             "Show nodes and consoles"
         }
     };
+
     let page = Page::new(&session, Section::Clients, "Clients")
         .subtitle(html! { "Connections to all brokers, grouped by client id, principal and host." });
     Ok(page.render(html! {
@@ -92,6 +94,7 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
     };
     let query = ClientsQuery { filter: params.filter.clone(), includes_internal: options.internal, limit };
     let all = clients::list(&session.cluster, &query).await?;
+
     let sorted = columns().sort(params, all.items)?;
     Ok(Clients { list: params.select(sorted, all.total), errors: all.errors, unavailable: all.unavailable })
 }
@@ -99,14 +102,14 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
 fn columns() -> Table<'static, ClientReport> {
     Table::<ClientReport>::new("client_id")
         // An empty id must stay first, as in the monitors' order.
-        .text("Client id and library", "client_id", |it| {
-            if it.client_id.is_empty() { "\0" } else { &it.client_id }
+        .text("Client id and library", "client_id", |client| {
+            if client.client_id.is_empty() { "\0" } else { &client.client_id }
         })
-        .text("Principal and host", "principal", |it| &it.principal)
-        .number("Connections", "connection_count", |it| it.connection_count)
-        .number("Requests", "request_rate", |it| it.request_rate)
-        .number("Sent", "bytes_in_rate", |it| it.bytes_in_rate)
-        .number("Received", "bytes_out_rate", |it| it.bytes_out_rate)
+        .text("Principal and host", "principal", |client| &client.principal)
+        .number("Connections", "connection_count", |client| client.connection_count)
+        .number("Requests", "request_rate", |client| client.request_rate)
+        .number("Sent", "bytes_in_rate", |client| client.bytes_in_rate)
+        .number("Received", "bytes_out_rate", |client| client.bytes_out_rate)
 }
 
 fn rows(
@@ -115,7 +118,8 @@ fn rows(
     errors: &[ClientError],
     findings: &Findings,
 ) -> Markup {
-    // A finding names only a client id, which unrelated applications may share, such as `rdkafka`.
+    // A finding names only a client id, which unrelated applications may share, such as `rdkafka`. So only a
+    // client with errors of its own gets the badges.
     let has_errors = |client: &ClientReport| {
         errors.iter().any(|error| error.client_id == client.client_id && error.principal == client.principal)
     };
@@ -148,6 +152,7 @@ fn error_table(errors: &[ClientError]) -> Markup {
             name(text)
         }
     };
+
     html! {
         div.scroll {
             table {

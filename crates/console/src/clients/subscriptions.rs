@@ -38,6 +38,7 @@ const METRICS: [&str; 13] = [
     "producer.record.retry.rate",
     "producer.request.latency.",
 ];
+/// The configs that make up a subscription.
 const KEYS: [&str; 3] = ["metrics", "interval.ms", "match"];
 /// Kafka's code of the config resource type CLIENT_METRICS.
 const RESOURCE_TYPE: i8 = 16;
@@ -105,10 +106,13 @@ pub(super) async fn load(session: &Session) -> Result<Subscriptions, HttpError> 
         if response.error_code != 0 {
             return Err(QueryError::Rejected(ErrorCode(response.error_code)).into());
         }
+
         let total = response.config_resources.len();
-        let names = response.config_resources.into_iter().take(DESCRIBED_MAX).map(|it| it.resource_name);
+        let names =
+            response.config_resources.into_iter().take(DESCRIBED_MAX).map(|resource| resource.resource_name);
         Ok(Subscriptions { items: try_join_all(names.map(|name| describe(session, name))).await?, total })
     };
+
     tokio::time::timeout(TIMEOUT, loading).await.unwrap_or_else(|_| Err(QueryError::TimedOut.into()))
 }
 
@@ -117,6 +121,7 @@ pub(super) fn render(params: &ListParams, Subscriptions { items, total }: &Subsc
     const RESTART_NOTE: &str = "Clients that were already running may need a restart.";
     let collect = Action::new("Collect client metrics", "POST", "/api/v1/clients/subscriptions")
         .done(&format!("Collecting client metrics. {RESTART_NOTE}"));
+
     if items.is_empty() {
         let content = html! {
             p.padded.muted {
@@ -126,13 +131,15 @@ pub(super) fn render(params: &ListParams, Subscriptions { items, total }: &Subsc
         };
         return card_with(TITLE, collect.class("small"), content);
     }
+
     let columns = Table::<Subscription>::new("name")
         .parameter("sort_subscriptions")
-        .text("Subscription", "name", |it| &it.name)
-        .ranked("Metrics", "metrics", |it| it.metrics.len())
-        .text("Clients", "match", |it| it.patterns.first().map_or("", String::as_str))
-        .number("Interval", "interval_ms", |it| it.interval_ms)
+        .text("Subscription", "name", |subscription| &subscription.name)
+        .ranked("Metrics", "metrics", |subscription| subscription.metrics.len())
+        .text("Clients", "match", |subscription| subscription.patterns.first().map_or("", String::as_str))
+        .number("Interval", "interval_ms", |subscription| subscription.interval_ms)
         .actions();
+
     let table = columns.show(params, items, |Subscription { name: id, metrics, interval_ms, patterns }| {
         html! {
             @let url = format!("/api/v1/clients/subscriptions?name={}", encode(id));
@@ -156,6 +163,7 @@ pub(super) fn render(params: &ListParams, Subscriptions { items, total }: &Subsc
             }
         }
     });
+
     let content = html! {
         (table)
         @if *total > items.len() {
@@ -168,6 +176,7 @@ pub(super) fn render(params: &ListParams, Subscriptions { items, total }: &Subsc
 async fn describe(session: &Session, name: String) -> Result<Subscription, HttpError> {
     let configs =
         session.cluster.admin().describe_configs(&ConfigResource::ClientMetrics(name.clone())).await?;
+
     let [metrics, interval_ms, patterns] = KEYS.map(|key| {
         configs
             .iter()
@@ -175,6 +184,7 @@ async fn describe(session: &Session, name: String) -> Result<Subscription, HttpE
             .and_then(|config| config.value.as_deref())
             .unwrap_or("")
     });
+
     let list = |text: &str| text.split(',').filter(|item| !item.is_empty()).map(str::to_owned).collect();
     Ok(Subscription {
         name,

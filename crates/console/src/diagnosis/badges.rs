@@ -44,6 +44,7 @@ const SECTIONS: [(&str, Section); 7] = [
 /// The part of a diagnosis that badges need. The default stands for an unknown diagnosis.
 #[derive(Default)]
 pub(crate) struct Findings {
+    /// `false` if there is no recent diagnosis.
     is_known: bool,
     /// `true` if everything was checked. Otherwise a resource without findings must not look healthy.
     is_complete: bool,
@@ -63,6 +64,7 @@ impl Findings {
     pub fn new(findings: &[Finding]) -> Self {
         let mut this = Self { is_known: true, is_complete: true, ..Self::default() };
 
+        // A resource gets one badge for each kind of finding, whether that is a cause or an effect.
         for finding in findings.iter().flat_map(Finding::with_effects) {
             for subject in shown_on(finding) {
                 let kinds = this.by_subject.entry(subject_key(subject)).or_default();
@@ -82,6 +84,7 @@ impl Findings {
                 *count += 1;
             }
         }
+
         this
     }
 
@@ -188,11 +191,13 @@ pub(super) fn subject_key(subject: &Subject) -> String {
     }
 }
 
+/// Returns a key such as `topic:orders`, with the name shortened to [`NAME_LENGTH_MAX`] characters.
 fn key(kind: &str, name: &str) -> String {
     let end = name.char_indices().nth(NAME_LENGTH_MAX).map_or(name.len(), |(index, _)| index);
     format!("{kind}:{}", name[..end].trim_end())
 }
 
+/// Returns the sections of the navigation in which `finding` counts. A section may be returned twice.
 fn sections(finding: &Finding) -> impl Iterator<Item = Section> {
     let of_subject = match finding.subject {
         Subject::Cluster => None,
@@ -201,7 +206,8 @@ fn sections(finding: &Finding) -> impl Iterator<Item = Section> {
         Subject::Group(_) => Some(Section::Groups),
         Subject::Client(_) => Some(Section::Clients),
     };
-    let of_kind = SECTIONS.iter().find(|(prefix, _)| finding.kind.starts_with(prefix)).map(|it| it.1);
+    let of_kind =
+        SECTIONS.iter().find(|(prefix, _)| finding.kind.starts_with(prefix)).map(|(_, section)| *section);
     [Some(Section::Diagnosis), of_subject, of_kind].into_iter().flatten()
 }
 

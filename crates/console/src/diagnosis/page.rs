@@ -9,6 +9,7 @@ use crate::{HttpError, Session};
 
 pub(super) async fn show(session: Session, params: ListParams) -> Result<Markup, HttpError> {
     let Model { health, findings } = load(&session, &params).await?;
+
     let subject = params.get("subject");
     let selection = html! {
         @if !subject.is_empty() {
@@ -16,6 +17,7 @@ pub(super) async fn show(session: Session, params: ListParams) -> Result<Markup,
             a.small href="/diagnosis" { "Show all findings" }
         }
     };
+
     let body = html! {
         (banner(&health, ""))
         @for item in &findings.items { (finding(item, true)) }
@@ -31,6 +33,7 @@ pub(super) async fn show(session: Session, params: ListParams) -> Result<Markup,
         }
         (view::pager(&params, findings.total))
     };
+
     Ok(Page::new(&session, Section::Diagnosis, "Diagnosis")
         .subtitle(html! { "Problems, with their evidence and a remedy." })
         .render(html! {
@@ -65,8 +68,10 @@ pub(crate) fn finding(finding: &Finding, has_link: bool) -> Markup {
                 @if let Some(record) = &finding.record {
                     a.button.small href=(record.console_path()) { "View record" }
                 }
-                @if let Some((label, url)) = subject_page(&finding.subject).filter(|_| has_link) {
-                    a.button.small href=(url) { (label) }
+                @if has_link {
+                    @if let Some((label, url)) = subject_page(&finding.subject) {
+                        a.button.small href=(url) { (label) }
+                    }
                 }
             }
             dl {
@@ -102,6 +107,7 @@ pub(crate) fn finding_line(finding: &Finding) -> Markup {
 /// Returns a remedy in which each command has a button that copies it.
 fn remedy(text: &str) -> Markup {
     html! {
+        // Splitting at backticks puts the text at even indexes, and the code at odd ones.
         @for (index, part) in text.split('`').enumerate() {
             @if index % 2 == 0 {
                 (part)

@@ -47,6 +47,7 @@ impl RecentFindings {
         self.0.send_modify(|state| state.latest = Some((Instant::now(), findings)));
     }
 
+    /// Starts a diagnosis in the background, unless one is running or the latest result is still fresh.
     fn maybe_refresh(&self, cluster: &Cluster) {
         let is_due = self.0.send_if_modified(|state| {
             let is_due = !state.is_running && state.younger_than(REFRESH_AGE).is_none();
@@ -56,6 +57,7 @@ impl RecentFindings {
         if !is_due {
             return;
         }
+
         // The task is detached, because it must outlive the request. The timeouts of its queries end it.
         let this = self.clone();
         let cluster = cluster.clone();
@@ -78,19 +80,28 @@ impl State {
 pub(crate) async fn refresh(request: Request, next: Next) -> Response {
     let path = request.uri().path();
     let query = request.uri().query().unwrap_or_default();
-    // The JSON API has no badges, but can sort by them. The other two pages store their own diagnosis.
+
+    // The JSON API has no badges, but can sort by them. The overview (`/`) and `/diagnosis` run and store a
+    // diagnosis of their own.
     let needs_findings = request.method() == Method::GET
         && (!path.starts_with("/api/") || query.contains("sort="))
         && !path.starts_with("/assets/")
         && !["/", "/diagnosis"].contains(&path);
-    let session = request.extensions().get::<Session>().filter(|_| needs_findings).cloned();
+    if !needs_findings {
+        return next.run(request).await;
+    }
+    let session = request.extensions().get::<Session>().cloned();
     let Some(Session { cluster, findings, .. }) = session else { return next.run(request).await };
+
+    // Without a result, the page would have no badges, so it waits briefly for the first diagnosis.
     if !findings.latest().is_known() {
         findings.maybe_refresh(&cluster);
         let mut states = findings.0.subscribe();
         let _ = tokio::time::timeout(WAIT_MAX, states.wait_for(|state| !state.is_running)).await;
     }
+
     let response = next.run(request).await;
+
     // A monitor handles one query at a time, so an earlier start would delay the page.
     findings.maybe_refresh(&cluster);
     response

@@ -38,6 +38,7 @@ pub(super) async fn show(
     params: ListParams,
 ) -> Result<Markup, HttpError> {
     let group = load(&session.cluster, &id, &params).await?;
+
     let subtitle = html! {
         (state(&group.summary, &diagnosis::Findings::new(&group.findings)))
         span {
@@ -49,6 +50,7 @@ pub(super) async fn show(
             " · coordinated by " a href={ "/brokers/" (group.coordinator) } { "broker " (group.coordinator) }
         }
     };
+
     let delete = Action::new("Delete group", "DELETE", &format!("/api/v1/groups?id={}", view::encode(&id)))
         .class("danger")
         .confirm_by_typing("The group loses its offsets. It must have no members. Its topics remain.", &id)
@@ -58,6 +60,7 @@ pub(super) async fn show(
         a.button.write href={ "/groups/reset?id=" (view::encode(&id)) } { "Reset offsets" }
         (delete)
     };
+
     let paged = |total: usize, table: Markup, empty: Markup| {
         html! {
             @if total > 0 {
@@ -70,6 +73,7 @@ pub(super) async fn show(
             }
         }
     };
+
     let (label, list) = match tab {
         Tab::Partitions => {
             let help = "The group has no offsets and no assignments yet.";
@@ -91,6 +95,7 @@ pub(super) async fn show(
             ("History", history::events(&session, &params, filter).await)
         }
     };
+
     let url = |label: &str| format!("{}&tab={}#lists", view::group_url(&id), label.to_lowercase());
     let tabs = ["Partitions", "Members", "Rebalances", "History"].map(|label| (label, url(label)));
     Ok(Page::detail(&session, Section::Groups, &id).subtitle(subtitle).actions(actions).render(html! {
@@ -103,17 +108,22 @@ pub(super) async fn show(
 
 fn summary(group: &Group) -> Markup {
     let Group { summary, history, .. } = group;
-    let catch_up = summary.lag.zip(summary.lag_rate).filter(|(lag, rate)| *lag > 0 && *rate < -RATE_MIN);
-    let age_note = match catch_up.filter(|_| !is_keeping_up(summary)) {
-        Some((lag, rate)) => format!("Catches up in about {}", duration((lag as f64 / -rate).ceil())),
-        None => "Age of the oldest unread record".into(),
+
+    // A lag that shrinks has a forecast, unless the group keeps up anyway. `rate` is in records per second.
+    let age_note = match (summary.lag, summary.lag_rate) {
+        (Some(lag), Some(rate)) if lag > 0 && rate < -RATE_MIN && !is_keeping_up(summary) => {
+            format!("Catches up in about {}", duration((lag as f64 / -rate).ceil()))
+        }
+        _ => "Age of the oldest unread record".into(),
     };
+
     let topics = html! {
         @if let Some(topic) = summary.topics.first() { "Reading " (view::link(&view::topic_url(topic), topic)) }
         @if summary.topics.len() > 1 { " and more" }
     };
     let records = history.iter().map(|sample| (sample.at, sample.lag as f64));
     let seconds = history.iter().filter_map(|sample| Some((sample.at, sample.lag_seconds?)));
+
     html! {
         (view::unavailable(&group.unavailable))
         @for finding in &group.findings { (diagnosis::page::finding(finding, false)) }
@@ -209,7 +219,7 @@ fn rebalances(params: &ListParams, rebalances: &[Rebalance]) -> Markup {
     rebalance_columns().render(params, rows)
 }
 
-/// Formats sorted indexes: `0–3, 7`.
+/// Formats sorted indexes as ranges, such as `0–3, 7`. An ellipsis replaces all ranges after the first 20.
 fn ranges(indexes: &[i32]) -> String {
     let range = |run: &[i32]| match run {
         [first, .., last] => format!("{first}–{last}"),
@@ -217,6 +227,8 @@ fn ranges(indexes: &[i32]) -> String {
     };
     let mut runs = indexes.chunk_by(|a, b| a.checked_add(1) == Some(*b)).map(range);
     let mut shown: Vec<String> = runs.by_ref().take(20).collect();
-    shown.extend(runs.next().map(|_| "…".to_owned()));
+    if runs.next().is_some() {
+        shown.push("…".to_owned());
+    }
     shown.join(", ")
 }

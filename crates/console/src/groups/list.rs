@@ -46,24 +46,33 @@ pub(crate) async fn load(
         limit: if needs_all { usize::MAX } else { params.end() },
     };
     let mut all = session.cluster.query_all(&query).await?;
-    for (node, listing) in all.results.iter().filter(|(_, it)| needs_all && it.items.len() < it.total) {
+
+    // A monitor limits its response. If it has omitted groups, the order may be wrong, which is reported.
+    let truncated =
+        all.results.iter().filter(|(_, listing)| needs_all && listing.items.len() < listing.total);
+    for (node, listing) in truncated {
         let reason =
             format!("only {} of its groups are sorted; use a filter", format::count(listing.items.len()));
         all.unavailable.push(Unavailable::new(node.0, reason));
     }
+
     let findings = session.findings.latest();
     let params = params.clone();
     let merge = move || -> Result<Groups, HttpError> {
         let total: usize = all.results.iter().map(|(_, listing)| listing.total).sum();
         let mut groups: Vec<_> = all.results.into_iter().flat_map(|(_, listing)| listing.items).collect();
         let received_count = groups.len();
+
         groups.sort_by(|a, b| a.id.cmp(&b.id));
         // Until their next samples, both the old and the new coordinator report a group that has moved.
         groups.dedup_by(|a, b| a.id == b.id);
         let total = total.saturating_sub(received_count - groups.len());
+
         let groups = params.select(columns(&findings).sort(&params, groups)?, total);
         Ok(Groups { groups, unavailable: all.unavailable })
     };
+
+    // Sorting all groups can take long, so it must not run on the thread that serves the probes.
     if needs_all { blocking::run(merge).await? } else { merge() }
 }
 
@@ -82,6 +91,7 @@ pub(super) async fn show(
 ) -> Result<Markup, HttpError> {
     let topic = options.topic.as_deref();
     let Groups { groups, unavailable } = load(&session, &params, topic).await?;
+
     let list = html! {
         @if groups.total > 0 {
             (table(&params, &groups.items, &session.findings.latest()))
@@ -95,6 +105,7 @@ pub(super) async fn show(
             (view::empty_state(Icon::Search, "No group matches the filter", ""))
         }
     };
+
     let subtitle = html! {
         (format::plural(groups.total, "group"))
         @if let Some(topic) = topic { " of topic " (view::link(&view::topic_url(topic), topic)) }
@@ -107,22 +118,24 @@ pub(super) async fn show(
 
 fn columns(findings: &Findings) -> Table<'_, GroupSummary> {
     Table::<GroupSummary>::new("-lag")
-        .text("Group", "group", |it| &it.id)
-        .ranked("State", "state", |it| {
-            let state = match it.state.as_str() {
+        .text("Group", "group", |group| &group.id)
+        .ranked("State", "state", |group| {
+            let state = match group.state.as_str() {
                 "Stable" => 0,
                 "Empty" | "Dead" => 1,
                 "NotReady" => 3,
                 _ => 2,
             };
-            4 * findings.of_group(&it.id).rank() + state
+
+            // The findings decide the order, and the state, which is below 4, only breaks ties.
+            4 * findings.of_group(&group.id).rank() + state
         })
-        .number("Lag", "lag", |it| it.lag)
-        .number("Time lag", "behind_seconds", |it| it.lag_seconds)
-        .ranked("Trend", "lag_rate", |it| it.lag_rate)
-        .text("Type", "type", |it| &it.kind)
-        .number("Members", "member_count", |it| it.member_count)
-        .text("Topics", "topics", |it| it.topics.first().map_or("", String::as_str))
+        .number("Lag", "lag", |group| group.lag)
+        .number("Time lag", "behind_seconds", |group| group.lag_seconds)
+        .ranked("Trend", "lag_rate", |group| group.lag_rate)
+        .text("Type", "type", |group| &group.kind)
+        .number("Members", "member_count", |group| group.member_count)
+        .text("Topics", "topics", |group| group.topics.first().map_or("", String::as_str))
 }
 
 /// Returns a table of sorted groups with their lag, for the content of a card.

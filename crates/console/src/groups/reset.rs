@@ -94,6 +94,7 @@ impl From<ResetError> for HttpError {
     }
 }
 
+/// Checks the size of a reset. `topics` has the topic's name once for each partition.
 fn check_size<'a>(mut topics: impl ExactSizeIterator<Item = &'a str>) -> Result<(), HttpError> {
     match topics.len() {
         0 => Err(HttpError::bad_request("there are no offsets to reset: select a topic")),
@@ -114,6 +115,7 @@ pub(super) async fn preview(cluster: &Cluster, options: &Options) -> Result<Plan
         _ if options.topic.is_empty() => return Err(HttpError::bad_request("a partition needs a topic")),
         text => vec![integer("partition", text)?],
     };
+
     check_exists(cluster, &options.id).await?;
     let plan = async {
         let reset = cluster.admin().begin_reset(&options.id).await?;
@@ -127,6 +129,7 @@ pub(super) async fn preview(cluster: &Cluster, options: &Options) -> Result<Plan
         let targets = partitions.into_iter().map(|partition| (partition, target)).collect_map();
         Ok::<_, HttpError>(reset.plan(&targets).await?)
     };
+
     let offsets = within(COORDINATOR_TIMEOUT, plan).await?.into_iter().map(|planned| Change {
         topic: planned.partition.topic.to_string(),
         partition: planned.partition.partition,
@@ -154,10 +157,15 @@ pub(super) async fn apply(
     if plan.offsets.iter().any(|change| change.new_offset < 0) {
         return Err(HttpError::bad_request("`new_offset` must not be negative"));
     }
-    let offset = |it: Change| (TopicPartition::new(it.topic, it.partition), Offset(it.new_offset));
+
+    let offset =
+        |change: Change| (TopicPartition::new(change.topic, change.partition), Offset(change.new_offset));
     let offsets: Vec<_> = plan.offsets.into_iter().map(offset).collect();
+
     let commit = async { session.cluster.admin().begin_reset(&id).await?.commit(&offsets).await };
     let results = within(COORDINATOR_TIMEOUT, commit).await?;
+
+    // The coordinator can accept some offsets and reject others, so an error says how many were reset.
     let reset_count = results.iter().filter(|(_, result)| result.is_ok()).count();
     match results.into_iter().find_map(|(_, result)| result.err()).map(HttpError::from) {
         None => Ok(Json(json!({ "reset_count": reset_count }))),

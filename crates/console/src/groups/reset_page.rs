@@ -23,8 +23,11 @@ pub(super) async fn show(session: Session, Query(options): Query<Options>, param
         async { if options.to.is_empty() { None } else { Some(preview(&session.cluster, &options).await) } };
     let query = GroupQuery { id: options.id.clone() };
     let (plan, reports) = tokio::join!(plan, session.cluster.query_all(&query));
+
+    // The report is optional: it only suggests topics, and warns of members.
     let report = reports.into_iter().flat_map(|all| all.results).find_map(|(_, report)| report);
     let summary = report.map(|report| report.summary).unwrap_or_default();
+
     let subtitle = html! { a href=(view::group_url(&options.id)) { (view::name(&options.id)) } };
     Page::detail(&session, Section::Groups, "Reset offsets").subtitle(subtitle).render(html! {
         @if plan.is_none() && summary.member_count > 0 {
@@ -43,6 +46,7 @@ pub(super) async fn show(session: Session, Query(options): Query<Options>, param
 }
 
 fn form(options: &Options, topics: &[String]) -> Markup {
+    // The form suggests one hour ago.
     let time = options.instant().map_or(format::now() - 3_600_000, |time| time.as_millisecond());
     html! {
         form.padded.fields action="/groups/reset" data-outdates="preview" autocomplete="off" {
@@ -81,8 +85,12 @@ fn form(options: &Options, topics: &[String]) -> Markup {
     }
 }
 
+/// Returns the preview of `plan`, with the button that commits exactly its offsets.
 fn confirmation(params: &ListParams, id: &str, plan: &Plan) -> Markup {
-    let moves = || plan.offsets.iter().filter_map(|it| Some(it.new_offset.saturating_sub(it.old_offset?)));
+    // A partition without an old offset has no distance, and counts as neither skipped nor repeated.
+    let moves = || {
+        plan.offsets.iter().filter_map(|change| Some(change.new_offset.saturating_sub(change.old_offset?)))
+    };
     let skipped = moves().filter(|distance| *distance > 0).fold(0, i64::saturating_add);
     let repeated = moves().filter(|distance| *distance < 0).fold(0, i64::saturating_sub);
     let records = |number: i64| format::plural(number, "record");
@@ -93,8 +101,11 @@ fn confirmation(params: &ListParams, id: &str, plan: &Plan) -> Markup {
         _ => format!("skips {} and reads {} again", records(skipped), records(repeated)),
     };
     let consequence = format!("In {}, the group {effect}.", format::plural(plan.offsets.len(), "partition"));
-    let offset =
-        |it: &Change| json!({ "topic": it.topic, "partition": it.partition, "new_offset": it.new_offset });
+
+    let offset = |change: &Change| {
+        let Change { topic, partition, new_offset, .. } = change;
+        json!({ "topic": topic, "partition": partition, "new_offset": new_offset })
+    };
     let apply =
         Action::new("Reset offsets", "POST", &format!("/api/v1/groups/reset?id={}", view::encode(id)))
             .class("primary")
@@ -102,13 +113,14 @@ fn confirmation(params: &ListParams, id: &str, plan: &Plan) -> Markup {
             .confirm(&consequence, id)
             .done("The offsets were reset.")
             .then(&view::group_url(id));
-    let distance = |it: &Change| it.old_offset.map(|old| it.new_offset.saturating_sub(old));
-    let lag = |it: &Change| it.end_offset.map(|end| end.saturating_sub(it.new_offset));
+
+    let distance = |change: &Change| change.old_offset.map(|old| change.new_offset.saturating_sub(old));
+    let lag = |change: &Change| change.end_offset.map(|end| end.saturating_sub(change.new_offset));
     let columns = Table::<Change>::new("topic")
-        .text("Topic", "topic", |it| &it.topic)
-        .number("Partition", "partition", |it| it.partition)
-        .number("Old offset", "old_offset", |it| it.old_offset)
-        .number("New offset", "new_offset", |it| it.new_offset)
+        .text("Topic", "topic", |change| &change.topic)
+        .number("Partition", "partition", |change| change.partition)
+        .number("Old offset", "old_offset", |change| change.old_offset)
+        .number("New offset", "new_offset", |change| change.new_offset)
         .number("Change", "change", distance)
         .number("New lag", "lag", lag);
     let table = columns.show(params, &plan.offsets, |change| {
@@ -126,6 +138,7 @@ fn confirmation(params: &ListParams, id: &str, plan: &Plan) -> Markup {
             }
         }
     });
+
     let card = view::card_with("Preview", html! { (consequence) (apply) }, table);
     html! { div #preview { (card) } }
 }
