@@ -103,11 +103,13 @@ async fn download(
 ) -> Result<Response, HttpError> {
     let path = (name, partition, offset);
     let record = find(&session, &admission, &path, Output::Fields(Truncation::DOWNLOAD)).await?;
+
     let (label, field) = match part {
         Part::Key => ("key", record.key),
         Part::Value => ("value", record.value),
     };
     let field = field.ok_or_else(|| HttpError::not_found(format!("the record's {label} is null")))?;
+
     let file = format!("{}-{partition}-{offset}.{label}", crate::view::encode(&path.0));
     let headers = [
         (CONTENT_TYPE, "application/octet-stream".to_owned()),

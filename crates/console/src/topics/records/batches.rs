@@ -35,11 +35,16 @@ pub(super) fn split<'a>(
     mut bytes: &'a [u8],
     aborted: &[AbortedTransaction],
 ) -> Result<Vec<Batch<'a>>, BatchError> {
+    // The aborted transactions that have not begun yet, with the earliest one last.
     let mut pending: Vec<_> = aborted.iter().collect();
     pending.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
+
+    // The producers whose aborted transaction is open at the current batch.
     let mut aborted_producers = BTreeSet::new();
     let mut batches = Vec::new();
     loop {
+        // After the first batch, an invalid header only ends the list. The next fetch starts at that batch,
+        // and then reports the error.
         let header = match AnyHeader::parse(bytes) {
             Ok(header) => header,
             Err(error) if batches.is_empty() && !matches!(error, BatchError::Incomplete { .. }) => {
@@ -49,9 +54,11 @@ pub(super) fn split<'a>(
         };
         let Some((whole, rest)) = bytes.split_at_checked(header.size_bytes()) else { return Ok(batches) };
         bytes = rest;
+
         while let Some(begun) = pending.pop_if(|next| next.first_offset <= header.last_offset().0) {
             aborted_producers.insert(begun.producer_id);
         }
+
         let mut batch = Batch { bytes: whole, header, is_aborted: false };
         if let AnyHeader::Current(header) = header {
             // Any marker ends the producer's transaction.
@@ -61,6 +68,7 @@ pub(super) fn split<'a>(
             batch.is_aborted =
                 header.attributes.is_transactional() && aborted_producers.contains(&header.producer_id.0);
         }
+
         batches.push(batch);
     }
 }
@@ -110,6 +118,7 @@ impl Batch<'_> {
             AnyHeader::Legacy(_) => LegacyView::first_of(self.bytes)?.verify_crc()?,
         }
 
+        // The memory for decompression is shared with other scans, so wait until they release enough of it.
         let open = loop {
             match record_reader(DECOMPRESSED_SIZE_MAX).open(self.bytes) {
                 Err(ReadError::Busy) if budget.exhausted().is_some() => return Ok(None),
@@ -118,6 +127,7 @@ impl Batch<'_> {
             }
         };
 
+        // `select` gets plain records. The first invalid one ends them, and its error replaces the result.
         let mut fault = None;
         let mut entries = open.records().map_while(|record| {
             let record = record.map_err(|error| fault = Some(error)).ok()?;
@@ -143,6 +153,7 @@ impl Batch<'_> {
             let record = open.records().next()?.ok()?;
             ControlRecordType::from_key(record.key).ok()?
         };
+
         Ok(match self.header {
             AnyHeader::Current(header) => BatchInfo {
                 timestamp_type: Some(header.attributes.timestamp_type().name()),

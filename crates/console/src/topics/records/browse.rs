@@ -77,26 +77,42 @@ pub(super) async fn browse(
     let columns = params.columns()?;
     let is_read_committed = params.is_read_committed()?;
     let filter = params.filter(session, name).await?;
+
     let client = session.cluster.client();
     let permit = admission.admit().await?;
     let topic = metadata::describe(client, name).await?;
     let count = topic.partitions.len();
+
+    // An exact key is searched only in the partition to which Kafka's producer would send it.
     let is_by_key = params.key_match == "exact" && params.partition.is_empty() && count > 1;
-    let key_partition = (filter.exact_key.as_ref().filter(|_| is_by_key))
-        .map(|key| partition_for_key(key, i32::try_from(count).unwrap_or(i32::MAX)) as usize);
-    let range = key_partition.map_or_else(|| params.partitions(count), |index| Ok(index..index + 1))?;
+    let key_partition = match &filter.exact_key {
+        Some(key) if is_by_key => {
+            Some(partition_for_key(key, i32::try_from(count).unwrap_or(i32::MAX)) as usize)
+        }
+        _ => None,
+    };
+    let range = match key_partition {
+        Some(index) => index..index + 1,
+        None => params.partitions(count)?,
+    };
+
     let scope = CursorScope { topic_id: topic.topic_id, kind: start.kind(), first_partition: range.start };
-    let cursor = (!params.cursor.is_empty()).then(|| scope.decode(&params.cursor)).transpose()?;
+    let cursor = if params.cursor.is_empty() { None } else { Some(scope.decode(&params.cursor)?) };
+
     let selected = topic.partitions.iter().take(range.end).skip(range.start);
     let partitions: Vec<_> = selected.map(|each| (each.partition_index, BrokerId(each.leader_id))).collect();
     let leaders = Leaders::new(client, name, topic.topic_id, is_read_committed);
 
-    // A partition that is newer than the cursor has only records that are newer than the cursor too.
+    // A partition that was added after the cursor was made has only records that are newer than the cursor,
+    // so its position is 0. Without a cursor, every position is unknown.
     let mut positions = cursor.clone().unwrap_or_default();
     positions.resize(partitions.len(), cursor.map(|_| 0));
-    let readers = open_readers(&leaders, &partitions, &positions, (start, until), limit).await;
+    let readers = open_readers(&leaders, &partitions, &positions, start, until, limit).await;
+
+    // The end of each partition before the scan, or `None` if its offsets could not be read.
     let opened: Vec<_> =
         readers.iter().map(|reader| (!reader.has_failed).then_some(reader.unread.end)).collect();
+
     let (budget, _cancel) = Budget::start(bounds, permit);
     let decoding = Decoding::new(session, name, budget.deadline().into());
     let topic = name.to_owned();
@@ -105,8 +121,10 @@ pub(super) async fn browse(
     let scan = Scan { readers, selection, budget, limit, page: Vec::new() };
     let (mut scan, stop) = scan.run(&leaders).await?;
 
-    // Without this, a scan that cannot reach all partitions within its bounds would never return a record.
-    // An export would read most of its queued records again.
+    // The exact merge holds records back while another partition may have an earlier one. They are added in
+    // an approximate order in three cases. If the page is empty, a scan that cannot reach all partitions
+    // within its bounds would never return a record. A tail skips whatever it does not return. An export
+    // would read most of its queued records again.
     let ordered_count = scan.page.len();
     if ordered_count == 0 || start == Start::Tail || output.is_line() {
         scan = blocking(move || {
@@ -115,6 +133,9 @@ pub(super) async fn browse(
         })
         .await?;
     }
+
+    // The next scan continues with the offsets that are left. A tail instead continues at this scan's end. A
+    // partition whose offsets could not be read keeps its position, so that the next scan retries it.
     let mut remaining: u64 = 0;
     for ((reader, end), position) in scan.readers.iter().zip(opened).zip(&mut positions) {
         let left = reader.remaining(&scan.selection);
@@ -126,6 +147,7 @@ pub(super) async fn browse(
             Start::Oldest | Start::Offset(_) | Start::Time(_) => left.start,
         });
     }
+
     let problems = scan.readers.iter().flat_map(|reader| &reader.problems);
     Ok(RecordPage {
         cursor: scope.encode(positions.into_iter()),
@@ -159,7 +181,10 @@ pub(super) async fn find(
         limit: "1".to_owned(),
         ..ScanParams::default()
     };
+
     let page = browse(session, admission, name, &params, output).await?;
+
+    // The scan returns the first record from `offset` on, which is a later one if `offset` was removed.
     let next = page.records.into_iter().next();
     let unavailable = |reason: &str| {
         HttpError::new(StatusCode::SERVICE_UNAVAILABLE, format!("failed to read the record: {reason}"))
@@ -180,7 +205,8 @@ async fn open_readers(
     leaders: &Leaders,
     partitions: &[(i32, BrokerId)],
     positions: &Positions,
-    (start, until): (Start, Until),
+    start: Start,
+    until: Until,
     limit: usize,
 ) -> Vec<Reader> {
     let (starts, ends) =
@@ -191,6 +217,8 @@ async fn open_readers(
         _ => ByPartition::new(),
     };
     let ends = leaders.limit_ends(partitions, ends, until).await;
+
+    // The offsets to read in one partition: below the position for `Newest`, and otherwise from it on.
     let unread = |index: i32, position: Option<i64>| -> Result<Range<i64>, String> {
         let get = |offsets| offset_of(offsets, index);
         let first = get(&starts)?.max(0);
@@ -199,8 +227,14 @@ async fn open_readers(
             (Some(position), _) | (None, Start::Offset(position)) => position,
             (None, Start::Newest | Start::Tail) => end,
             (None, Start::Oldest) => first,
-            (None, Start::Time(_)) => Some(get(&times)?).filter(|offset| *offset >= 0).unwrap_or(end),
+            (None, Start::Time(_)) => {
+                // The offset is -1 if no record is that new.
+                let offset = get(&times)?;
+                if offset >= 0 { offset } else { end }
+            }
         };
+
+        // Retention may have deleted the records at the position.
         let position = position.max(first);
         Ok(if start == Start::Newest {
             first.min(end)..position.min(end)
@@ -210,9 +244,13 @@ async fn open_readers(
     };
     let ranges: Vec<_> =
         partitions.iter().zip(positions).map(|((index, _), at)| unread(*index, *at)).collect();
+
+    // The partitions that have records share the first round of fetches. Their windows together cover twice
+    // the page, but no window exceeds one page.
     let count = ranges.iter().flatten().filter(|range| !range.is_empty()).count().max(1);
     let window = (2 * limit).div_ceil(count).min(limit) as i64;
     let fetch_size = (ROUND_SIZE_MAX / count).min(FIRST_FETCH_SIZE_MAX);
+
     let open = |(&(index, leader), range): (&(i32, BrokerId), Result<Range<i64>, String>)| {
         let mut reader = Reader::new(index, leader, range.clone().unwrap_or_default(), window, fetch_size);
         if let Err(reason) = range {

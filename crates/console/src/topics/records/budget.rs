@@ -27,7 +27,8 @@ const ENCODED_SIZE_MAX: usize = 8 << 20;
 #[derive(Clone)]
 pub(super) struct ScanLimit(Arc<Semaphore>);
 
-/// The admission of one request. It keeps its permit, so a request never waits while it holds records.
+/// The admission of one request. It keeps its permit until the request ends, so that a request never waits
+/// for a permit while it holds records in memory.
 #[derive(Clone)]
 pub(super) struct Admission {
     limit: ScanLimit,
@@ -85,8 +86,8 @@ struct AdmittedBody {
     _permit: Permit,
 }
 
-/// The middleware that gives each request its [`Admission`]. A large response keeps the permit. Otherwise
-/// each slow client could keep one in memory.
+/// The middleware that gives each request its [`Admission`]. A large response keeps the permit until it has
+/// been sent. Otherwise each slow client could keep such a response in memory.
 pub(super) async fn admit_requests(
     State(limit): State<ScanLimit>,
     mut request: Request,
@@ -99,6 +100,7 @@ pub(super) async fn admit_requests(
     if response.body().size_hint().lower() <= LARGE_RESPONSE_SIZE {
         return Ok(response);
     }
+
     let permit = admission.admit().await?;
     let (parts, body) = response.into_parts();
     let failed = |error: axum::Error| HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
@@ -142,21 +144,19 @@ impl Budget {
     pub fn start(bounds: Work, permit: Permit) -> (Self, CancelOnDrop) {
         let is_canceled = Arc::new(AtomicBool::new(false));
         let guard = CancelOnDrop(Arc::clone(&is_canceled));
+
         let used = Work::default();
         let started = Instant::now();
-        let encoded_size_left = ENCODED_SIZE_MAX;
-        (
-            Self {
-                bounds,
-                used,
-                started,
-                has_progress: false,
-                encoded_size_left,
-                is_canceled,
-                _permit: permit,
-            },
-            guard,
-        )
+        let budget = Self {
+            bounds,
+            used,
+            started,
+            has_progress: false,
+            encoded_size_left: ENCODED_SIZE_MAX,
+            is_canceled,
+            _permit: permit,
+        };
+        (budget, guard)
     }
 
     pub fn charge(&mut self, records: u64, bytes: usize) {

@@ -22,18 +22,25 @@ pub(super) struct CursorScope {
 pub(super) type Positions = Vec<Option<i64>>;
 
 impl CursorScope {
+    /// Returns the cursor: the topic id, the scan's id, and a varlong for each position (-1 for `None`), in
+    /// URL-safe Base64.
     pub fn encode(self, positions: impl Iterator<Item = Option<i64>>) -> String {
         let mut bytes = [&self.topic_id.0[..], &self.scan_id()].concat();
-        positions.for_each(|position| write_varlong(&mut bytes, position.unwrap_or(-1)));
+        for position in positions {
+            write_varlong(&mut bytes, position.unwrap_or(-1));
+        }
         URL_SAFE_NO_PAD.encode(bytes)
     }
 
+    /// Returns the positions of a cursor that [`Self::encode`] has made.
+    ///
     /// Errors: `cursor` is malformed or belongs to another scan, or the topic has been recreated.
     pub fn decode(self, cursor: &str) -> Result<Positions, HttpError> {
         let invalid = || {
             let message = "invalid `cursor`; pass it unchanged, with the same `from` and `partition`";
             HttpError::bad_request(message)
         };
+
         let bytes = URL_SAFE_NO_PAD.decode(cursor).map_err(|_| invalid())?;
         let (topic_id, rest) = bytes.split_first_chunk().ok_or_else(invalid)?;
         let rest = rest.strip_prefix(self.scan_id().as_slice()).ok_or_else(invalid)?;
@@ -42,6 +49,7 @@ impl CursorScope {
                 "the cursor belongs to another topic, or to a deleted one of this name; start again";
             return Err(HttpError::new(StatusCode::CONFLICT, message));
         }
+
         let mut positions = Vec::new();
         let mut read = 0;
         while read < rest.len() {

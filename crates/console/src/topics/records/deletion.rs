@@ -59,13 +59,14 @@ pub(super) async fn preview(
     Query(Bound { partition, until_offset, until_time }): Query<Bound>,
 ) -> Result<Json<Plan>, HttpError> {
     let bounds = [partition, until_offset, until_time];
-    // An unset variable of a script must not widen the deletion.
+    // An unset variable in a script gives an empty parameter, which must not widen the deletion.
     if bounds.iter().flatten().any(String::is_empty) {
         return Err(HttpError::bad_request("a parameter is empty; to select all records, omit it"));
     }
     let [partition, until_offset, until_time] = bounds.map(Option::unwrap_or_default);
     let params = ScanParams { partition, until_offset, until_time, ..ScanParams::default() };
     let until = params.until()?;
+
     let topic = deletable_topic(&session, &name).await?;
     if matches!(until, Until::Time(time) if time > format::now()) {
         return Err(HttpError::bad_request("the time is in the future; to delete all records, set no time"));
@@ -73,13 +74,16 @@ pub(super) async fn preview(
     if params.partition.is_empty() && topic.partitions.len() > PARTITION_COUNT_MAX {
         return Err(too_many_partitions());
     }
+
     let range = params.partitions(topic.partitions.len())?;
     let selected = topic.partitions.iter().take(range.end).skip(range.start);
     let partitions: Vec<_> = selected.map(|each| (each.partition_index, BrokerId(each.leader_id))).collect();
+
     let leaders = Leaders::new(session.cluster.client(), &name, topic.topic_id, false);
     let (starts, ends) =
         tokio::join!(leaders.list_offsets(&partitions, EARLIEST), leaders.list_offsets(&partitions, LATEST));
-    let bounds = leaders.limit_ends(&partitions, ends, until).await;
+    let new_starts = leaders.limit_ends(&partitions, ends, until).await;
+
     let mut plan = Plan { topic_id: topic.topic_id.to_string(), record_count: 0, partitions: Vec::new() };
     for (partition, _) in partitions {
         let unavailable = |reason| {
@@ -87,12 +91,16 @@ pub(super) async fn preview(
             HttpError::new(StatusCode::SERVICE_UNAVAILABLE, message)
         };
         let start = offset_of(&starts, partition).map_err(unavailable)?;
-        let bound = offset_of(&bounds, partition).map_err(unavailable)?;
+        let bound = offset_of(&new_starts, partition).map_err(unavailable)?;
+
+        // The bound is limited to the partition's end. An offset beyond the end is rejected, because it would
+        // otherwise delete all records.
         if matches!(until, Until::Offset(offset) if offset > bound) {
             return Err(HttpError::bad_request(format!(
                 "partition {partition} ends at offset {bound}; select a lower offset or another partition"
             )));
         }
+
         if bound > start {
             plan.record_count = plan.record_count.saturating_add(bound.abs_diff(start));
             plan.partitions.push(NewStart { partition, new_start_offset: bound.unsigned_abs() });
@@ -111,11 +119,13 @@ pub(super) async fn api(
     if plan.partitions.len() > PARTITION_COUNT_MAX {
         return Err(too_many_partitions());
     }
+
     let topic = deletable_topic(&session, &name).await?;
     if plan.topic_id != topic.topic_id.to_string() {
         let message = "the preview belongs to another topic, or to a deleted one of this name; start again";
         return Err(HttpError::new(StatusCode::CONFLICT, message));
     }
+
     let mut targets = Vec::new();
     for NewStart { partition, new_start_offset } in plan.partitions {
         let index =
@@ -124,11 +134,14 @@ pub(super) async fn api(
         let offset = Offset(i64::try_from(new_start_offset).unwrap_or(i64::MAX));
         targets.push((TopicPartition::new(name.as_str(), partition), Some(offset)));
     }
+
     // Waiting for the replicas must not delay the session's other requests.
     let admin = session.cluster.client().with_own_connections().admin();
     let results =
         within(DELETION_TIMEOUT, async { Ok::<_, HttpError>(admin.delete_records(&targets).await) });
     let errors: Vec<_> = results.await?.into_iter().filter_map(|(_, result)| result.err()).collect();
+
+    // Each partition succeeds or fails by itself, so an error says how many others lost their records.
     let done_count = targets.len().saturating_sub(errors.len());
     let Some(mut error) = errors.into_iter().next().map(HttpError::from) else {
         return Ok(Json(json!({ "topic": name, "partition_count": done_count })));
@@ -140,17 +153,21 @@ pub(super) async fn api(
     Err(error)
 }
 
+/// Returns the metadata of a topic. Errors: it is internal, protected, or only compacted.
 async fn deletable_topic(session: &Session, name: &str) -> Result<MetadataResponseTopic, HttpError> {
     let topic = metadata::describe(session.cluster.client(), name).await?;
     if topic.is_internal || name == SCHEMAS {
         let message = format!("`{name}` is an internal topic; the console does not delete its records");
         return Err(HttpError::bad_request(message));
     }
-    // Without the right to describe configs the result is empty, and the broker rejects the deletion.
+
+    // Without the right to describe configs, the topic seems unprotected here. The broker then rejects the
+    // deletion itself.
     let admin = session.cluster.admin();
     if within(REQUEST_TIMEOUT, protection::is_protected(&admin, name)).await? {
         return Err(HttpError::bad_request(protection::rejection(name, "delete its records")));
     }
+
     let names = [name];
     let policies = within(REQUEST_TIMEOUT, admin.describe_topic_config(&names, "cleanup.policy")).await?;
     if policies.get(name).is_some_and(|policy| policy == "compact") {

@@ -25,7 +25,8 @@ pub(super) struct Options {
     format: String,
     #[serde(flatten)]
     scan: ScanParams,
-    /// A misspelled filter must not export everything.
+    /// The parameters that a scan does not have. They are rejected, so that a misspelled filter does not
+    /// export everything.
     #[serde(flatten)]
     unknown: BTreeMap<String, String>,
 }
@@ -39,28 +40,39 @@ pub(super) async fn api(
     if let Some(parameter) = unknown.keys().next() {
         return Err(HttpError::bad_request(format!("an export has no parameter `{parameter}`")));
     }
+
     let (output, extension, media_type) = match format.as_str() {
         "" | "jsonl" => (Output::JsonLine, "jsonl", "application/jsonl"),
         "csv" => (Output::CsvLine, "csv", "text/csv; charset=utf-8"),
         _ => return Err(HttpError::bad_request("`format` must be jsonl or csv")),
     };
+
     match params.start()? {
-        // Producing a file that starts with the newest record would reverse the history of each key.
+        // A file that starts with the newest record would reverse the history of each key when it is produced
+        // again.
         Start::Newest => "oldest".clone_into(&mut params.from),
         Start::Tail => return Err(HttpError::bad_request("a tail cannot be exported; set another `from`")),
         _ => {}
     }
+
     let columns = params.columns()?;
     if extension == "jsonl" && !columns.is_empty() {
         return Err(HttpError::bad_request("`columns` needs `format=csv`; JSON lines have whole records"));
     }
+
     let page = browse(&session, &admission, &name, &params, output).await?;
     check_complete(&params, &page)?;
+
+    // Only the first part has the heading, because the script joins the parts.
     let mut body =
         if extension == "csv" && params.cursor.is_empty() { csv_heading(&columns) } else { Vec::new() };
     let count = page.records.len();
     body.reserve(page.records.iter().map(Record::encoded_size).sum());
-    page.records.into_iter().filter_map(|record| record.encoded).for_each(|line| body.extend(line));
+    for line in page.records.into_iter().filter_map(|record| record.encoded) {
+        body.extend(line);
+    }
+
+    // The cursor of the next part is a header. The name of a file that is only one part says so.
     let cursor = (page.stop != Stop::End).then_some(("ottla-cursor", page.cursor));
     let suffix = if cursor.is_some() || !params.cursor.is_empty() { "-partial" } else { "" };
     let file = format!("attachment; filename=\"{}{suffix}.{extension}\"", view::encode(&name));
@@ -77,11 +89,13 @@ fn check_complete(params: &ScanParams, page: &RecordPage) -> Result<(), HttpErro
              `ottla consume`"
         )));
     }
+
     if let Some(problem) = page.problems.first() {
         let place = problem.offset.map(|offset| format!(" at offset {offset}")).unwrap_or_default();
         let message = format!("failed to read partition {}{place}: {}", problem.partition, problem.reason);
         return Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, message));
     }
+
     match page.records.iter().find(|record| record.encoded.is_none()) {
         Some(record) => Err(HttpError::bad_request(format!(
             "the record at offset {} of partition {} is larger than {}, or its columns are; export it with \

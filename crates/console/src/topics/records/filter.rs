@@ -54,25 +54,38 @@ impl Filter {
         if self.exact_key.is_some() && self.exact_key.as_deref() != entry.key {
             return false;
         }
+
+        // Decoding is slow, so it is skipped if the raw bytes decide the result.
         let is_in_bytes = self.has_needles(entry, buffer);
         if is_in_bytes && self.fields.is_none() {
             return true;
         }
+
+        // Text may occur in the raw bytes or in the decoded JSON. The field filter sees only the decoded
+        // form.
         let decoded = decoding.decode(entry);
-        let is_decoded = decoded.iter().any(|it| matches!(it, Ok(Some(_))));
+        let is_decoded = decoded.iter().any(|field| matches!(field, Ok(Some(_))));
         let entry = entry.decoded(&decoded);
-        (is_in_bytes || (is_decoded && self.has_needles(&entry, buffer)))
-            && self.fields.as_ref().is_none_or(|filter| entry.with_fields(partition, |it| filter.matches(it)))
+        let has_needles = is_in_bytes || (is_decoded && self.has_needles(&entry, buffer));
+        if !has_needles {
+            return false;
+        }
+        self.fields
+            .as_ref()
+            .is_none_or(|filter| entry.with_fields(partition, |fields| filter.matches(fields)))
     }
 
+    /// Returns `true` if `entry` meets the conditions on its key, on a header, and on text in any field.
     fn has_needles(&self, entry: &Entry<'_>, buffer: &mut Vec<u8>) -> bool {
         let headers = || entry.headers.into_iter().flatten();
         let has_key = self.key.as_ref().is_none_or(|key| key.is_in(entry.key, buffer));
+
         let has_header = self.header.as_ref().is_none_or(|(name, value)| {
             let has_name = |header: &RecordHeader<'_>| header.key.eq_ignore_ascii_case(name.as_bytes());
             let mut named = headers().filter(has_name);
             named.any(|header| value.as_ref().is_none_or(|value| value.is_in(header.value, buffer)))
         });
+
         let has_text = |text: &Needle| {
             let in_headers = headers().flat_map(|header| [Some(header.key), header.value]);
             [entry.key, entry.value].into_iter().chain(in_headers).any(|field| text.is_in(field, buffer))

@@ -69,15 +69,22 @@ fn layout(text: &str) -> Vec<(Option<&'static str>, String)> {
     let mut depth = 0_usize;
     let mut previous = "";
     let mut tokens = tokens(text).peekable();
+
     while let Some(token) = tokens.next() {
+        // Each element starts a line, and so does a closing bracket, unless it closes an empty `{}` or `[]`.
         let is_opened = matches!(previous, "{" | "[");
         if matches!(token, "}" | "]") {
             depth = depth.saturating_sub(1);
-            parts.extend((!is_opened).then(|| (None, new_line(depth))));
+            if !is_opened {
+                parts.push((None, new_line(depth)));
+            }
         } else if is_opened || previous == "," {
             parts.push((None, new_line(depth)));
         }
-        depth += usize::from(matches!(token, "{" | "["));
+        if matches!(token, "{" | "[") {
+            depth += 1;
+        }
+
         parts.push(match token {
             ":" => (None, ": ".to_owned()),
             "{" | "}" | "[" | "]" | "," => (None, token.to_owned()),
@@ -90,11 +97,13 @@ fn layout(text: &str) -> Vec<(Option<&'static str>, String)> {
     parts
 }
 
+/// Splits a valid JSON object or array into strings, punctuation and literals, without white space.
 fn tokens(mut text: &str) -> impl Iterator<Item = &str> {
     const PUNCTUATION: [char; 6] = ['{', '}', '[', ']', ',', ':'];
     std::iter::from_fn(move || {
         text = text.trim_start();
         let size = if text.starts_with('"') {
+            // The opening quote counts as escaped, so that it does not end the string.
             let mut is_escaped = true;
             let ends_string = |byte| {
                 let is_end = byte == b'"' && !is_escaped;
@@ -105,6 +114,7 @@ fn tokens(mut text: &str) -> impl Iterator<Item = &str> {
         } else {
             text.find(|character: char| character.is_whitespace() || PUNCTUATION.contains(&character))?.max(1)
         };
+
         let (token, rest) = text.split_at_checked(size)?;
         text = rest;
         Some(token)

@@ -59,10 +59,13 @@ pub(super) async fn page(
 
 fn inspector(topic: &str, record: &Record, requested: Option<View>) -> Markup {
     let url = record_url(topic, record);
+
+    // The switch of the view shows that of the value, or that of the key if the value is null.
     let shown = record.readable().into_iter().flatten().last();
     let current = shown.map(|field| suitable(field, requested));
     let views = [(View::Json, "json", "JSON"), (View::Text, "text", "Text"), (View::Hex, "hex", "Hex")];
     let has_json = shown.is_some_and(|field| suitable(field, None) == View::Json);
+
     html! {
         div.inspector {
             div.stack {
@@ -98,11 +101,14 @@ fn actions(topic: &str, record: &Record) -> Markup {
     let url = view::topic_url(topic);
     let Record { partition, offset, .. } = record;
     let range = format!("from=offset&offset={offset}&until_offset={}", offset.saturating_add(1));
+
+    // The link searches for the key, which must fit into a filter. In hex, a byte takes three characters.
     let key = record.key.as_ref().filter(|key| (1..=FILTER_SIZE_MAX / 3).contains(&key.size));
     let search = key.map(|key| match key.text().filter(|text| !text.contains(char::is_control)) {
         Some(text) => format!("key={}", view::encode(text)),
         None => format!("key={}&key_encoding=hex", view::encode(&hex(&key.bytes))),
     });
+
     html! {
         div.row {
             button.button.small type="button"
@@ -127,6 +133,7 @@ fn copy_button(label: &str, field: &Field, view: View, size_max: usize) -> Marku
         View::Hex => Some(hex(&field.bytes)),
         View::Json | View::Text => field.text().filter(|text| !text.contains('\0')).map(str::to_owned),
     };
+
     html! {
         @if let Some(text) = text {
             // A browser would read a literal carriage return as a line feed.
@@ -157,18 +164,24 @@ fn part(
     let Some(field) = field.filter(|field| field.size > 0 || decoded.is_some()) else {
         return html! { section.part { header.row { h3 { (label) } (preview(field, 0)) } } };
     };
+
     let size = field.size;
-    // The other views show the bytes.
-    let (field, origin) = match decoded.filter(|_| requested.is_none_or(|it| it == View::Json)) {
+
+    // Only the JSON view shows the decoded form. The other views show the bytes.
+    let wants_json = requested.is_none_or(|view| view == View::Json);
+    let shown = if wants_json { decoded } else { None };
+    let (field, origin) = match shown {
         Some(DecodedField::Json { format, schema_id: Some(id), text }) => {
             (text, Some(format!("{format}, schema {id}")))
         }
         Some(DecodedField::Json { format, text, .. }) => (text, Some((*format).to_owned())),
         _ => (field, None),
     };
+
     let view = suitable(field, requested);
     let size_max = if view == View::Hex { HEX_SIZE_MAX } else { TEXT_SIZE_MAX };
     let bytes = field.bytes.get(..size_max).unwrap_or(&field.bytes);
+
     html! {
         section.part {
             header.row {

@@ -67,15 +67,22 @@ impl Leaders {
             Until::Offset(offset) => ends.keys().map(|index| (*index, Ok(offset))).collect_map(),
             Until::Time(time) => self.list_offsets(partitions, time).await,
         };
-        let limit =
-            |index, end: i64| offset_of(&bounds, index).map(|it| if it < 0 { end } else { end.min(it) });
+
+        // A lookup by time returns -1 if no record is that new. The end then stays.
+        let limit = |index, end: i64| {
+            offset_of(&bounds, index).map(|bound| if bound < 0 { end } else { end.min(bound) })
+        };
         ends.into_iter().map(|(index, end)| (index, end.and_then(|end| limit(index, end)))).collect_map()
     }
 
     /// Returns the offset for `timestamp` in each of `partitions`, or -1 if no record is that new.
     pub async fn list_offsets(&self, partitions: &[(i32, BrokerId)], timestamp: i64) -> ByPartition<i64> {
         let mut by_leader: BTreeMap<BrokerId, Vec<i32>> = BTreeMap::new();
-        partitions.iter().for_each(|(index, leader)| by_leader.entry(*leader).or_default().push(*index));
+        for (index, leader) in partitions {
+            by_leader.entry(*leader).or_default().push(*index);
+        }
+
+        // `EARLIEST` and `LATEST` complete at once, but a lookup by time may wait for a disk.
         let client = if timestamp < 0 { &self.shared } else { &self.own };
         let requests = by_leader.into_iter().map(|(leader, indexes)| async move {
             let partition =
@@ -87,6 +94,7 @@ impl Leaders {
                 topics: vec![ListOffsetsTopic { name: self.topic.clone(), partitions }],
                 timeout_ms: REQUEST_TIMEOUT.as_millis() as i32,
             };
+
             let response = send(client, leader, &request, Instant::now() + REQUEST_TIMEOUT).await;
             let response = response.unwrap_or_else(|| Err(format!("broker {} did not respond", leader.0)));
             match response {
@@ -122,8 +130,11 @@ impl Leaders {
         let Some(response) = send(&self.own, leader, &request, deadline).await else {
             return BTreeMap::new();
         };
+
         match response.and_then(|response| check(response.error_code).map(|()| response)) {
             Ok(response) => {
+                // A throttled fetch has no records. Such a partition is left out, because the scan would take
+                // an empty result for a gap in the log.
                 let is_throttled = response.throttle_time_ms > 0;
                 (response.responses.into_iter().flat_map(|topic| topic.partitions))
                     .filter(|data| !is_throttled || data.error_code != 0 || size_of_records(data) > 0)

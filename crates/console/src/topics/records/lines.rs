@@ -33,13 +33,19 @@ pub(super) fn json(
     batch: BatchInfo,
     decoded: &[Readable; 2],
 ) -> Option<Vec<u8>> {
-    let Entry { offset, timestamp, key, value, .. } = *Some(entry).filter(|it| fits(it))?;
+    if !fits(entry) {
+        return None;
+    }
+
+    let Entry { offset, timestamp, key, value, .. } = *entry;
     let key = key.map(Bytes::new);
     let value = value.map(Bytes::new);
     let timestamp_type = batch.timestamp_type;
     let headers = headers(entry);
     let record = JsonRecord { topic, partition, offset, timestamp, timestamp_type, headers, key, value };
     let mut line = serde_json::to_vec(&record).ok()?;
+
+    // The decoded fields are JSON text already, so they are spliced in before the closing brace.
     line.pop();
     for (name, decoded) in ["key", "value"].into_iter().zip(decoded) {
         if let Ok(Some(decoded)) = decoded {
@@ -63,14 +69,17 @@ pub(super) fn csv(partition: i32, entry: &Entry<'_>, columns: &[FieldPath]) -> O
     if !fits(entry) {
         return None;
     }
-    let time = jiff::Timestamp::from_millisecond(entry.timestamp).ok().filter(|_| entry.timestamp >= 0);
-    let time = time.map(|time| format!("{time:.3}")).unwrap_or_default();
+
+    let time = match jiff::Timestamp::from_millisecond(entry.timestamp) {
+        Ok(time) if entry.timestamp >= 0 => format!("{time:.3}"),
+        _ => String::new(),
+    };
     let mut cells = vec![time, partition.to_string(), entry.offset.to_string(), cell(entry.key)];
     if columns.is_empty() {
         cells.extend([cell(entry.value), cell(Some(&serde_json::to_vec(&headers(entry)).ok()?))]);
     }
 
-    // Several columns can select the same bytes.
+    // Several columns can select the same bytes, so their sum is limited separately from the record's size.
     let mut size_left = RECORD_SIZE_MAX;
     entry.with_fields(partition, |fields| {
         for path in columns {
@@ -85,14 +94,19 @@ pub(super) fn csv(partition: i32, entry: &Entry<'_>, columns: &[FieldPath]) -> O
 
 fn fits(entry: &Entry<'_>) -> bool {
     let size = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len);
-    let headers =
-        entry.headers.into_iter().flatten().map(|it| HEADER_OVERHEAD + it.key.len() + size(it.value));
+    let headers = entry
+        .headers
+        .into_iter()
+        .flatten()
+        .map(|header| HEADER_OVERHEAD + header.key.len() + size(header.value));
     size(entry.key) + size(entry.value) + headers.sum::<usize>() <= RECORD_SIZE_MAX
 }
 
 fn headers<'a>(entry: &Entry<'a>) -> Vec<(String, Option<Bytes<'a>>)> {
     let headers = entry.headers.into_iter().flatten();
-    headers.map(|it| (String::from_utf8_lossy(it.key).into_owned(), it.value.map(Bytes::new))).collect()
+    headers
+        .map(|header| (String::from_utf8_lossy(header.key).into_owned(), header.value.map(Bytes::new)))
+        .collect()
 }
 
 /// Returns a quoted cell, or an empty one for null. Any producer can write a formula into a record, so text
@@ -103,7 +117,9 @@ fn cell(field: Option<&[u8]>) -> String {
         Some(Bytes::Text(text)) => text.to_owned(),
         Some(binary) => serde_json::to_string(&binary).unwrap_or_default(),
     };
-    let start = text.trim_start_matches(|it: char| it.is_whitespace() || it.is_control());
+
+    // A plain number such as `-5` is no formula.
+    let start = text.trim_start_matches(|letter: char| letter.is_whitespace() || letter.is_control());
     let is_formula = start.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
         && !text.parse::<f64>().is_ok_and(f64::is_finite);
     format!("\"{}{}\"", if is_formula { "'" } else { "" }, text.replace('"', "\"\""))

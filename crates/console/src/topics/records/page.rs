@@ -21,6 +21,7 @@ pub(super) async fn page(
     let topic = metadata::describe(session.cluster.client(), &name).await?;
     let topic = detail::load(&session.cluster, &name, &topic).await?;
     let summary = &topic.row.summary;
+
     let content = html! {
         form #scan role="search" autocomplete="off" {
             (range_controls(&params, summary.partition_count))
@@ -62,16 +63,20 @@ fn range_controls(params: &ScanParams, partition_count: usize) -> Markup {
         ("offset", "From an offset"),
         ("time", "From a time"),
     ];
+
+    // Unless the URL has times, the fields suggest the last hour, up to the next full minute.
     let next_minute = (view::format::now() / 60_000 + 1) * 60_000;
     let time = match params.start() {
         Ok(Start::Time(time)) => time,
         _ => next_minute - 3_600_000,
     };
+
     let ends = [("", "No end"), ("offset", "Before an offset"), ("time", "Before a time")];
     let (until, until_time) = match params.until() {
         Ok(Until::Time(time)) => ("time", time),
         _ => (if params.until_offset.is_empty() { "" } else { "offset" }, next_minute),
     };
+
     let isolations = [("", "Read uncommitted"), ("read_committed", "Read committed")];
     html! {
         div.toolbar {
@@ -127,6 +132,7 @@ fn partition_control(selected: &str, count: usize) -> Markup {
         let all = format!("Partitions 0-{}", count.min(PARTITION_COUNT_MAX).saturating_sub(1));
         return html! { input name="partition" value=(selected) placeholder=(all) aria-label="Partition"; };
     }
+
     html! {
         select name="partition" aria-label="Partition" {
             option value="" { "All partitions" }

@@ -108,6 +108,7 @@ impl ScanParams {
             ("", text) => Until::Time(time("until_time", text)?),
             _ => return Err(HttpError::bad_request("set either `until_offset` or `until_time`")),
         };
+
         match (self.start()?, until) {
             (Start::Tail, _) => Err(HttpError::bad_request("a tail has no `until_offset` or `until_time`")),
             (Start::Offset(start), Until::Offset(end)) | (Start::Time(start), Until::Time(end))
@@ -124,16 +125,22 @@ impl ScanParams {
         if self.partition.is_empty() {
             return Ok(0..count.min(PARTITION_COUNT_MAX));
         }
+
+        // A single index is the range from that index to itself.
         let (first, last) = self.partition.split_once('-').unwrap_or((&self.partition, &self.partition));
-        let range = first.trim().parse::<usize>().ok().zip(last.trim().parse::<usize>().ok());
-        match range.filter(|(first, last)| last.checked_sub(*first).is_some_and(|n| n < PARTITION_COUNT_MAX))
-        {
-            Some((first, _)) if first >= count => Err(no_such_partition(first, count)),
-            Some((first, last)) => Ok(first..count.min(last.saturating_add(1))),
-            None => Err(HttpError::bad_request(format!(
-                "`partition` must be an index, or a range such as 0-9 with at most {PARTITION_COUNT_MAX}"
-            ))),
+        let (first, last) = match (first.trim().parse::<usize>(), last.trim().parse::<usize>()) {
+            (Ok(first), Ok(last)) if first <= last && last - first < PARTITION_COUNT_MAX => (first, last),
+            _ => {
+                return Err(HttpError::bad_request(format!(
+                    "`partition` must be an index, or a range such as 0-9 with at most {PARTITION_COUNT_MAX}"
+                )));
+            }
+        };
+
+        if first >= count {
+            return Err(no_such_partition(first, count));
         }
+        Ok(first..count.min(last.saturating_add(1)))
     }
 
     pub fn is_read_committed(&self) -> Result<bool, HttpError> {
@@ -149,11 +156,13 @@ impl ScanParams {
         if [&self.key, &self.header, &self.text].iter().any(|text| text.len() > FILTER_SIZE_MAX) {
             return Err(HttpError::bad_request(format!("a filter may have at most {FILTER_SIZE_MAX} bytes")));
         }
+
         let is_exact = match self.key_match.as_str() {
             "" | "contains" => false,
             "exact" | "exact_anywhere" => true,
             _ => return Err(HttpError::bad_request("`key_match` must be contains, exact or exact_anywhere")),
         };
+
         let encoding = match self.key_encoding.as_str() {
             "" | "text" => Encoding::Text,
             "hex" if is_exact => Encoding::Hex,
@@ -164,6 +173,7 @@ impl ScanParams {
                 return Err(HttpError::bad_request(message));
             }
         };
+
         let mut filter = Filter::new(if is_exact { "" } else { &self.key }, &self.header, &self.text);
         if !self.filter.trim().is_empty() {
             let invalid = |reason| HttpError::bad_request(format!("invalid `filter`: {reason}"));

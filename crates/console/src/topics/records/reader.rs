@@ -42,7 +42,7 @@ impl Selection {
         let is_needed = self.filter.fields.is_some()
             || matches!(self.output, Output::CsvLine)
             || (self.output.is_line() && self.filter.searches_text());
-        self.decoding.failure().filter(|_| is_needed)
+        if is_needed { self.decoding.failure() } else { None }
     }
 }
 
@@ -65,20 +65,26 @@ pub(super) struct Reader {
     pub queue: VecDeque<Record>,
     /// The timestamp of the record that was examined last.
     pub reached_timestamp: Option<i64>,
+    /// `partition_max_bytes` of the next fetch. It grows up to [`FETCH_SIZE_MAX`].
     pub fetch_size: usize,
+    /// `true` if the partition is excluded from the rest of the scan.
     pub has_failed: bool,
     pub problems: Vec<Problem>,
     /// Number of offsets in the next fetch of a backward scan.
     window: i64,
+    /// Number of empty responses since the last one with records.
     empty_responses: u8,
 }
 
 /// The result of examining one batch.
 struct Examined {
+    /// The matches, in the order of the scan.
     records: Vec<Record>,
     /// The new bound of the unread offsets, if the queue had no space for all matches.
     resume_at: Option<i64>,
+    /// The timestamp that the scan has reached, or `None` if the batch has no unread record.
     timestamp: Option<i64>,
+    /// Number of records that were compared with the filter.
     count: u64,
 }
 
@@ -152,13 +158,17 @@ impl Reader {
             Ok(batches) => batches,
             Err(error) => return self.fail(error.to_string()),
         };
+
+        // Without a complete batch that reaches beyond `from`, the fetch was too small. It is repeated.
         let from = self.fetch_offset(selection);
         let Some(reached) = batches.last().map(Batch::next_offset).filter(|next| *next > from) else {
             self.fetch_size = (self.fetch_size * 4).min(FETCH_SIZE_MAX);
             return;
         };
+
         self.empty_responses = 0;
         self.fetch_size = (self.fetch_size * 2).min(FETCH_SIZE_MAX);
+
         if !selection.is_backward {
             for batch in &batches {
                 if !self.examine(batch, batch.next_offset(), capacity, selection, budget) {
@@ -166,6 +176,8 @@ impl Reader {
                 }
             }
         } else if reached < self.unread.end {
+            // A backward scan needs the records just before its position, and the fetch has ended earlier.
+            // The next window starts at `reached` or later, and is at most as large as this fetch's range.
             self.window = (reached - from).min(self.unread.end - reached);
         } else {
             batches.retain(|batch| batch.base_offset().is_none_or(|base| base < self.unread.end));
@@ -173,6 +185,8 @@ impl Reader {
         }
     }
 
+    /// Examines `batches` from the last to the first. They were fetched from the offset `from`, and reach the
+    /// end of the unread offsets.
     fn read_backward(
         &mut self,
         batches: &[Batch<'_>],
@@ -182,14 +196,18 @@ impl Reader {
         budget: &mut Budget,
     ) {
         let size: usize = batches.iter().map(Batch::size).sum();
-        // The margin allows for larger records, because a fetch that ends early is wasted.
+        // The next window grows to fill three quarters of a fetch. The margin allows for larger records,
+        // because a fetch that ends early is wasted.
         let factor = (self.fetch_size * 3 / 4 / size.max(1)).clamp(1, 16);
         self.window = self.window.saturating_mul(factor as i64);
+
+        // Without a batch, the whole window is a gap that compaction has left.
         let Some((first, others)) = batches.split_first() else {
             budget.has_progress = true;
             return self.advance(from, selection);
         };
-        // A batch's predecessor ends where the gap before the batch starts.
+        // After a batch, the scan advances to the end of the previous batch, which also crosses any gap
+        // between the two. After the first batch, it advances at least to `from`.
         for (batch, previous) in others.iter().zip(batches).rev() {
             if !self.examine(batch, previous.next_offset(), capacity, selection, budget) {
                 return;
@@ -211,7 +229,10 @@ impl Reader {
         if space == 0 || self.unread.is_empty() || budget.exhausted().is_some() {
             return false;
         }
+
         budget.has_progress = true;
+
+        // Transaction markers are shown only in a plain listing of uncommitted records.
         let hides_markers =
             selection.is_read_committed || !selection.filter.is_empty() || selection.output.is_line();
         if batch.is_aborted || (batch.is_control() && hides_markers) {
@@ -219,6 +240,7 @@ impl Reader {
             self.advance(bound, selection);
             return true;
         }
+
         let size_left = budget.encoded_size_left;
         match batch
             .read(budget, |entries, info| self.select(entries, info, bound, space, size_left, selection))
@@ -237,6 +259,8 @@ impl Reader {
                 self.advance(examined.resume_at.unwrap_or(bound), selection);
             }
             Err(error) => {
+                // The batch is skipped. The work that it has caused is unknown, so the largest size is
+                // charged.
                 budget.charge(0, DECOMPRESSED_SIZE_MAX);
                 if self.problems.len() < PROBLEM_COUNT_MAX {
                     let offset = Some(batch.next_offset().saturating_sub(1));
@@ -273,6 +297,8 @@ impl Reader {
         let unread: &mut dyn Iterator<Item = _> =
             if is_search { &mut selection.decoding.decode_ahead(unread) } else { &mut unread };
 
+        // A batch can only be read forward. A backward scan therefore reads all of it, and keeps the last
+        // `space` matches. The timestamp that it reaches is that of the batch's first unread record.
         for entry in unread {
             if count == 0 || !selection.is_backward {
                 timestamp = Some(entry.timestamp);
@@ -290,6 +316,7 @@ impl Reader {
                 break;
             }
         }
+
         let mut records = Vec::new();
         for entry in &matches {
             let record = Record::new(self.partition, entry, info, selection);
@@ -300,15 +327,21 @@ impl Reader {
                 break;
             }
         }
+
         if selection.is_backward {
             records.reverse();
         }
-        let last = records.last().filter(|_| is_full);
-        let resume_at = last.map(|last| last.offset.saturating_add(i64::from(!selection.is_backward)));
-        let timestamp = last.map(|last| last.timestamp).or(timestamp);
+
+        // If the batch may have further matches, the scan resumes next to the last returned record.
+        let mut resume_at = None;
+        if is_full && let Some(last) = records.last() {
+            resume_at = Some(if selection.is_backward { last.offset } else { last.offset.saturating_add(1) });
+            timestamp = Some(last.timestamp);
+        }
         Examined { records, resume_at, timestamp, count }
     }
 
+    /// Marks the offsets up to `bound` as examined, or those down to `bound` in a backward scan.
     fn advance(&mut self, bound: i64, selection: &Selection) {
         let bound = bound.max(self.unread.start).min(self.unread.end);
         if selection.is_backward {

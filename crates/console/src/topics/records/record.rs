@@ -24,15 +24,17 @@ pub(super) struct Entry<'a> {
 impl Entry<'_> {
     /// Returns the record with its key and its value as JSON, where their format is known.
     pub fn decoded<'a>(&'a self, decoded: &'a [Readable; 2]) -> Entry<'a> {
-        let [key, value] = decoded.each_ref().map(|it| Some(it.as_ref().ok()?.as_ref()?.text.as_bytes()));
+        let [key, value] =
+            decoded.each_ref().map(|field| Some(field.as_ref().ok()?.as_ref()?.text.as_bytes()));
         Entry { key: key.or(self.key), value: value.or(self.value), ..*self }
     }
 
     /// Passes the record to `read`, in the form for filters and columns.
     pub fn with_fields<T>(&self, partition: i32, read: impl FnOnce(&Fields<'_>) -> T) -> T {
         let Self { offset, timestamp, key, value, headers } = *self;
-        let header =
-            |name: &str| headers.into_iter().flatten().filter(|it| it.key == name.as_bytes()).last()?.value;
+        let header = |name: &str| {
+            headers.into_iter().flatten().filter(|header| header.key == name.as_bytes()).last()?.value
+        };
         read(&Fields { partition, offset, timestamp, key, value, header: &header })
     }
 }
@@ -125,10 +127,10 @@ pub(super) enum DecodedField {
 impl DecodedField {
     fn new(readable: Readable, limit: usize) -> Option<Self> {
         match readable {
-            Ok(decoded) => decoded.map(|it| Self::Json {
-                format: it.format,
-                schema_id: it.schema_id,
-                text: Field::new(it.text.as_bytes(), limit),
+            Ok(decoded) => decoded.map(|decoded| Self::Json {
+                format: decoded.format,
+                schema_id: decoded.schema_id,
+                text: Field::new(decoded.text.as_bytes(), limit),
             }),
             Err(error) => Some(Self::Failed { error }),
         }
@@ -159,13 +161,16 @@ impl Record {
     pub fn new(partition: i32, entry: &Entry<'_>, batch: BatchInfo, selection: &Selection) -> Self {
         let needs_decoding = batch.marker.is_none() && !matches!(selection.output, Output::Batch);
         let decoded = if needs_decoding { selection.decoding.decode(entry) } else { [Ok(None), Ok(None)] };
+
         let mut columns = Vec::new();
         let (limits, encoded) = match selection.output {
             Output::Fields(limits) => {
-                entry.decoded(&decoded).with_fields(partition, |fields| {
-                    let paths = selection.columns.iter().filter(|_| batch.marker.is_none());
-                    columns.extend(paths.map(|path| Some(Field::new(&path.get(fields)?, limits.key))));
-                });
+                if batch.marker.is_none() {
+                    entry.decoded(&decoded).with_fields(partition, |fields| {
+                        let paths = selection.columns.iter();
+                        columns.extend(paths.map(|path| Some(Field::new(&path.get(fields)?, limits.key))));
+                    });
+                }
                 (limits, None)
             }
             Output::JsonLine => {
@@ -174,19 +179,21 @@ impl Record {
             Output::CsvLine => {
                 (Truncation::NOTHING, lines::csv(partition, &entry.decoded(&decoded), &selection.columns))
             }
-            // The key selects the partition.
+            // The whole key is kept, because it selects the partition to which the record is sent again.
             Output::Batch => {
                 (Truncation { key: usize::MAX, ..Truncation::NOTHING }, resend::batch(entry, batch))
             }
         };
+
         let [key, value] = decoded;
         let field = |bytes: Option<&[u8]>, limit| {
-            bytes.filter(|_| batch.marker.is_none()).map(|bytes| Field::new(bytes, limit))
+            if batch.marker.is_some() { None } else { bytes.map(|bytes| Field::new(bytes, limit)) }
         };
         let headers = entry.headers.into_iter().flatten().take(limits.header_count).map(|header| Header {
             name: String::from_utf8_lossy(&Field::new(header.key, limits.header).bytes).into_owned(),
             value: field(header.value, limits.header),
         });
+
         Self {
             partition,
             offset: entry.offset,
@@ -209,7 +216,7 @@ impl Record {
 
     /// Returns the key and the value in their most readable form.
     pub fn readable(&self) -> [Option<&Field>; 2] {
-        [(&self.key_decoded, &self.key), (&self.value_decoded, &self.value)].map(|it| match it {
+        [(&self.key_decoded, &self.key), (&self.value_decoded, &self.value)].map(|forms| match forms {
             (Some(DecodedField::Json { text, .. }), _) => Some(text),
             (_, field) => field.as_ref(),
         })
@@ -225,7 +232,7 @@ impl Field {
 
     /// Returns the copied part as text, or `None` if the field is not valid UTF-8.
     pub fn text(&self) -> Option<&str> {
-        str::from_utf8(&self.bytes).ok().filter(|_| self.is_utf8)
+        if self.is_utf8 { str::from_utf8(&self.bytes).ok() } else { None }
     }
 
     pub fn is_truncated(&self) -> bool {

@@ -35,6 +35,7 @@ pub(super) async fn api(
     let Some(batch) = record.encoded else {
         return Err(HttpError::bad_request("a transaction marker cannot be sent again"));
     };
+
     let key = record.key.map(|key| key.bytes);
     produce::append(&session, &resend.to_topic, resend.to_partition, key.as_deref(), batch.into()).await
 }
@@ -44,7 +45,11 @@ pub(super) async fn api(
 /// It has the current time, so that retention does not remove it early. It keeps the compression, without
 /// which it might exceed `max.message.bytes`.
 pub(super) fn batch(entry: &Entry<'_>, source: BatchInfo) -> Option<Vec<u8>> {
-    let compression = Compression::from_name(source.compression).filter(|_| source.marker.is_none())?;
+    if source.marker.is_some() {
+        return None;
+    }
+
+    let compression = Compression::from_name(source.compression)?;
     let record = RecordView {
         size_bytes: 0,
         attributes: 0,
@@ -54,6 +59,7 @@ pub(super) fn batch(entry: &Entry<'_>, source: BatchInfo) -> Option<Vec<u8>> {
         value: entry.value,
         headers: entry.headers.unwrap_or_default(),
     };
+
     let mut batch = BatchBuilder::new(BatchOptions { compression, ..Default::default() });
     batch.append_copy(Offset::ZERO, ottla_client::Timestamp(format::now()), &record).ok()?;
     Some(batch.build())

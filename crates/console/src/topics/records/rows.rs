@@ -17,12 +17,14 @@ pub(super) fn render(topic: &str, params: &ScanParams, page: &RecordPage) -> Mar
     let is_tail = params.start().is_ok_and(|start| start == Start::Tail);
     let has_filter = params.has_filter();
     let columns = params.columns().unwrap_or_default();
+
     let can_retry = page.problems.iter().any(|problem| problem.offset.is_none());
     let more = match page.stop {
         Stop::End => can_retry.then_some("Retry"),
         Stop::Limit => Some("Load more"),
         Stop::Bytes | Stop::Records | Stop::Time => Some("Continue the scan"),
     };
+
     html! {
         div #result data-cursor=(page.cursor) data-more=[more] {
             div #notes { (notes(params, page)) }
@@ -52,6 +54,7 @@ pub(super) fn preview(field: Option<&Field>, length_max: usize) -> Markup {
             @let shown = text.get(..text.floor_char_boundary(length_max)).unwrap_or_default();
             bdi { (visible(shown)) } @if shown.len() < field.size { "…" }
         } @else {
+            // Each byte takes three characters in hex.
             @let shown = field.bytes.get(..length_max / 3).unwrap_or(&field.bytes);
             span.absent { "binary" } " " (hex(shown)) @if shown.len() < field.size { " …" }
         }
@@ -166,6 +169,7 @@ fn progress(params: &ScanParams, page: &RecordPage, has_filter: bool) -> Markup 
         Stop::Records => Some("record"),
         Stop::Time => Some("time"),
     };
+
     html! {
         @if has_filter || bound.is_some() {
             "Scanned " (format::plural(page.scanned.records, "record"))

@@ -45,13 +45,17 @@ impl Scan {
             if let Some(stop) = self.stop() {
                 return Ok((self, stop));
             }
+
             let deadline = self.budget.deadline();
             let fetches = self.next_fetches().into_iter();
             let responses = join_all(fetches.map(|(id, wanted)| leaders.fetch(id, wanted, deadline))).await;
+
+            // A denial concerns the whole topic. Any other error excludes only its partition.
             let denied = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
             if responses.iter().flat_map(BTreeMap::values).flatten().any(|data| data.error_code == denied.0) {
                 return Err(rejection(format!("read topic `{}`", leaders.topic), denied, None));
             }
+
             self = blocking(move || {
                 self.on_responses(responses);
                 self.merge(Order::Exact);
@@ -68,6 +72,9 @@ impl Scan {
                 Some((self.rank(Some(reader.queue.front()?.timestamp)), index))
             });
             let Some((rank, index)) = heads.min() else { return };
+
+            // A reader that must fetch first may still have an earlier record, unless it has passed this
+            // one's timestamp.
             let precedes = |other: &Reader| other.needs_fetch() && self.rank(other.reached_timestamp) < rank;
             if order == Order::Exact && self.readers.iter().any(precedes) {
                 return;
@@ -85,7 +92,8 @@ impl Scan {
         unfinished.map(next).min_by_key(|timestamp| self.rank(*timestamp))?
     }
 
-    /// Returns a key that sorts timestamps in the order of the scan, with an unknown one first.
+    /// Returns a key that sorts timestamps in the order of the scan, with an unknown one first. Unlike a
+    /// negation, `!` reverses the order without an overflow.
     fn rank(&self, timestamp: Option<i64>) -> Option<i64> {
         timestamp.map(|timestamp| if self.selection.is_backward { !timestamp } else { timestamp })
     }
@@ -104,6 +112,7 @@ impl Scan {
     fn next_fetches(&self) -> BTreeMap<BrokerId, Vec<PartitionRead>> {
         let mut readers: Vec<&Reader> = self.readers.iter().filter(|reader| reader.needs_fetch()).collect();
         readers.sort_by_key(|reader| self.rank(reader.reached_timestamp));
+
         let mut fetches: BTreeMap<BrokerId, Vec<PartitionRead>> = BTreeMap::new();
         let mut size = 0;
         for reader in readers {
@@ -120,22 +129,31 @@ impl Scan {
         fetches
     }
 
+    /// Passes the data of each partition to its reader.
     fn on_responses(&mut self, responses: Vec<ByPartition<PartitionData>>) {
         let queued: usize = self.readers.iter().map(|reader| reader.queue.len()).sum();
         let count: usize = responses.iter().map(BTreeMap::len).sum();
-        // Half of the free space is left for later rounds, in which a busy partition can use it.
+        // The capacity of each reader's queue in this round. Half of the free space is left for later rounds,
+        // in which a busy partition can use it.
         let share = QUEUED_RECORDS_MAX.max(2 * self.limit).saturating_sub(queued) / 2 / count.max(1);
         let capacity = share.min(self.limit.saturating_sub(self.page.len())).max(1);
+
         let mut total_size = 0;
         for response in responses {
+            // A partition can be empty because others have filled the response. Only a response without any
+            // records shows that offsets are missing from the logs.
             let size: usize = response.values().flatten().map(size_of_records).sum();
             total_size += size;
             let is_empty = size == 0 && response.values().flatten().all(|data| data.error_code == 0);
+
             for (partition, data) in response {
                 let found = self.readers.binary_search_by_key(&partition, |reader| reader.partition);
                 let Some(reader) = found.ok().and_then(|index| self.readers.get_mut(index)) else { continue };
                 match data.and_then(|data| check(data.error_code).map(|()| data)) {
                     Err(reason) => reader.fail(reason),
+
+                    // The scan's end came from the leader. A leader that shows fewer offsets must be another
+                    // one.
                     Ok(data) if visible_end(&data, &self.selection) < reader.unread.end => {
                         reader.fail("the partition's leader changed during the scan".to_owned());
                     }
@@ -144,6 +162,7 @@ impl Scan {
                 }
             }
         }
+
         self.budget.charge(0, total_size);
     }
 }
