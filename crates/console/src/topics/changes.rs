@@ -40,6 +40,7 @@ pub(super) async fn create(
     Json(creation): Json<Creation>,
 ) -> Result<(StatusCode, Json<CreatedTopic>), HttpError> {
     check_name(&creation.name)?;
+
     // With -1 the broker uses its default.
     let mut topic = NewTopic::new(&creation.name)
         .partitions(creation.partitions.unwrap_or(-1))
@@ -47,6 +48,7 @@ pub(super) async fn create(
     for (key, value) in &creation.configs {
         topic = topic.config(key.clone(), super::configs::parse(key, value)?);
     }
+
     let created = session.cluster.admin().create_topic(&topic).await?;
     Ok((StatusCode::CREATED, Json(CreatedTopic::new(&creation.name, &created))))
 }

@@ -80,6 +80,7 @@ pub(super) async fn page(
     let topic = metadata::describe(cluster.client(), &name).await?;
     let (topic, configs) = tokio::join!(detail::load(cluster, &name, &topic), load(cluster, &name, &params));
     let url = format!("/api/v1{}/configs", view::topic_url(&name));
+
     // A user who may describe the topic may still lack the right to describe its configs.
     let list = match &configs {
         Ok(configs) if configs.total == 0 => {
@@ -90,6 +91,7 @@ pub(super) async fn page(
             view::empty_state(Icon::Lock, "The configs are not available", view::prose(&error.message))
         }
     };
+
     let content = html! {
         (view::filter_box(&params, "Filter configs"))
         (view::live("configs", view::card("", list)))
@@ -121,7 +123,10 @@ async fn alter(cluster: &Cluster, name: String, change: ConfigChange) -> Result<
 async fn load(cluster: &Cluster, name: &str, params: &ListParams) -> Result<Paged<Config>, HttpError> {
     let mut entries = cluster.admin().describe_configs(&ConfigResource::Topic(name.to_owned())).await?;
     entries.retain(|entry| params.matches(&entry.name));
+
+    // The topic's own configs are first, unless the user selects another order.
     entries.sort_by_cached_key(|entry| (entry.source != ConfigSource::Topic, entry.name.clone()));
+
     let configs = entries.into_iter().map(|entry| Config {
         entry: json::Config::from(&entry),
         is_override: entry.source == ConfigSource::Topic,
@@ -140,9 +145,9 @@ async fn load(cluster: &Cluster, name: &str, params: &ListParams) -> Result<Page
 
 fn columns() -> Table<'static, Config> {
     Table::<Config>::new("")
-        .text("Key", "name", |it| &it.entry.name)
-        .mixed("Value", "value", |it| it.entry.value.as_deref().unwrap_or_default())
-        .text("Source", "source", |it| it.source_label)
+        .text("Key", "name", |config| &config.entry.name)
+        .mixed("Value", "value", |config| config.entry.value.as_deref().unwrap_or_default())
+        .text("Source", "source", |config| config.source_label)
         .actions()
 }
 

@@ -27,6 +27,7 @@ pub(super) async fn page(
     let topic = metadata::describe(cluster.client(), &name).await?;
     let (topic, list) =
         tokio::try_join!(detail::load(cluster, &name, &topic), load(&session, &params, Some(&name)))?;
+
     let list = html! {
         @if list.groups.total > 0 {
             (table(&params, &list.groups.items, &session.findings.latest()))
@@ -40,6 +41,7 @@ pub(super) async fn page(
             (view::empty_state(Icon::Search, "No group matches the filter", "Try a shorter part of the id."))
         }
     };
+
     let content =
         html! { (view::filter_box(&params, "Filter groups")) (view::live("groups", view::card("", list))) };
     Ok(frame::render(&session, &topic, "Groups", &content))

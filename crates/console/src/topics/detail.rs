@@ -89,11 +89,13 @@ pub(super) async fn api(session: Session, Path(name): Path<String>) -> Result<Js
     load(&session.cluster, &name, &topic).await.map(Json)
 }
 
+/// Returns the summary of a topic, whose metadata is `topic`.
 pub(super) async fn load(
     cluster: &Cluster,
     name: &str,
     topic: &MetadataResponseTopic,
 ) -> Result<TopicDetail, HttpError> {
+    // Counts the partitions that a health rule selects.
     let count = |is_counted: fn(&Partition<'_>) -> bool| {
         let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect::<Vec<_>>();
         let counted = topic.partitions.iter().filter(|each| {
@@ -107,6 +109,7 @@ pub(super) async fn load(
         });
         counted.count()
     };
+
     let summary = TopicSummary {
         name: name.to_owned(),
         is_internal: topic.is_internal,
@@ -116,6 +119,7 @@ pub(super) async fn load(
         offline_count: count(|each| each.is_offline()),
         retention: None,
     };
+
     let (usages, subjects, is_protected, deletion_consequence, table_state, staleness) = tokio::join!(
         load_usage(cluster, vec![name.to_owned()]),
         subjects(cluster, name),
@@ -124,9 +128,13 @@ pub(super) async fn load(
         table_state(cluster, name),
         cluster.staleness()
     );
+
     let (mut usages, unavailable) = usages?;
+
+    // An offline partition has no leader that would report its size, so the sums are then lower bounds.
     let is_partial = !unavailable.is_empty() || summary.offline_count > 0;
     let row = TopicRow { summary, usage: Usage { is_partial, ..usages.remove(name).unwrap_or_default() } };
+
     Ok(TopicDetail {
         row,
         id: topic.topic_id.to_string(),
@@ -162,7 +170,7 @@ async fn subjects(cluster: &Cluster, topic: &str) -> Option<Vec<String>> {
     let prefix = format!(":*:{topic}-");
     let entries = tokio::time::timeout(SUBJECTS_TIMEOUT, registry.subjects(&prefix)).await;
     let subjects = entries.ok()?.ok()?.into_iter().map(|entry| entry.subject);
-    Some(subjects.filter(|it| subject::topic_of(it) == Some(topic)).take(SUBJECT_COUNT_MAX).collect())
+    Some(subjects.filter(|name| subject::topic_of(name) == Some(topic)).take(SUBJECT_COUNT_MAX).collect())
 }
 
 /// Returns the usage of `topics` by name, and the nodes whose shares are missing from it.
@@ -171,6 +179,7 @@ pub(super) async fn load_usage(
     topics: Vec<String>,
 ) -> Result<(BTreeMap<String, Usage>, Vec<Unavailable>), HttpError> {
     let shares = cluster.query_all(&TopicUsageQuery { topics }).await?;
+
     let mut usages: BTreeMap<String, Usage> = BTreeMap::new();
     for share in shares.results.into_iter().flat_map(|(_, shares)| shares) {
         let usage = usages.entry(share.topic).or_default();
@@ -182,6 +191,7 @@ pub(super) async fn load_usage(
         if let Some(tiering) = &share.tiering {
             usage.tiering.get_or_insert_default().add(tiering);
         }
+
         usage.groups.extend(share.groups.into_iter().take(GROUP_COUNT_MAX));
         while usage.groups.len() > GROUP_COUNT_MAX {
             usage.groups.pop_last();
@@ -190,8 +200,9 @@ pub(super) async fn load_usage(
     Ok((usages, shares.unavailable))
 }
 
-/// Returns the badges of a topic's findings, and of the worst state of its partitions. The metadata does not
-/// prove health while it `is_stale`, or counts on a broker that does not respond.
+/// Returns the badges of a topic's findings, and of the worst state of its partitions. The state is unknown,
+/// and not healthy, if the metadata `is_stale`, or if a broker has not responded: the metadata may still list
+/// that broker as in sync.
 pub(super) fn health(row: &TopicRow, findings: &Findings, is_stale: bool) -> Markup {
     let TopicRow { summary: topic, usage } = row;
     let badges = findings.of_topic(&topic.name);
@@ -215,6 +226,8 @@ pub(super) fn health(row: &TopicRow, findings: &Findings, is_stale: bool) -> Mar
 /// Returns a badge if uploads to remote storage fail.
 pub(super) fn upload_health(tiering: Option<&TieringReport>) -> Markup {
     html! {
-        @if tiering.is_some_and(|it| it.failing_count > 0) { " " (badge(Tone::Warning, "uploads fail")) }
+        @if tiering.is_some_and(|report| report.failing_count > 0) {
+            " " (badge(Tone::Warning, "uploads fail"))
+        }
     }
 }

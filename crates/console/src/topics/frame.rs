@@ -21,6 +21,7 @@ const TABS: [(&str, &str); 6] = [
 pub(super) fn render(session: &Session, topic: &TopicDetail, tab: &str, content: &Markup) -> Markup {
     let TopicRow { summary, usage } = &topic.row;
     let url = view::topic_url(&summary.name);
+
     let subtitle = html! {
         (health(&topic.row, &session.findings.latest(), topic.staleness.is_some()))
         @if summary.is_internal { (view::badge(Tone::Neutral, "internal")) }
@@ -36,6 +37,7 @@ pub(super) fn render(session: &Session, topic: &TopicDetail, tab: &str, content:
             span.small { "· Schema " a href=(schemas::url_of(subject)) { (view::name(subject)) } }
         }
     };
+
     // Clients may not write to internal topics, and changing their partitions would lose the state in them.
     let actions = html! {
         @if !summary.is_internal {
@@ -44,9 +46,11 @@ pub(super) fn render(session: &Session, topic: &TopicDetail, tab: &str, content:
             (view::open_button("produce", "Produce record"))
         }
     };
+
     let replicas = format!("{} of each", format::plural(summary.replication_factor, "replica"));
     let total = format!("{} in all replicas", usage.show(usage.replica_bytes, format::bytes));
-    let readers = format!("Read by {}", usage.show(usage.group_count, |it| format::plural(it, "group")));
+    let readers =
+        format!("Read by {}", usage.show(usage.group_count, |count| format::plural(count, "group")));
     let size_label = if usage.tiering.is_some() { "Local size" } else { "Size" };
     let figures = html! {
         (view::stale(topic.staleness.as_deref()))
@@ -58,13 +62,14 @@ pub(super) fn render(session: &Session, topic: &TopicDetail, tab: &str, content:
             @if let Some(tiering) = &usage.tiering {
                 @let segments = format::plural(tiering.remote_segment_count, "segment");
                 @let closed = format::plural(tiering.upload_lag_segment_count, "closed segment");
-                @let state = tiering.upload_state().map(|it| format!(", {it}")).unwrap_or_default();
+                @let state = tiering.upload_state().map(|text| format!(", {text}")).unwrap_or_default();
                 (view::tile("Remote size", format::bytes(tiering.remote_bytes), segments))
                 (view::tile("Upload lag", format::bytes(tiering.upload_lag_bytes), format!("{closed}{state}")))
             }
             (view::tile("Partitions", format::count(summary.partition_count), replicas))
         }))
     };
+
     let page = Page::detail(session, Section::Topics, &summary.name).subtitle(subtitle).actions(actions);
     page.script("records.js").render(html! {
         (view::live("figures", figures))

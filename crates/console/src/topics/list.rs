@@ -50,12 +50,14 @@ pub(super) async fn page(
     Query(options): Query<Options>,
 ) -> Result<Markup, HttpError> {
     let list = load(&session, &params, &options).await?;
+
     let internal = html! {
         label.check {
             input type="checkbox" name="internal" value="true" checked[options.internal];
             "Internal topics"
         }
     };
+
     let content = html! {
         (view::stale(list.staleness.as_deref()))
         (view::unavailable(&list.unavailable))
@@ -66,6 +68,7 @@ pub(super) async fn page(
             (view::pager(&params, list.topics.total))
         }))
     };
+
     let matching = if params.filter.is_empty() { "topic" } else { "matching topic" };
     Ok(Page::new(&session, Section::Topics, "Topics")
         .subtitle(html! { (format::plural(list.topics.total, matching)) })
@@ -82,14 +85,15 @@ pub(super) async fn page(
 
 async fn load(session: &Session, params: &ListParams, options: &Options) -> Result<TopicList, HttpError> {
     let (page, staleness) = tokio::join!(load_page(session, params, options), session.cluster.staleness());
-    page.map(|(topics, unavailable)| TopicList { topics, unavailable, staleness })
+    page.map(|list| TopicList { staleness, ..list })
 }
 
+/// Returns the page that `params` select, without its `staleness`.
 async fn load_page(
     session: &Session,
     params: &ListParams,
     options: &Options,
-) -> Result<(Paged<TopicRow>, Vec<Unavailable>), HttpError> {
+) -> Result<TopicList, HttpError> {
     let cluster = &session.cluster;
     let query = |offset, limit| TopicsQuery {
         filter: params.filter.clone(),
@@ -98,13 +102,17 @@ async fn load_page(
         limit,
     };
     let row = |summary| TopicRow { summary, usage: Usage::default() };
+
+    // In the order of the names, one monitor selects the page.
     if matches!(params.get("sort"), "" | "topic") {
         let listing = cluster.query_any(&query(params.offset(), params.limit)).await?;
         let mut items: Vec<_> = listing.items.into_iter().map(row).collect();
         let unavailable = add_usage(cluster, &mut items).await?;
         let topics = Paged { items, total: listing.total, page: params.page, limit: params.limit };
-        return Ok((topics, unavailable));
+        return Ok(TopicList { topics, unavailable, staleness: None });
     }
+
+    // Any other order needs all topics, which a monitor returns in parts.
     let mut all = Vec::new();
     loop {
         let listing = cluster.query_any(&query(all.len(), QUERY_TOPICS_MAX)).await?;
@@ -114,6 +122,8 @@ async fn load_page(
             break;
         }
     }
+
+    // The usage takes queries to all nodes. Unless it decides the order, it is loaded only for the page.
     let is_sorted_by_usage = USAGE_COLUMNS.contains(&params.sort_column());
     let mut unavailable = if is_sorted_by_usage { add_usage(cluster, &mut all).await? } else { Vec::new() };
     let findings = session.findings.latest();
@@ -122,21 +132,22 @@ async fn load_page(
     if !is_sorted_by_usage {
         unavailable = add_usage(cluster, &mut topics.items).await?;
     }
-    Ok((topics, unavailable))
+    Ok(TopicList { topics, unavailable, staleness: None })
 }
 
 /// Sets the usage of `topics`, and returns the nodes whose shares are missing from it.
 async fn add_usage(cluster: &Cluster, topics: &mut [TopicRow]) -> Result<Vec<Unavailable>, HttpError> {
     let mut unavailable = Vec::new();
-    for topics in topics.chunks_mut(QUERY_TOPICS_MAX) {
-        let names = topics.iter().map(|topic| topic.summary.name.clone()).collect();
+    for chunk in topics.chunks_mut(QUERY_TOPICS_MAX) {
+        let names = chunk.iter().map(|topic| topic.summary.name.clone()).collect();
         let (mut usages, missing) = load_usage(cluster, names).await?;
-        for topic in topics {
+        for topic in chunk {
             topic.usage = usages.remove(&topic.summary.name).unwrap_or_default();
             topic.usage.is_partial = !missing.is_empty() || topic.summary.offline_count > 0;
         }
         unavailable.extend(missing);
     }
+
     unavailable.sort_by_key(|missing| missing.node);
     unavailable.dedup_by_key(|missing| missing.node);
     Ok(unavailable)
@@ -144,23 +155,25 @@ async fn add_usage(cluster: &Cluster, topics: &mut [TopicRow]) -> Result<Vec<Una
 
 fn columns(findings: &Findings) -> Table<'_, TopicRow> {
     Table::<TopicRow>::new("topic")
-        .text("Topic", "topic", |it| &it.summary.name)
+        .text("Topic", "topic", |row| &row.summary.name)
+        // The findings have the ranks 0 to 3. Missing replicas rank like a warning (2), and offline
+        // partitions above all findings.
         .ranked("Health", "health", |TopicRow { summary, .. }| match summary.offline_count {
             0 => {
                 findings.of_topic(&summary.name).rank().max(2 * u8::from(summary.under_replicated_count > 0))
             }
             _ => 4,
         })
-        .number("Partitions", "partitions", |it| it.summary.partition_count)
-        .number("Replicas", "replication_factor", |it| it.summary.replication_factor)
-        .number("Records", "record_count", |it| it.usage.record_count)
-        .number("Size", "size_bytes", |it| it.usage.size_bytes)
-        .number("Records in", "records_in_rate", |it| it.usage.records_in_rate)
-        .number("Retention", "retention", |it| {
-            it.summary.retention.map(|it| it.ms.map_or(f64::INFINITY, |ms| ms as f64))
+        .number("Partitions", "partitions", |row| row.summary.partition_count)
+        .number("Replicas", "replication_factor", |row| row.summary.replication_factor)
+        .number("Records", "record_count", |row| row.usage.record_count)
+        .number("Size", "size_bytes", |row| row.usage.size_bytes)
+        .number("Records in", "records_in_rate", |row| row.usage.records_in_rate)
+        .number("Retention", "retention", |row| {
+            row.summary.retention.map(|retention| retention.ms.map_or(f64::INFINITY, |ms| ms as f64))
         })
-        .text("Cleanup", "cleanup", |it| it.summary.retention.map_or("", cleanup))
-        .ranked("Read by", "group_count", |it| it.usage.group_count)
+        .text("Cleanup", "cleanup", |row| row.summary.retention.map_or("", cleanup))
+        .ranked("Read by", "group_count", |row| row.usage.group_count)
 }
 
 fn cleanup(retention: Retention) -> &'static str {
@@ -238,6 +251,7 @@ fn empty(params: &ListParams) -> Markup {
             "Try a shorter part of the name.",
         );
     }
+
     let help = html! {
         p { "A topic is a log of records. Create one here, or with any Kafka client." }
         (view::command("ottla topic create orders --partitions 3"))

@@ -26,13 +26,17 @@ const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
 /// Errors: the topic does not exist, the user may not describe it, or no broker responds.
 pub(super) async fn describe(client: &Client, name: &str) -> Result<MetadataResponseTopic, HttpError> {
     check_name(name)?;
+
     let request = MetadataRequest {
         topics: Some(vec![MetadataRequestTopic { name: Some(name.to_owned()), ..Default::default() }]),
         allow_auto_topic_creation: false,
         ..Default::default()
     };
+
     let exchange = async {
         let response = client.send_to_any(&request).await?;
+
+        // The caller may send requests to a leader in this response, so the client must know every broker.
         let known = client.cluster();
         if response.brokers.iter().any(|broker| !known.brokers.contains_key(&BrokerId(broker.node_id))) {
             client.refresh(&[], AutoCreate::Forbidden).await?;
@@ -42,6 +46,7 @@ pub(super) async fn describe(client: &Client, name: &str) -> Result<MetadataResp
     let mut topic = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await.map_err(|_| {
         HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "no broker returned the topic's metadata; try again")
     })??;
+
     match ErrorCode(topic.error_code) {
         ErrorCode::NONE => {}
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::INVALID_TOPIC_EXCEPTION => {
@@ -49,6 +54,7 @@ pub(super) async fn describe(client: &Client, name: &str) -> Result<MetadataResp
         }
         code => return Err(rejection(format!("describe topic `{name}`"), code, None)),
     }
+
     topic.is_internal |= name == REMOTE_LOG_METADATA;
     topic.partitions.sort_by_key(|partition| partition.partition_index);
     Ok(topic)

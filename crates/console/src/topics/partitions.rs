@@ -65,9 +65,10 @@ async fn load(
     params: &ListParams,
 ) -> Result<PartitionList, HttpError> {
     let total = topic.partitions.len();
-    // By index, only the logs of the page are needed.
+    // In the order of the indexes, only the logs of the page are needed.
     let is_by_index = matches!(params.get("sort"), "" | "partition");
     let range = if is_by_index { params.offset().min(total)..params.end().min(total) } else { 0..total };
+
     let mut items = Vec::new();
     let mut unavailable = Vec::new();
     for partitions in topic.partitions[range].chunks(QUERY_REPLICAS_MAX) {
@@ -75,6 +76,8 @@ async fn load(
         let limit = partitions.len();
         let reports =
             cluster.query_all(&ReplicasQuery { topic: name.to_owned(), first_partition, limit }).await?;
+
+        // Every replica reports its log, and only the leader's is kept.
         let mut logs = BTreeMap::new();
         for (node, replicas) in reports.results {
             logs.extend(replicas.into_iter().map(|replica| ((replica.partition, node.0), replica)));
@@ -85,34 +88,38 @@ async fn load(
         }));
         unavailable.extend(reports.unavailable);
     }
+
     unavailable.sort_by_key(|missing| missing.node);
     unavailable.dedup_by_key(|missing| missing.node);
-    let partitions = match is_by_index {
-        true => Paged { items, total, page: params.page, limit: params.limit },
-        false => columns(true).select(params, items)?,
+
+    let partitions = if is_by_index {
+        Paged { items, total, page: params.page, limit: params.limit }
+    } else {
+        columns(true).select(params, items)?
     };
     Ok(PartitionList { partitions, unavailable })
 }
 
 fn columns(is_tiered: bool) -> Table<'static, Partition> {
     let columns = Table::<Partition>::new("partition")
-        .index("Partition", "partition", |it| it.state.partition)
-        .index("Leader", "leader", |it| it.state.leader.unwrap_or(-1))
-        .index("Replicas", "replicas", |it| it.state.replicas.first().copied())
-        .index("In sync", "isr", |it| it.state.isr.len())
-        .number("Start offset", "earliest_offset", |it| Some(it.log.as_ref()?.log_start_offset))
-        .number("High watermark", "latest_offset", |it| Some(it.log.as_ref()?.high_watermark))
-        .number("Records in", "records_in_rate", |it| Some(it.log.as_ref()?.records_in_rate))
-        .number(if is_tiered { "Local size" } else { "Size" }, "size_bytes", |it| {
-            Some(it.log.as_ref()?.size_bytes)
+        .index("Partition", "partition", |row| row.state.partition)
+        .index("Leader", "leader", |row| row.state.leader.unwrap_or(-1))
+        .index("Replicas", "replicas", |row| row.state.replicas.first().copied())
+        .index("In sync", "isr", |row| row.state.isr.len())
+        .number("Start offset", "earliest_offset", |row| Some(row.log.as_ref()?.log_start_offset))
+        .number("High watermark", "latest_offset", |row| Some(row.log.as_ref()?.high_watermark))
+        .number("Records in", "records_in_rate", |row| Some(row.log.as_ref()?.records_in_rate))
+        .number(if is_tiered { "Local size" } else { "Size" }, "size_bytes", |row| {
+            Some(row.log.as_ref()?.size_bytes)
         });
+
     if !is_tiered {
         return columns;
     }
-    columns.number("Remote size", "remote_bytes", |it| Some(it.log.as_ref()?.tiering?.remote_bytes)).number(
+    columns.number("Remote size", "remote_bytes", |row| Some(row.log.as_ref()?.tiering?.remote_bytes)).number(
         "Upload lag",
         "upload_lag_bytes",
-        |it| Some(it.log.as_ref()?.tiering?.upload_lag_bytes),
+        |row| Some(row.log.as_ref()?.tiering?.upload_lag_bytes),
     )
 }
 
@@ -120,6 +127,7 @@ fn table(params: &ListParams, name: &str, partitions: &[Partition]) -> Markup {
     let is_tiered = partitions.iter().flat_map(|each| &each.log).any(|log| log.tiering.is_some());
     let ids = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(", ");
     let largest = partitions.iter().flat_map(|each| &each.log).map(|log| log.size_bytes).max().unwrap_or(0);
+
     let rows = html! {
         @for each in partitions {
             @let log = each.log.as_ref();
@@ -164,14 +172,15 @@ fn table(params: &ListParams, name: &str, partitions: &[Partition]) -> Markup {
 }
 
 fn tiering_cells(tiering: Option<&TieringReport>) -> Markup {
-    let tone = if tiering.is_some_and(|it| it.failing_count > 0) { Tone::Warning } else { Tone::Info };
+    let tone =
+        if tiering.is_some_and(|report| report.failing_count > 0) { Tone::Warning } else { Tone::Info };
     html! {
-        td.num { (format::optional(tiering.map(|it| it.remote_bytes), format::bytes)) }
+        td.num { (format::optional(tiering.map(|report| report.remote_bytes), format::bytes)) }
         td.num {
             @if let Some(state) = tiering.and_then(TieringReport::upload_state) {
                 (view::badge(tone, state)) " "
             }
-            (format::optional(tiering.map(|it| it.upload_lag_bytes), format::bytes))
+            (format::optional(tiering.map(|report| report.upload_lag_bytes), format::bytes))
         }
     }
 }

@@ -97,10 +97,13 @@ pub(super) async fn append(
 ) -> Result<(StatusCode, Json<Produced>), HttpError> {
     // Waiting for the replicas must not delay the session's other requests.
     let client = session.cluster.client().with_own_connections();
+
     let mut retry_count = 0;
     loop {
+        // Each attempt reads the metadata again, because the leader may have changed.
         let topic = metadata::describe(session.cluster.client(), name).await?;
         let (partition, leader) = choose_partition(&topic, requested_partition, key)?;
+
         let data = PartitionProduceData { index: partition, records: Some(batch.clone()) };
         let data =
             TopicProduceData { name: name.to_owned(), topic_id: topic.topic_id, partition_data: vec![data] };
@@ -109,6 +112,8 @@ pub(super) async fn append(
             ErrorCode::NONE => {
                 return Ok((StatusCode::CREATED, Json(Produced { partition, offset: response.base_offset })));
             }
+
+            // These errors prove that the record was not written, so a retry cannot duplicate it.
             ErrorCode::NOT_LEADER_OR_FOLLOWER
             | ErrorCode::UNKNOWN_TOPIC_ID
             | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
@@ -123,6 +128,7 @@ pub(super) async fn append(
                 ));
             }
         }
+
         retry_count += 1;
         tokio::time::sleep(RETRY_BACKOFF).await;
     }
@@ -141,6 +147,7 @@ pub(super) fn dialog(topic: &TopicSummary) -> Markup {
             }
         }
     };
+
     FormDialog::new("produce", "Produce record", "POST", &url).submit("Produce").render(html! {
         div.field-pair.uneven {
             (field("Key", "", html! { input.mono name="key" placeholder="null" spellcheck="false"; }))
@@ -176,6 +183,7 @@ impl Encoding {
         let (Self::Schema, Some(text)) = (self, text.map(str::to_owned)) else {
             return self.decode(&what, text);
         };
+
         let registry = session.registry();
         let entry = registry.version(&part.subject(topic), "latest").await?;
         registry.check_writable(&entry.subject).await?;
@@ -195,6 +203,7 @@ impl Encoding {
     /// Returns the bytes that `text` stands for. `what` names the field in errors.
     fn decode(self, what: &str, text: Option<&str>) -> Result<Option<Vec<u8>>, HttpError> {
         let Some(text) = text else { return Ok(None) };
+
         let digits = || text.split_whitespace().collect::<String>();
         let invalid = |expected| HttpError::bad_request(format!("{what} must be {expected}"));
         match self {
@@ -219,6 +228,7 @@ fn encode(key: Option<&[u8]>, value: Option<&[u8]>, record: &NewRecord) -> Resul
     let headers: Vec<_> = (record.headers.iter().zip(&values))
         .map(|(header, value)| RecordHeader { key: header.name.as_bytes(), value: value.as_deref() })
         .collect();
+
     let mut batch = BatchBuilder::new(BatchOptions::default());
     let appended = batch.append(Timestamp(format::now()), key, value, &headers);
     appended.map_err(|error| HttpError::bad_request(error.to_string()))?;
@@ -237,6 +247,7 @@ fn choose_partition(
         (None, Some(key)) => partition_for_key(key, i32::try_from(count).unwrap_or(i32::MAX)) as usize,
         (None, None) => getrandom::u32().unwrap_or(0) as usize % count,
     };
+
     let partition = topic.partitions.get(index).ok_or_else(|| no_such_partition(index, count))?;
     if partition.leader_id < 0 {
         return Err(HttpError::new(
@@ -254,11 +265,14 @@ async fn send(
 ) -> Result<PartitionProduceResponse, HttpError> {
     let timeout_ms = REQUEST_TIMEOUT.as_millis() as i32;
     let request = ProduceRequest { transactional_id: None, acks: -1, timeout_ms, topic_data: vec![data] };
+
+    // The leader may use all of `timeout_ms` to wait for its followers, so the console waits longer.
     let response = tokio::time::timeout(2 * REQUEST_TIMEOUT, client.send_to(leader, &request)).await;
     let response = response.map_err(|_| {
         let message = "the leader did not respond; check whether the record was written before you try again";
         HttpError::new(StatusCode::SERVICE_UNAVAILABLE, message)
     })??;
+
     let mut partitions = response.responses.into_iter().flat_map(|topic| topic.partition_responses);
     Ok(partitions.next().ok_or(ottla_client::Error::MissingResult)?)
 }

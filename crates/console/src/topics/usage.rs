@@ -28,7 +28,7 @@ const FAILURES_MAX: usize = 20;
 /// Maximum number of groups in a reader's row.
 const GROUPS_MAX: usize = 3;
 
-/// The turns to hold the usage rows of all brokers in memory.
+/// Permits to hold the usage rows of all brokers in memory.
 static COLLECTIONS: Semaphore = Semaphore::const_new(2);
 
 pub(super) async fn api(session: Session, Path(name): Path<String>) -> Result<Json<TopicUsers>, HttpError> {
@@ -44,6 +44,7 @@ pub(super) async fn summary_api(
 ) -> Result<Json<Value>, HttpError> {
     let cluster = &session.cluster;
     let metadata = metadata::describe(cluster.client(), &name).await?;
+
     let collect = async {
         let _turn = COLLECTIONS.acquire().await;
         let usage = usage::collect(cluster, UsageQuery::Topic(name.clone())).await;

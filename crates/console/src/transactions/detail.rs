@@ -36,11 +36,12 @@ pub(super) async fn page(
     let Transaction { listing, producer_epoch, partitions, .. } = &transaction;
     let TransactionListing { transactional_id: id, state, producer_id, coordinator } = listing;
     let timeout = format!("The timeout is {}.", format::millis(transaction.timeout_ms as f64));
+
     let topics = Vec::from_iter(by_topic(partitions));
-    let columns = Table::<(&str, Vec<i32>)>::new("topic").text("Topic", "topic", |it| it.0).ranked(
+    let columns = Table::<(&str, Vec<i32>)>::new("topic").text("Topic", "topic", |topic| topic.0).ranked(
         "Partitions",
         "partitions",
-        |it| it.1.len(),
+        |topic| topic.1.len(),
     );
     let table = columns.show(&params, &topics, |(topic, indexes)| {
         html! {
@@ -50,6 +51,7 @@ pub(super) async fn page(
             }
         }
     });
+
     let content = html! {
         (tiles(html! {
             @match transaction.started {
@@ -74,6 +76,7 @@ pub(super) async fn page(
             }
         }))
     };
+
     let page = Page::detail(&session, Section::Transactions, id).subtitle(state_badge(state));
     Ok(page.render(live("transaction", content)))
 }

@@ -70,6 +70,7 @@ pub(super) async fn page(
 ) -> Result<Markup, HttpError> {
     let found = search(&session.cluster.admin(), &params, &options).await?;
     let older_than = options.older_than.unwrap_or(OLDER_THAN_SECONDS_DEFAULT);
+
     let explanation = html! {
         "A hanging transaction is open in a partition, but unknown to its coordinator. It never ends by "
         "itself, and " code { "read_committed" } " consumers cannot read past it."
@@ -112,6 +113,7 @@ pub(super) async fn abort(
     Json(Abort { topic, partition, start_offset }): Json<Abort>,
 ) -> Result<Json<OpenTransaction>, HttpError> {
     confirmation.require(&topic)?;
+
     let admin = session.cluster.admin();
     let start_offset = Offset(start_offset);
     let partitions = [TopicPartition::new(topic.as_str(), partition)];
@@ -120,11 +122,13 @@ pub(super) async fn abort(
         let message = "no hanging transaction starts at this offset; a coordinator ends the others by itself";
         return Err(HttpError::new(StatusCode::CONFLICT, message));
     }
+
     let producer = admin.abort_transaction(&partitions[0], start_offset).await?;
     let [partition] = partitions;
     Ok(Json(OpenTransaction::from(&HangingTransaction { partition, producer, start_offset })))
 }
 
+/// Searches the topics that match the filter for hanging transactions.
 async fn search(admin: &Admin, params: &ListParams, options: &Options) -> Result<Search, HttpError> {
     let mut partitions = Vec::new();
     let mut partition_count = 0;
@@ -133,6 +137,8 @@ async fn search(admin: &Admin, params: &ListParams, options: &Options) -> Result
         partitions.extend(led.map(|partition| TopicPartition::new(Arc::clone(&topic.name), partition.index)));
         partition_count += topic.partitions.len();
     }
+
+    // Find the partitions with any open transaction. Only those are then compared with the coordinators.
     let mut open = Vec::new();
     let mut checked_partition_count = 0;
     for batch in partitions.chunks(BATCH_PARTITIONS_MAX) {
@@ -143,23 +149,27 @@ async fn search(admin: &Admin, params: &ListParams, options: &Options) -> Result
         for (partition, producers) in described {
             let Ok(producers) = producers else { continue };
             checked_partition_count += 1;
-            open.extend(producers.iter().any(|it| it.transaction_start.is_some()).then_some(partition));
+            if producers.iter().any(|producer| producer.transaction_start.is_some()) {
+                open.push(partition);
+            }
         }
     }
+
     let older_than = Duration::from_secs(options.older_than.unwrap_or(OLDER_THAN_SECONDS_DEFAULT));
     let found = admin.find_hanging_transactions(&open, older_than).await?;
     let list = columns().select(params, found.iter().map(OpenTransaction::from).collect())?;
+
     let skipped_partition_count = partition_count - checked_partition_count;
     Ok(Search { list, checked_partition_count, skipped_partition_count })
 }
 
 fn columns() -> Table<'static, OpenTransaction> {
     Table::<OpenTransaction>::new("topic")
-        .text("Topic", "topic", |it| &it.topic)
-        .number("Partition", "partition", |it| it.partition)
-        .number("Start offset", "start_offset", |it| it.start_offset)
-        .number("Producer id", "producer_id", |it| it.producer_id)
-        .ranked("Last record", "last_timestamp", |it| it.last_timestamp)
+        .text("Topic", "topic", |open| &open.topic)
+        .number("Partition", "partition", |open| open.partition)
+        .number("Start offset", "start_offset", |open| open.start_offset)
+        .number("Producer id", "producer_id", |open| open.producer_id)
+        .ranked("Last record", "last_timestamp", |open| open.last_timestamp)
         .actions()
 }
 

@@ -67,6 +67,7 @@ pub(super) async fn page(
     Query(options): Query<Options>,
 ) -> Result<Markup, HttpError> {
     let Transactions { list, unavailable: missing } = load(&session, &params, &options).await?;
+
     let open = html! {
         label.check {
             input type="checkbox" name="open" value="true" checked[options.open];
@@ -101,6 +102,7 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
     let request = ListTransactionsRequest { state_filters, duration_filter: -1, ..Default::default() };
     let brokers = session.cluster.brokers().await?;
     let responses = join_all(brokers.iter().map(|broker| send(session, *broker, &request))).await;
+
     let mut listed = Vec::new();
     let mut unavailable = Vec::new();
     for (BrokerId(node), response) in brokers.into_iter().zip(responses) {
@@ -113,29 +115,33 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
             Err(error) => unavailable.push(Unavailable::new(node, error.to_string())),
         }
     }
+
+    // The list grows with the cluster, so it is filtered and sorted on another thread.
     let filter = params.clone();
     let listing = crate::blocking::run(move || {
-        let states =
-            listed.into_iter().flat_map(|(node, states)| states.into_iter().map(move |it| (node, it)));
-        let matching = states.filter(|(_, it)| filter.matches(&it.transactional_id));
-        let mut all: Vec<_> = matching
-            .map(|(coordinator, it)| Transaction {
-                listing: TransactionListing {
-                    transactional_id: it.transactional_id,
-                    state: it.transaction_state,
-                    producer_id: it.producer_id,
+        let mut all = Vec::new();
+        for (coordinator, states) in listed {
+            for state in states.into_iter().filter(|state| filter.matches(&state.transactional_id)) {
+                let listing = TransactionListing {
+                    transactional_id: state.transactional_id,
+                    state: state.transaction_state,
+                    producer_id: state.producer_id,
                     coordinator,
-                },
-                started: None,
-                partition_count: None,
-            })
-            .collect();
+                };
+                all.push(Transaction { listing, started: None, partition_count: None });
+            }
+        }
+
+        // Open transactions are first, and each part is in the order of the ids.
         all.sort_by(|Transaction { listing: a, .. }, Transaction { listing: b, .. }| {
             (is_open(&b.state), &a.transactional_id).cmp(&(is_open(&a.state), &b.transactional_id))
         });
         all
     });
     let mut all = listing.await?;
+
+    // The start and the partitions take further requests. Unless they decide the order, they are loaded only
+    // for the page.
     let params = params.clone();
     let needs_all = matches!(params.sort_column(), "started" | "partition_count");
     if needs_all {
@@ -150,6 +156,8 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
     Ok(Transactions { list, unavailable })
 }
 
+/// Adds the start and the number of partitions to `transactions`, and updates their states. A transaction
+/// stays as it is if its coordinator fails.
 async fn describe(session: &Session, transactions: &mut [Transaction]) {
     let mut requests = BTreeMap::<i32, DescribeTransactionsRequest>::new();
     for transaction in &*transactions {
@@ -159,10 +167,15 @@ async fn describe(session: &Session, transactions: &mut [Transaction]) {
             .transactional_ids
             .push(transaction.listing.transactional_id.clone());
     }
+
     let responses =
         join_all(requests.iter().map(|(node, request)| send(session, BrokerId(*node), request))).await;
     let states = responses.iter().flatten().flat_map(|response| &response.transaction_states);
-    let by_id = states.filter(|it| it.error_code == 0).map(|it| (&it.transactional_id, it)).collect_map();
+    let by_id = states
+        .filter(|state| state.error_code == 0)
+        .map(|state| (&state.transactional_id, state))
+        .collect_map();
+
     for transaction in transactions {
         if let Some(state) = by_id.get(&transaction.listing.transactional_id) {
             transaction.listing.state.clone_from(&state.transaction_state);
@@ -183,12 +196,12 @@ async fn send<R: Request>(
 
 fn columns() -> Table<'static, Transaction> {
     Table::<Transaction>::new("")
-        .text("Transactional id", "transactional_id", |it| &it.listing.transactional_id)
-        .text("State", "state", |it| &it.listing.state)
-        .ranked("Started", "started", |it| it.started)
-        .number("Partitions", "partition_count", |it| it.partition_count)
-        .number("Producer id", "producer_id", |it| it.listing.producer_id)
-        .number("Coordinator", "coordinator", |it| it.listing.coordinator)
+        .text("Transactional id", "transactional_id", |row| &row.listing.transactional_id)
+        .text("State", "state", |row| &row.listing.state)
+        .ranked("Started", "started", |row| row.started)
+        .number("Partitions", "partition_count", |row| row.partition_count)
+        .number("Producer id", "producer_id", |row| row.listing.producer_id)
+        .number("Coordinator", "coordinator", |row| row.listing.coordinator)
 }
 
 fn rows(params: &ListParams, transactions: &[Transaction]) -> Markup {

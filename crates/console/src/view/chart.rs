@@ -54,12 +54,16 @@ impl Unit {
 
     /// Returns a round distance between labels, with which the axis reaches `max`.
     fn step(self, max: f64) -> f64 {
+        // `least` keeps the labels distinct when all values are near 0.
         let least = match self {
             Self::Millis => 0.05,
             Self::Ratio => 0.01,
             _ => 1.0,
         };
         let wanted = (max / f64::from(TICK_COUNT)).max(least);
+
+        // A step must be round in the unit of its label, such as KiB or minutes. `scale` is the size of that
+        // unit.
         let scale = match self {
             Self::Bytes | Self::ByteRate => 1024f64.powf(wanted.log(1024.0).floor()),
             Self::Seconds => {
@@ -67,10 +71,13 @@ impl Unit {
             }
             _ => 1.0,
         };
+
         if matches!(self, Self::Bytes | Self::ByteRate) && wanted / scale > 200.0 {
             // The upper labels are in the next unit, in which only a power of two is round.
             return wanted.log2().ceil().exp2();
         }
+
+        // Take the first round multiple of a power of ten. Below 10 units, a step is a whole number.
         let power = 10f64.powf((wanted / scale).log10().floor()) * scale;
         let factors: &[f64] = if power == scale { &[1.0, 2.0, 3.0, 5.0] } else { &[1.0, 1.5, 2.0, 2.5, 5.0] };
         factors.iter().map(|factor| factor * power).find(|step| *step >= wanted).unwrap_or(10.0 * power)
@@ -119,9 +126,13 @@ impl Chart {
         times.dedup();
         let start = times.first().copied().unwrap_or(0);
         let end = times.last().copied().unwrap_or(0);
+
         // The tolerance keeps a history of slightly more than an hour from selecting the next span.
         let covers = |span: &i64| span + span / 20 >= end - start;
         let span = SPANS.iter().map(|span| span * 1000).find(covers).unwrap_or(24 * 3_600_000);
+
+        // A distance of more than 1.5 times the median interval means that a sample is missing. One bucket is
+        // added, because points are moved to the ends of their buckets.
         let mut distances: Vec<i64> = times.iter().zip(times.iter().skip(1)).map(|(a, b)| b - a).collect();
         distances.sort_unstable();
         let interval = distances.get(distances.len() / 2).copied().unwrap_or(0).min(span);
@@ -136,6 +147,7 @@ impl Chart {
             let bucket = (at.saturating_add(width - 1) / width * width).min(axis.end);
             buckets.entry(bucket).or_default().push(value.clamp(0.0, 1e30));
         }
+
         let reduce = |values: &[f64]| match self.unit {
             Unit::Millis => values.iter().copied().fold(0.0, f64::max),
             _ => values.iter().sum::<f64>() / values.len() as f64,
@@ -187,6 +199,7 @@ impl Render for Chart {
         let latest = |samples: &BTreeMap<i64, f64>| {
             format::optional(samples.get(&axis.end), |value| self.unit.format(*value))
         };
+
         html! {
             figure.card.chart data-points=(self.hover_data(&lines, &axis)) {
                 figcaption {

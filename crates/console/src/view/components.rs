@@ -178,12 +178,17 @@ pub fn text(text: &str) -> Markup {
 
 /// Returns the start of `text`, in which the characters that are invisible or reorder text are replaced.
 fn shortened(text: &str) -> String {
-    let is_invisible =
-        |c: char| c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    let mut characters = text.chars().map(|c| if is_invisible(c) { char::REPLACEMENT_CHARACTER } else { c });
+    let is_invisible = |character: char| {
+        character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    };
+    let mut characters = text
+        .chars()
+        .map(|character| if is_invisible(character) { char::REPLACEMENT_CHARACTER } else { character });
 
     let mut shown: String = characters.by_ref().take(NAME_LENGTH_MAX).collect();
-    shown.extend(characters.next().map(|_| '…'));
+    if characters.next().is_some() {
+        shown.push('…');
+    }
     shown
 }
 

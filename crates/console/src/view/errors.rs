@@ -18,12 +18,15 @@ pub async fn error_pages(request: Request, next: Next) -> Response {
     let is_api = request.uri().path().starts_with("/api/");
     let session = request.extensions().get::<Session>().cloned();
     let response = next.run(request).await;
+
     let status = response.status();
     let is_page =
         response.headers().get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"text/html"));
     if is_page || !(status.is_client_error() || status.is_server_error()) {
         return response;
     }
+
+    // A handler's error is an extension of its response. An extractor's rejection has only a text body.
     let (mut parts, body) = response.into_parts();
     let error = match parts.extensions.get::<HttpError>() {
         Some(error) => error.clone(),
@@ -32,6 +35,8 @@ pub async fn error_pages(request: Request, next: Next) -> Response {
             _ => HttpError::new(status, status.canonical_reason().unwrap_or("error").to_lowercase()),
         },
     };
+
+    // The status and the other headers of the original response are kept.
     let rewritten =
         if is_api { error.into_response() } else { error_page(session.as_ref(), &error).into_response() };
     let (rewritten, body) = rewritten.into_parts();

@@ -29,10 +29,12 @@ pub fn ago(at: i64) -> Markup {
 /// Formats a sum over all brokers. If `is_partial`, a share is missing: it is a lower bound, or unknown if 0.
 #[must_use]
 pub fn sum<T: Default + PartialEq>(value: T, is_partial: bool, format: impl FnOnce(T) -> String) -> String {
-    match is_partial {
-        false => format(value),
-        true if value == T::default() => UNKNOWN.into(),
-        true => format!("≥ {}", format(value)),
+    if !is_partial {
+        format(value)
+    } else if value == T::default() {
+        UNKNOWN.into()
+    } else {
+        format!("≥ {}", format(value))
     }
 }
 

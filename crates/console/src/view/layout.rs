@@ -182,10 +182,12 @@ pub(super) fn error_page(session: Option<&Session>, error: &HttpError) -> Markup
         status if status.is_server_error() => "Not available",
         _ => "Invalid request",
     };
+
     let message = html! {
         p.wrap #error { (prose(&sentence(&error.message))) }
         div.row { a.button href="/" { "Go to the overview" } }
     };
+
     match session {
         Some(session) => Page::plain(session, title)
             .subtitle(html! { "HTTP status " (error.status.as_u16()) })

@@ -52,6 +52,7 @@ impl ListParams {
     pub fn parse(uri: &Uri) -> Result<Self, HttpError> {
         let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(uri)
             .map_err(|error| HttpError::bad_request(error.body_text()))?;
+
         let get = |key: &str| pairs.iter().find(|pair| pair.0 == key).map(|pair| pair.1.trim());
         let number = |key: &str, default: usize, max: usize| match get(key) {
             None | Some("") => Ok(default),
@@ -61,12 +62,14 @@ impl ListParams {
                 })
             }
         };
+
         let page = number("page", 1, PAGE_MAX)?;
         let limit = number("limit", LIMIT_DEFAULT, LIMIT_MAX)?;
         let filter = get("filter").unwrap_or_default().to_owned();
         if filter.len() > FILTER_SIZE_MAX {
             return Err(HttpError::bad_request(format!("`filter` has at most {FILTER_SIZE_MAX} bytes")));
         }
+
         Ok(Self {
             lowercase_filter: filter.to_lowercase(),
             filter,
@@ -127,7 +130,8 @@ impl ListParams {
         Paged { items, total, page: self.page, limit: self.limit }
     }
 
-    /// Returns the current URL with one parameter replaced, and on the first page unless that is `page`.
+    /// Returns the current URL with one parameter replaced. Changing any parameter other than `page` returns
+    /// to the first page.
     #[must_use]
     pub fn url_with(&self, key: &str, value: &str) -> String {
         let kept = self.pairs.iter().filter(|pair| pair.0 != key && pair.0 != "page");
@@ -175,6 +179,7 @@ pub fn pager(params: &ListParams, total: usize) -> Markup {
         }
         None => html! { span.button.small aria-disabled="true" { (label) } },
     };
+
     html! {
         @if last_page > 1 || params.page > 1 {
             nav.pager aria-label="Pages" {

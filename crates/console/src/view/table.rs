@@ -62,7 +62,7 @@ impl<'a, T: 'a> Table<'a, T> {
         text: impl Fn(&T) -> &str + Send + Sync + 'a,
     ) -> Self {
         self.sortable(label, name, None, false, move |row| {
-            Some(text(row)).filter(|it| !it.is_empty()).map(Key::Text)
+            Some(text(row)).filter(|text| !text.is_empty()).map(Key::Text)
         })
     }
 
@@ -74,7 +74,7 @@ impl<'a, T: 'a> Table<'a, T> {
         text: impl Fn(&T) -> &str + Send + Sync + 'a,
     ) -> Self {
         self.sortable(label, name, None, false, move |row| {
-            let text = Some(text(row)).filter(|it| !it.is_empty())?;
+            let text = Some(text(row)).filter(|text| !text.is_empty())?;
             Some(text.parse::<f64>().ok().magnitude().map_or(Key::Text(text), Key::Number))
         })
     }
@@ -177,8 +177,8 @@ impl<'a, T: 'a> Table<'a, T> {
 
     /// Returns the name of the column to sort by, and `true` for a descending order.
     fn order<'p>(&self, params: &'p ListParams) -> (&'p str, bool) {
-        let order =
-            Some(params.get(self.parameter)).filter(|it| !it.is_empty()).unwrap_or(self.default_order);
+        let requested = params.get(self.parameter);
+        let order = if requested.is_empty() { self.default_order } else { requested };
         order.strip_prefix('-').map_or((order, false), |name| (name, true))
     }
 
@@ -187,14 +187,18 @@ impl<'a, T: 'a> Table<'a, T> {
         if name.is_empty() && !is_descending {
             return Ok((0..rows.len()).collect());
         }
-        let Some(key) = self.columns.iter().find(|it| it.name == name).and_then(|it| it.key.as_ref()) else {
-            let names: Vec<_> = self.columns.iter().map(|it| it.name).filter(|it| !it.is_empty()).collect();
+
+        let column = self.columns.iter().find(|column| column.name == name);
+        let Some(key) = column.and_then(|column| column.key.as_ref()) else {
+            let names: Vec<_> =
+                self.columns.iter().map(|column| column.name).filter(|name| !name.is_empty()).collect();
             return Err(HttpError::bad_request(format!(
                 "`{}` must be one of {}, with a leading - for a descending order",
                 self.parameter,
                 names.join(", ")
             )));
         };
+
         let keys: Vec<_> = rows.iter().map(key).collect();
         Ok(indexes_by_key(&keys, is_descending))
     }
@@ -203,8 +207,11 @@ impl<'a, T: 'a> Table<'a, T> {
         let (name, is_descending) = self.order(params);
         let is_current = column.key.is_some() && column.name == name;
         let direction = is_current.then_some(if is_descending { "descending" } else { "ascending" });
+
+        // A click on the current column reverses its order.
         let next_is_descending = if is_current { !is_descending } else { column.starts_descending };
         let next = format!("{}{}", if next_is_descending { "-" } else { "" }, column.name);
+
         html! {
             th class=[column.class] scope="col" aria-sort=[direction] {
                 @if column.key.is_some() {
@@ -247,7 +254,7 @@ magnitudes!(u8, i32, u32, i64, u64, usize);
 
 impl Magnitude for f64 {
     fn magnitude(self) -> Option<f64> {
-        Some(self).filter(|it| !it.is_nan())
+        if self.is_nan() { None } else { Some(self) }
     }
 }
 
