@@ -22,7 +22,8 @@ pub const BLOCKING_THREADS_MAX: usize = SCAN_COUNT_MAX + TASK_COUNT_MAX + WORKER
 static TASKS: Semaphore = Semaphore::const_new(TASK_COUNT_MAX);
 static WORKER_TASKS: LazyLock<Turns> = LazyLock::new(|| Turns::new(WORKER_TASK_COUNT_MAX));
 
-/// Runs work that grows with the cluster on another thread, because the probes share this one.
+/// Runs work that grows with the cluster on a blocking thread. The current thread also serves the health
+/// probes, which the work must not delay.
 ///
 /// Errors: status 503 if the runtime is shutting down.
 pub(crate) async fn run<T: Send + 'static>(

@@ -87,6 +87,7 @@ async fn preview_undo(session: Session, Path(id): Path<String>) -> Result<Json<V
         let omitted_count = lines.split_off(PREVIEW_LINES_MAX).len();
         lines.push(format!("and {omitted_count} more"));
     }
+
     let admin = session.cluster.admin();
     lines.extend(tokio::time::timeout(TIMEOUT, undo::lost_records(&admin, &plan)).await.ok().flatten());
 
@@ -102,7 +103,8 @@ async fn apply_undo(
 ) -> Result<Json<Value>, HttpError> {
     confirmation.require(&id)?;
 
-    // A plan without conflicts has only values of the event, so it restores nothing that the preview lacked.
+    // The plan is computed again. It can differ from the preview only by a conflict, which is refused: all
+    // the values that it restores come from the event.
     let plan = prepare_undo(&session, &id).await?;
     within(TIMEOUT, undo::apply(&session.cluster.admin(), &plan)).await?;
     Ok(Json(plan.to_json()))
@@ -117,7 +119,7 @@ async fn prepare_undo(session: &Session, id: &str) -> Result<Plan, HttpError> {
 }
 
 async fn open(session: &Session) -> Result<AuditLog, HttpError> {
-    // A live page would otherwise cause a denial every few seconds.
+    // Check the access first. A live page would otherwise add a denial to the audit log every few seconds.
     within(TIMEOUT, audit::check_access(&session.cluster)).await?;
     within(TIMEOUT, AuditLog::open(session.cluster.client(), record_reader(BATCH_SIZE_MAX))).await
 }
@@ -137,6 +139,7 @@ async fn load(session: &Session, params: &ListParams, filter: Filter) -> Result<
         limit: params.limit,
         record_count_max: RECORD_COUNT_MAX,
     };
+
     let log = open(session).await?;
     within(TIMEOUT, log.search(search)).await
 }

@@ -54,7 +54,8 @@ fn reserve_body(bytes: Bytes, method: &Method, budget: &Budget) -> Result<Bytes,
     let size = bytes.len();
     let mut reserved = budget.reserve(0);
 
-    // The result of a change must not be replaced with an error. A response above the limit is sent alone.
+    // The result of a change must not be replaced with an error. A response that exceeds the whole limit asks
+    // only for the limit, so it is sent if no other memory is reserved.
     let is_refusable = method.is_safe() && size > SMALL_RESPONSE_SIZE;
     if is_refusable && !reserved.try_resize(size.min(REQUEST_MEMORY_MAX), REQUEST_MEMORY_MAX) {
         let message = "too many large responses are in progress; try again shortly";
@@ -65,6 +66,7 @@ fn reserve_body(bytes: Bytes, method: &Method, budget: &Budget) -> Result<Bytes,
     Ok(Bytes::from_owner(ReservedBody { bytes, _reserved: reserved }))
 }
 
+/// The bytes of a response, which keep their reservation until the connection drops them.
 struct ReservedBody {
     bytes: Bytes,
     _reserved: Reservation,

@@ -39,17 +39,24 @@ async fn page(session: Session, params: ListParams) -> Result<Markup, HttpError>
 
 fn section(mirror: &Mirror, params: &ListParams) -> Result<Markup, HttpError> {
     let mut topics: Vec<_> = mirror.topics.iter().filter(|topic| params.matches(&topic.name)).collect();
-    topics.sort_by_key(|topic| std::cmp::Reverse(topic.lag_seconds.map(|it| it as u64)));
+
+    // Topics that are equal in the sorted column keep this order: the furthest behind first.
+    topics.sort_by_key(|topic| std::cmp::Reverse(topic.lag_seconds.map(|seconds| seconds as u64)));
     let topics = columns().sort(params, topics)?;
+
+    // The totals are unknown if the lag of any topic is unknown.
     let lag = mirror.topics.iter().try_fold(0u64, |sum, topic| Some(sum.saturating_add(topic.lag?)));
     let seconds = mirror.topics.iter().try_fold(0.0, |max, topic| Some(topic.lag_seconds?.max(max)));
+
     let synced_at = mirror.sync.as_ref().and_then(|sync| sync.synced_at);
     let age = synced_at.map(|at| ((ottla_reports::format::now() - at).max(0) / 1_000) as f64);
+
     let of_brokers = mirror.definition_errors.iter().map(|(node, error)| format!("broker {node}: {error}"));
     let of_sync = mirror.sync.iter().flat_map(|sync| sync.problems.iter().cloned());
     let throttle = mirror
         .bytes_per_second
         .map(|rate| format!(", at most {} per broker", format::byte_rate(rate as f64)));
+
     Ok(html! {
         @for problem in of_brokers.chain(of_sync).take(PROBLEMS_SHOWN) {
             (view::notice(Tone::Warning, view::prose(&view::sentence(&problem))))
@@ -87,11 +94,11 @@ fn verdicts(rows: &[StateVerdict]) -> Markup {
 
 fn columns<'a>() -> Table<'a, &'a Topic> {
     Table::<&'a Topic>::new("-status")
-        .text("Topic", "topic", |it| &it.name)
-        .ranked("State", "status", |it| Status::Mirroring as u8 - it.status as u8)
-        .number("Partitions", "partitions", |it| it.partition_count)
-        .number("Lag", "lag", |it| it.lag)
-        .number("Behind", "lag_seconds", |it| it.lag_seconds)
+        .text("Topic", "topic", |topic| &topic.name)
+        .ranked("State", "status", |topic| Status::Mirroring as u8 - topic.status as u8)
+        .number("Partitions", "partitions", |topic| topic.partition_count)
+        .number("Lag", "lag", |topic| topic.lag)
+        .number("Behind", "lag_seconds", |topic| topic.lag_seconds)
 }
 
 fn topic_table(params: &ListParams, mirror: &str, topics: &[&Topic]) -> Markup {

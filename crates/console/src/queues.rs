@@ -34,7 +34,7 @@ const SORTED_COUNT_MAX: usize = 1_000;
 /// Maximum size in bytes of a decompressed batch with dead letters or their records, and of a page of them.
 const DEAD_LETTERS_SIZE_MAX: usize = 8 << 20;
 
-/// The turns to hold a page of dead letters in memory. Redrives take long, so they have their own.
+/// Permits to hold a page of dead letters in memory. Redrives take long, so they have their own permits.
 static VIEWS: Semaphore = Semaphore::const_new(2);
 static REDRIVES: Semaphore = Semaphore::const_new(2);
 
@@ -116,6 +116,9 @@ async fn list(cluster: &Cluster, params: &ListParams) -> Result<Listing, HttpErr
     let mut ids = within(COORDINATOR_TIMEOUT, queues::ids(cluster)).await?;
     ids.retain(|id| params.matches(id));
     let total = ids.len();
+
+    // In the order of the ids, the page is known already, and only its queues are loaded. Any other order
+    // needs the figures of all queues.
     let is_by_id = matches!(params.sort_column(), "" | "group");
     if is_by_id {
         if params.get("sort") == "-group" {
@@ -126,12 +129,14 @@ async fn list(cluster: &Cluster, params: &ListParams) -> Result<Listing, HttpErr
         let message = format!("at most {SORTED_COUNT_MAX} queues can be sorted by this column; use a filter");
         return Err(HttpError::bad_request(message));
     }
+
     let reader = record_reader(DEAD_LETTERS_SIZE_MAX);
     let mut page = within(COORDINATOR_TIMEOUT, queues::load(cluster, &ids, reader)).await?;
     if !is_by_id {
         page.queues = page::queue_columns().select(params, page.queues)?.items;
     }
-    page.delay_topics.retain(|it| params.matches(&it.topic));
+
+    page.delay_topics.retain(|delay| params.matches(&delay.topic));
     page.delay_topics = page::delay_columns().sort(params, page.delay_topics)?;
     page.delay_topics.truncate(params.limit);
     Ok(Listing { page, total })
@@ -147,10 +152,13 @@ async fn check_share_group(cluster: &Cluster, id: &str) -> Result<(), HttpError>
 
 async fn load(cluster: &Cluster, id: String) -> Result<Detail, HttpError> {
     check_share_group(cluster, &id).await?;
+
     let reader = record_reader(DEAD_LETTERS_SIZE_MAX);
     let mut loaded =
         within(COORDINATOR_TIMEOUT, queues::load(cluster, std::slice::from_ref(&id), reader)).await?;
     let mut queue = loaded.queues.pop().unwrap_or_default();
+
+    // If the dead letters cannot be read, the page shows the reason, and still shows the queue.
     let mut dead_letters = Vec::new();
     if queue.dead_letter_topic.is_some() && queue.dead != Some(0) {
         let read = async {
@@ -163,6 +171,7 @@ async fn load(cluster: &Cluster, id: String) -> Result<Detail, HttpError> {
             Err(error) => queue.problems.push(format!("cannot read the dead letters: {error}")),
         }
     }
+
     Ok(Detail { queue, dead_letters, unavailable: loaded.unavailable })
 }
 
@@ -170,21 +179,21 @@ async fn open_dead_letters(client: &Client, group: &str) -> Result<DeadLetters, 
     Ok(DeadLetters::open(client, group).await?.with_reader(record_reader(DEAD_LETTERS_SIZE_MAX)))
 }
 
-fn letter(it: &DeadLetter) -> Letter {
+fn letter(dead: &DeadLetter) -> Letter {
     let preview =
         |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(PREVIEW_SIZE)]).into_owned();
     Letter {
-        topic: preview(it.source.topic.as_bytes()),
-        partition: it.source.partition,
-        offset: it.offset.0,
-        delivery_count: it.delivery_count,
-        reason: preview(it.short_reason().as_bytes()),
-        died_at: it.letter.timestamp.0,
-        is_deleted: it.contents().is_none() && !it.is_too_large && !it.is_unverified,
-        is_unverified: it.is_unverified,
-        is_too_large: it.is_too_large,
-        key: it.contents().and_then(|record| record.key.as_deref()).map(preview),
-        value: it.contents().and_then(|record| record.value.as_deref()).map(preview),
+        topic: preview(dead.source.topic.as_bytes()),
+        partition: dead.source.partition,
+        offset: dead.offset.0,
+        delivery_count: dead.delivery_count,
+        reason: preview(dead.short_reason().as_bytes()),
+        died_at: dead.letter.timestamp.0,
+        is_deleted: dead.contents().is_none() && !dead.is_too_large && !dead.is_unverified,
+        is_unverified: dead.is_unverified,
+        is_too_large: dead.is_too_large,
+        key: dead.contents().and_then(|record| record.key.as_deref()).map(preview),
+        value: dead.contents().and_then(|record| record.value.as_deref()).map(preview),
     }
 }
 
@@ -198,8 +207,10 @@ async fn set_dead_letter_topic(
     if !(1..=249).contains(&topic.len()) {
         return Err(HttpError::bad_request("the name of a topic has 1 to 249 characters"));
     }
+
     check_share_group(cluster, &id).await?;
     within(COORDINATOR_TIMEOUT, queues::check_dead_letter_topic(cluster.client(), topic)).await?;
+
     let change = ConfigChange::set("errors.deadletterqueue.topic.name", topic);
     cluster.admin().alter_configs(&ConfigResource::Group(id.clone()), &[change]).await?;
     Ok(Json(json!({ "group": id, "dead_letter_topic": topic })))
@@ -212,13 +223,15 @@ async fn redrive(
 ) -> Result<Json<Redriven>, HttpError> {
     confirmation.require(&id)?;
     check_share_group(&session.cluster, &id).await?;
-    // Its long reads and writes must not delay the other pages of this user.
+
+    // The long reads and writes of a redrive must not delay the other pages of this user.
     let client = session.cluster.client().with_own_connections();
 
-    // It stops well before the timeout, which would cancel it without a commit of its progress.
+    // The redrive stops well before the timeout, which would cancel it without a commit of its progress.
     let deadline = Some(Instant::now() + REDRIVE_TIMEOUT / 2);
     let options =
         RedriveOptions { count_max: REDRIVE_COUNT_MAX, may_skip: false, is_by_key: false, deadline };
+
     let redrive = async {
         let _turn = REDRIVES.acquire().await;
         open_dead_letters(&client, &id).await?.redrive(options, &mut |_| {}).await

@@ -23,8 +23,9 @@ use crate::view::format::{self, bytes, count, optional};
 use crate::view::{self, Chart, ListParams, Page, Section, Table, Tone, Unit};
 use crate::{HttpError, Session};
 
+/// Maximum time to read the broker's configs. The page is shown without them after that.
 const CONFIG_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time until a disk is full from which the forecast is shown, in seconds.
+/// Maximum time until a disk is full for which the forecast is shown, in seconds.
 const FORECAST_SECONDS_MAX: f64 = 7.0 * 86_400.0;
 
 #[derive(Serialize)]
@@ -47,6 +48,7 @@ async fn load(cluster: &Cluster, id: i32) -> Result<Broker, HttpError> {
     let brokers = cluster.query_any(&ClusterQuery {}).await?.brokers;
     let report = brokers.into_iter().find(|broker| broker.id == id);
     let report = report.ok_or_else(|| HttpError::not_found(format!("the cluster has no broker {id}")))?;
+
     let mut broker = Broker {
         report,
         node: None,
@@ -56,9 +58,12 @@ async fn load(cluster: &Cluster, id: i32) -> Result<Broker, HttpError> {
         configs: None,
         unavailable: vec![],
     };
+
+    // A fenced broker is probably down, so queries to it would only delay the page.
     if broker.report.is_fenced() {
         return Ok(broker);
     }
+
     let (node, history, disks, scrubber, configs) = tokio::join!(
         cluster.query(BrokerId(id), &NodeQuery {}),
         cluster.query(BrokerId(id), &HistoryQuery { after: 0 }),
@@ -66,6 +71,9 @@ async fn load(cluster: &Cluster, id: i32) -> Result<Broker, HttpError> {
         cluster.query(BrokerId(id), &ScrubberQuery {}),
         within(CONFIG_TIMEOUT, configs(cluster, BrokerId(id))),
     );
+
+    // The scrubber and the configs are optional. If another query fails, the page reports the broker as
+    // unavailable, unless the user lacks the right to see it.
     broker.scrubber = scrubber.ok();
     broker.configs = configs.ok();
     match node.and_then(|node| Ok((Some(node), history?, disks?))).map_err(HttpError::from) {
@@ -95,6 +103,7 @@ pub(super) async fn show(
     let broker = load(&session.cluster, id).await?;
     let report = &broker.report;
     let node = broker.node.as_ref();
+
     let subtitle = html! {
         (state(report, node.is_some(), &session.findings.latest()))
         span {
@@ -102,12 +111,14 @@ pub(super) async fn show(
             @if let Some(rack) = &report.rack { " · rack " (view::name(rack)) }
         }
     };
+
     let busy = broker.history.iter().map(|sample| (sample.at, sample.busy_ratio));
     let disks: Vec<_> = broker.disks.iter().map(|disk| (id, disk)).collect();
-    let columns = Table::<(i32, &DiskReport)>::new("-used").text("Directory", "path", |it| &it.1.path);
+    let columns = Table::<(i32, &DiskReport)>::new("-used").text("Directory", "path", |(_, disk)| &disk.path);
     let disks = disk_columns(columns).show(&params, &disks, |(_, disk)| {
         html! { tr { td.wrap.mono { (disk.path) } (disk_cells(disk)) } }
     });
+
     let body = html! {
         (view::unavailable(&broker.unavailable))
         @if report.is_fenced() {
@@ -120,9 +131,9 @@ pub(super) async fn show(
             (view::tile("Leaders", count(report.leader_count), html! {
                 "Of " (format::plural(report.replica_count, "replica"))
             }))
-            (view::tile("Connections", optional(node, |it| count(it.connection_count)), ""))
-            (view::tile("Shards", optional(node, |it| count(it.shard_count)), ""))
-            (view::tile("Memory", optional(node, |it| bytes(it.resident_bytes)), "Resident"))
+            (view::tile("Connections", optional(node, |node| count(node.connection_count)), ""))
+            (view::tile("Shards", optional(node, |node| count(node.shard_count)), ""))
+            (view::tile("Memory", optional(node, |node| bytes(node.resident_bytes)), "Resident"))
             (view::tile("Uptime", optional(node, uptime), html! {
                 @if let Some(node) = node { "Version " (node.version) }
             }))
@@ -135,6 +146,7 @@ pub(super) async fn show(
             (view::card("Configs that are set", config_table(&params, broker.configs.as_deref())))
         }
     };
+
     let title = format!("Broker {id}");
     Ok(Page::detail(&session, Section::Brokers, &title).subtitle(subtitle).render(view::live("broker", body)))
 }
@@ -153,10 +165,11 @@ fn config_table(params: &ListParams, configs: Option<&[Config]>) -> Markup {
         let text = "The configs could not be read. They need the right `DESCRIBE_CONFIGS` on the cluster.";
         return html! { p.padded.muted { (view::prose(text)) } };
     };
+
     let columns = Table::<Config>::new("name")
-        .text("Key", "name", |it| &it.name)
-        .mixed("Value", "value", |it| it.value.as_deref().unwrap_or_default())
-        .text("Source", "source", |it| it.source);
+        .text("Key", "name", |config| &config.name)
+        .mixed("Value", "value", |config| config.value.as_deref().unwrap_or_default())
+        .text("Source", "source", |config| config.source);
     columns.show(params, configs, |config| {
         html! {
             tr {
@@ -206,9 +219,13 @@ pub(super) fn used_ratio(disk: &DiskReport) -> f64 {
 pub(super) fn disk_columns<'a>(first: Table<'a, (i32, &'a DiskReport)>) -> Table<'a, (i32, &'a DiskReport)> {
     first
         .parameter("sort_disks")
-        .ranked("Used", "used", |(_, it)| if it.is_offline() { f64::INFINITY } else { used_ratio(it) })
-        .number("Logs", "size_bytes", |(_, it)| Some(it.log_bytes).filter(|_| !it.is_offline()))
-        .number("Free", "usable_bytes", |(_, it)| Some(it.free_bytes).filter(|_| !it.is_offline()))
+        .ranked("Used", "used", |(_, disk)| if disk.is_offline() { f64::INFINITY } else { used_ratio(disk) })
+        .number("Logs", "size_bytes", |(_, disk)| if disk.is_offline() { None } else { Some(disk.log_bytes) })
+        .number(
+            "Free",
+            "usable_bytes",
+            |(_, disk)| if disk.is_offline() { None } else { Some(disk.free_bytes) },
+        )
 }
 
 /// Returns the cells of a disk's used share, the size of its logs, and its free space.
@@ -219,13 +236,14 @@ pub(super) fn disk_cells(disk: &DiskReport) -> Markup {
         0.85.. => Tone::Warning,
         _ => Tone::Info,
     };
+
     html! {
         @if disk.is_offline() {
             td colspan="3" { (view::badge(Tone::Critical, "Offline")) }
         } @else {
             td {
                 (view::meter(used, tone)) (format::percent(used))
-                @if let Some(seconds) = disk.seconds_until_full.filter(|it| *it < FORECAST_SECONDS_MAX) {
+                @if let Some(seconds) = disk.seconds_until_full.filter(|left| *left < FORECAST_SECONDS_MAX) {
                     div.small.muted { "Full in " (format::duration(seconds)) }
                 }
             }

@@ -51,7 +51,8 @@ pub(super) async fn json(session: Session, params: ListParams) -> Result<Json<Br
 pub(super) async fn show(session: Session, params: ListParams) -> Result<Markup, HttpError> {
     let Brokers { list, is_restricted, quorum, unavailable, staleness } = load(&session, &params).await?;
     let findings = session.findings.latest();
-    let rows = html! { @for it in &list.items { (row(it, &findings, is_restricted)) } };
+
+    let rows = html! { @for broker in &list.items { (row(broker, &findings, is_restricted)) } };
     let content = html! {
         (view::stale(staleness.as_deref()))
         (view::unavailable(&unavailable))
@@ -70,6 +71,7 @@ pub(super) async fn show(session: Session, params: ListParams) -> Result<Markup,
             }
         }
     };
+
     let matching = if params.filter.is_empty() { "broker" } else { "matching broker" };
     let page = Page::new(&session, Section::Brokers, "Brokers");
     Ok(page.subtitle(html! { (format::plural(list.total, matching)) }).render(html! {
@@ -99,46 +101,48 @@ pub(super) fn rows(
 /// Returns the columns of the brokers. Those with problems are first by default.
 pub(super) fn columns(findings: &Findings, is_restricted: bool) -> Table<'_, Row> {
     let columns = Table::<Row>::new("-state")
-        .index("Broker", "id", |it| it.report.id)
-        .ranked("State", "state", |it| it.rank(findings))
-        .text("Address", "address", |it| it.address().unwrap_or_default())
-        .number("Leaders", "leaders", |it| it.report.leader_count)
-        .number("Replicas", "replicas", |it| it.report.replica_count);
+        .index("Broker", "id", |row| row.report.id)
+        .ranked("State", "state", |row| row.rank(findings))
+        .text("Address", "address", |row| row.address().unwrap_or_default())
+        .number("Leaders", "leaders", |row| row.report.leader_count)
+        .number("Replicas", "replicas", |row| row.report.replica_count);
+
     if is_restricted {
         return columns;
     }
     columns
-        .number("In", "bytes_in_rate", |it| Some(it.latest()?.bytes_in_rate))
-        .number("Out", "bytes_out_rate", |it| Some(it.latest()?.bytes_out_rate))
-        .number("Busy", "busy_ratio", |it| Some(it.latest()?.busy_ratio))
+        .number("In", "bytes_in_rate", |row| Some(row.latest()?.bytes_in_rate))
+        .number("Out", "bytes_out_rate", |row| Some(row.latest()?.bytes_out_rate))
+        .number("Busy", "busy_ratio", |row| Some(row.latest()?.busy_ratio))
         .number("Disk", "disk", Row::fullest_disk)
-        .number("Memory", "resident_bytes", |it| Some(it.node.as_ref()?.resident_bytes))
-        .number("Uptime", "uptime", |it| Some(it.node.as_ref()?.started_at.saturating_neg()))
+        .number("Memory", "resident_bytes", |row| Some(row.node.as_ref()?.resident_bytes))
+        // An earlier start is a longer uptime, so the start time is negated.
+        .number("Uptime", "uptime", |row| Some(row.node.as_ref()?.started_at.saturating_neg()))
 }
 
-pub(super) fn row(it: &Row, findings: &Findings, is_restricted: bool) -> Markup {
-    let report = &it.report;
-    let node = it.node.as_ref();
-    let latest = it.latest();
+pub(super) fn row(entry: &Row, findings: &Findings, is_restricted: bool) -> Markup {
+    let report = &entry.report;
+    let node = entry.node.as_ref();
+    let latest = entry.latest();
     html! {
         tr {
             td { (view::link(&format!("/brokers/{}", report.id), &format!("Broker {}", report.id))) }
             td.badges {
-                (broker::state(report, it.is_reporting, findings))
-                @if it.is_controller { " " (view::badge(Tone::Info, "Controller")) }
+                (broker::state(report, entry.is_reporting, findings))
+                @if entry.is_controller { " " (view::badge(Tone::Info, "Controller")) }
             }
             td.muted {
-                @if let Some(address) = it.address() { (view::name(address)) } @else { (format::UNKNOWN) }
+                @if let Some(address) = entry.address() { (view::name(address)) } @else { (format::UNKNOWN) }
                 @if let Some(rack) = &report.rack { " · " (view::name(rack)) }
             }
             td.num { (count(report.leader_count)) }
             td.num { (count(report.replica_count)) }
             @if !is_restricted {
-                td.num { (optional(latest, |it| byte_rate(it.bytes_in_rate))) }
-                td.num { (optional(latest, |it| byte_rate(it.bytes_out_rate))) }
-                td.num { (optional(latest, |it| format::percent(it.busy_ratio))) }
-                td.num { (optional(it.fullest_disk(), format::percent)) }
-                td.num { (optional(node, |it| format::bytes(it.resident_bytes))) }
+                td.num { (optional(latest, |sample| byte_rate(sample.bytes_in_rate))) }
+                td.num { (optional(latest, |sample| byte_rate(sample.bytes_out_rate))) }
+                td.num { (optional(latest, |sample| format::percent(sample.busy_ratio))) }
+                td.num { (optional(entry.fullest_disk(), format::percent)) }
+                td.num { (optional(node, |node| format::bytes(node.resident_bytes))) }
                 td.num { (optional(node, broker::uptime)) }
             }
         }
@@ -148,8 +152,8 @@ pub(super) fn row(it: &Row, findings: &Findings, is_restricted: bool) -> Markup 
 /// Returns the log directories of `brokers`, the fullest first.
 pub(super) fn disk_table(params: &ListParams, brokers: &[Row]) -> Markup {
     let disks: Vec<_> =
-        brokers.iter().flat_map(|it| it.disks.iter().map(|disk| (it.report.id, disk))).collect();
-    let columns = Table::<(i32, &DiskReport)>::new("-used").index("Broker", "broker", |it| it.0);
+        brokers.iter().flat_map(|row| row.disks.iter().map(|disk| (row.report.id, disk))).collect();
+    let columns = Table::<(i32, &DiskReport)>::new("-used").index("Broker", "broker", |disk| disk.0);
     broker::disk_columns(columns).show(params, &disks, |(id, disk)| {
         html! { tr { td title=(disk.path) { "Broker " (id) } (broker::disk_cells(disk)) } }
     })
@@ -164,25 +168,35 @@ async fn load(session: &Session, params: &ListParams) -> Result<Brokers, HttpErr
         cluster.quorum(),
         cluster.staleness(),
     );
+
+    // A user without the right to describe the cluster still sees the brokers' metadata.
     let is_restricted = nodes.as_ref().is_err_and(is_forbidden);
     let mut unavailable = Vec::new();
-    let nodes = results(nodes, &mut unavailable)?.into_iter().map(|(id, it)| (id.0, it)).collect_map();
-    let disks = results(disks, &mut unavailable)?.into_iter().map(|(id, it)| (id.0, it)).collect_map();
+    let nodes =
+        results(nodes, &mut unavailable)?.into_iter().map(|(id, report)| (id.0, report)).collect_map();
+    let disks =
+        results(disks, &mut unavailable)?.into_iter().map(|(id, report)| (id.0, report)).collect_map();
+
+    // A node that failed both queries is listed once.
     unavailable.sort_by_key(|missing| missing.node);
     unavailable.dedup_by_key(|missing| missing.node);
+
     let quorum = quorum.as_ref().map(Quorum::from);
     let mut rows = rows(&report?.brokers, &nodes, &disks, quorum.as_ref(), &unavailable);
     rows.retain(|Row { report, .. }| {
         params.matches(&format!("Broker {}", report.id))
             || report.listeners.iter().chain(&report.rack).any(|text| params.matches(text))
     });
+
     let findings = session.findings.latest();
     let list = columns(&findings, false).select(params, rows)?;
     Ok(Brokers { list, is_restricted, quorum, unavailable, staleness })
 }
 
 impl Row {
-    /// Returns the rank of the broker's worst problem: that of its findings, or 4 if it is fenced.
+    /// Returns the rank of the broker's worst problem, on the scale of the findings' ranks (0 to 3). A broker
+    /// that is shutting down or not reporting ranks like a warning (2), and a fenced one above all findings
+    /// (4).
     pub fn rank(&self, findings: &Findings) -> u8 {
         let is_impaired = self.report.is_shutting_down || !self.is_reporting;
         let own = if self.report.is_fenced() { 4 } else { 2 * u8::from(is_impaired) };

@@ -38,6 +38,7 @@ async fn load(session: &Session, params: &ListParams, level: Level) -> Result<Ev
     params.reject_sort()?;
     let query = EventsQuery { filter: params.filter.clone(), limit: EVENT_COUNT_MAX };
     let mut all = session.cluster.query_all(&query).await?;
+
     for (_, events) in &mut all.results {
         events.retain(|event| match level {
             Level::Info => true,
@@ -45,6 +46,7 @@ async fn load(session: &Session, params: &ListParams, level: Level) -> Result<Ev
             Level::Error => event.level == "ERROR",
         });
     }
+
     let events = merge(all.results);
     let total = events.len();
     Ok(Events { events: params.select(events, total), unavailable: all.unavailable })
@@ -64,6 +66,7 @@ pub(super) async fn show(
     Query(Options { level }): Query<Options>,
 ) -> Result<Markup, HttpError> {
     let Events { events, unavailable } = load(&session, &params, level).await?;
+
     let levels = html! {
         select name="level" aria-label="Level" {
             option value="info" { "All levels" }
@@ -71,6 +74,7 @@ pub(super) async fn show(
             option value="error" selected[level == Level::Error] { "Errors" }
         }
     };
+
     let card =
         view::card("", html! { (list(&events.items, format::time)) (view::pager(&params, events.total)) });
     Ok(Page::new(&session, Section::Events, "Events")
@@ -90,9 +94,9 @@ pub(super) fn list(events: &[ClusterEvent], time: fn(i64) -> Markup) -> Markup {
                 li {
                     span.muted { (time(event.at)) }
                     span.muted {
-                        @match nodes.first().filter(|_| !event.is_cluster_wide) {
-                            Some(node) => { "Broker " (node) },
-                            None => "Cluster",
+                        @match nodes.first() {
+                            Some(node) if !event.is_cluster_wide => { "Broker " (node) },
+                            _ => "Cluster",
                         }
                     }
                     div {

@@ -19,6 +19,7 @@ use super::traffic;
 use crate::view::ListParams;
 use crate::{HttpError, Session, groups};
 
+/// Number of findings, of groups and of events that the overview shows.
 const FINDING_COUNT: usize = 5;
 const GROUP_COUNT: usize = 5;
 const EVENT_COUNT: usize = 8;
@@ -52,6 +53,7 @@ pub(super) async fn load(session: &Session, params: &ListParams) -> Result<Overv
     let cluster = &session.cluster;
     let first_groups = params.first(GROUP_COUNT);
     let latest_events = EventsQuery { filter: String::new(), limit: EVENT_COUNT };
+
     let (report, diagnosis, groups, nodes, disks, history, events, quorum, balancer) = tokio::join!(
         cluster.query_any(&ClusterQuery {}),
         diagnose(cluster),
@@ -63,16 +65,23 @@ pub(super) async fn load(session: &Session, params: &ListParams) -> Result<Overv
         cluster.quorum(),
         cluster.balancer(),
     );
+
     let report = report?;
     let mut diagnosis = diagnosis?;
     let groups = groups?;
+
+    // A user who may not describe the cluster gets empty results, instead of an error.
     let is_restricted = nodes.as_ref().is_err_and(is_forbidden);
     let mut unavailable = groups.unavailable;
-    let nodes = results(nodes, &mut unavailable)?.into_iter().map(|(id, it)| (id.0, it)).collect_map();
-    let disks = results(disks, &mut unavailable)?.into_iter().map(|(id, it)| (id.0, it)).collect_map();
-    let history = results(history, &mut unavailable)?.into_iter().map(|(_, it)| it).collect();
+    let nodes =
+        results(nodes, &mut unavailable)?.into_iter().map(|(id, report)| (id.0, report)).collect_map();
+    let disks =
+        results(disks, &mut unavailable)?.into_iter().map(|(id, report)| (id.0, report)).collect_map();
+    let history = results(history, &mut unavailable)?.into_iter().map(|(_, samples)| samples).collect();
     let mut events = events::merge(results(events, &mut unavailable)?);
     events.truncate(EVENT_COUNT);
+
+    // A node that failed several queries is listed once.
     unavailable.sort_by_key(|missing| missing.node);
     unavailable.dedup_by_key(|missing| missing.node);
 
@@ -80,15 +89,17 @@ pub(super) async fn load(session: &Session, params: &ListParams) -> Result<Overv
     if !unavailable.is_empty() {
         diagnosis.health.mark_unchecked(&plural(unavailable.len(), "broker"));
     }
+
     session.findings.store(&diagnosis);
     diagnosis.findings.truncate(FINDING_COUNT);
 
     let metadata = cluster.client().cluster();
     let address = |broker: &ottla_client::Broker| {
         let registered = report.brokers.iter().find(|other| other.id == broker.id.0);
-        client_address(registered.map_or(&[], |it| &it.listeners), &broker.address.to_string())
+        client_address(registered.map_or(&[], |report| &report.listeners), &broker.address.to_string())
     };
     let addresses: Vec<_> = metadata.brokers.values().take(3).map(address).collect();
+
     Ok(Overview {
         health: diagnosis.health,
         findings: diagnosis.findings,

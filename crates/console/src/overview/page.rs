@@ -14,35 +14,41 @@ use crate::{HttpError, Session, diagnosis, groups};
 pub(super) async fn show(session: Session, params: ListParams) -> Result<Markup, HttpError> {
     let overview = load(&session, &params).await?;
     let findings = session.findings.latest();
+
     let Overview { cluster, nodes, disks, unavailable, .. } = &overview;
     let rows = brokers::rows(&cluster.brokers, nodes, disks, overview.quorum.as_ref(), unavailable);
     let broker_table = brokers::columns(&findings, overview.is_restricted).parameter("sort_brokers").show(
         &params,
         &rows,
-        |it| brokers::row(it, &findings, overview.is_restricted),
+        |row| brokers::row(row, &findings, overview.is_restricted),
     );
     let broker_card = html! { @if !rows.is_empty() { (view::card("Brokers", broker_table)) } };
+
     let group_card = html! {
         @if !overview.groups.is_empty() {
             @let all = html! { a href="/groups" { "All groups" } };
             (view::card_with("Groups", all, groups::table(&params, &overview.groups, &findings)))
         }
     };
-    // A table with a problem precedes the charts, and that with the worse problem is first.
-    let mut cards = [
-        (rows.iter().map(|it| it.rank(&findings)).max().unwrap_or(0), broker_card),
-        (overview.groups.iter().map(|it| findings.of_group(&it.id).rank()).max().unwrap_or(0), group_card),
-    ]
-    .map(|(rank, card)| (Some(rank).filter(|rank| *rank >= 2), card));
+
+    // A table with a warning or worse precedes the charts, and the table with the worse problem is first.
+    // The rank of any other table is `None`, which puts it after the charts.
+    let broker_rank = rows.iter().map(|row| row.rank(&findings)).max().unwrap_or(0);
+    let group_rank =
+        overview.groups.iter().map(|group| findings.of_group(&group.id).rank()).max().unwrap_or(0);
+    let mut cards = [(broker_rank, broker_card), (group_rank, group_card)]
+        .map(|(rank, card)| (if rank >= 2 { Some(rank) } else { None }, card));
     cards.sort_by_key(|(rank, _)| std::cmp::Reverse(*rank));
+
     let is_empty = overview.cluster.topic_count == 0;
+
     let body = html! {
         (health(&overview))
         (problems(&overview))
         (view::unavailable(&overview.unavailable))
         @if is_empty && !overview.is_restricted { (first_steps(&overview.bootstrap_servers, &session)) }
         (tiles(&overview))
-        @for (_, card) in cards.iter().filter(|it| it.0.is_some()) { (card) }
+        @for (_, card) in cards.iter().filter(|(rank, _)| rank.is_some()) { (card) }
         @if overview.is_restricted {
             (view::notice(Tone::Neutral, view::prose(
                 "Traffic, disks, the quorum and events need the right `DESCRIBE` on the cluster. The numbers \
@@ -51,7 +57,7 @@ pub(super) async fn show(session: Session, params: ListParams) -> Result<Markup,
         } @else {
             (traffic::charts(&overview.history))
         }
-        @for (_, card) in cards.iter().filter(|it| it.0.is_none()) { (card) }
+        @for (_, card) in cards.iter().filter(|(rank, _)| rank.is_none()) { (card) }
         @if let Some(report) = &overview.balancer { (balancer(&params, report)) }
         @if !overview.is_restricted {
             div.columns {
@@ -65,6 +71,7 @@ pub(super) async fn show(session: Session, params: ListParams) -> Result<Markup,
             ))
         }
     };
+
     let subtitle = html! { "Cluster " span.mono { (overview.cluster.cluster_id) } };
     let copy = html! {
         @if !overview.is_restricted {
@@ -80,6 +87,7 @@ pub(super) async fn show(session: Session, params: ListParams) -> Result<Markup,
 fn health(overview: &Overview) -> Markup {
     let Overview { health, cluster, findings, .. } = overview;
     let is_in_sync = health.is_complete && cluster.under_replicated_count == 0 && cluster.offline_count == 0;
+
     let details = html! {
         @if health.has_problems() {
             " " a href="/diagnosis" { "See the diagnosis" }
@@ -135,14 +143,21 @@ fn first_steps(bootstrap: &str, session: &Session) -> Markup {
 fn tiles(overview: &Overview) -> Markup {
     let cluster = &overview.cluster;
     let fenced_count = cluster.brokers.iter().filter(|broker| broker.is_fenced()).count();
+
     let partition_problems = [
         (cluster.offline_count, "offline", Tone::Critical),
         (cluster.under_min_isr_count, "below min ISR", Tone::Critical),
         (cluster.under_replicated_count, "under-replicated", Tone::Warning),
         (cluster.reassigning_count, "being reassigned", Tone::Info),
     ];
+
+    // A tile's note shows the first problem of its list that occurs. It claims that all is well only if every
+    // broker has responded, and the metadata is current.
     let is_partial = !overview.unavailable.is_empty();
-    let note = |problems: &[(usize, &str, Tone)], otherwise: &str| match problems.iter().find(|it| it.0 > 0) {
+    let note = |problems: &[(usize, &str, Tone)], otherwise: &str| match problems
+        .iter()
+        .find(|problem| problem.0 > 0)
+    {
         Some((number, text, tone)) => {
             html! { span class={ "toned " (tone.class()) } { (count(*number)) " " (text) } }
         }
@@ -151,12 +166,14 @@ fn tiles(overview: &Overview) -> Markup {
         }
         None => html! { (otherwise) },
     };
+
     let broker_problems = [
         (fenced_count, "fenced", Tone::Critical),
         (overview.unavailable.len(), "not reporting", Tone::Warning),
     ];
+
     let latest = |value: fn(&Sample) -> f64, show: fn(f64) -> String| {
-        optional(overview.history.last(), |it| format::sum(value(it), is_partial, show))
+        optional(overview.history.last(), |sample| format::sum(value(sample), is_partial, show))
     };
     let stored = overview.disks.values().flatten().map(|disk| disk.log_bytes).fold(0, u64::saturating_add);
     let lag = overview.groups.first().and_then(|group| group.lag);
@@ -172,35 +189,39 @@ fn tiles(overview: &Overview) -> Markup {
             @if let Some(lag) = lag { "Largest lag " (format::compact(lag as f64)) }
         }))
         @if !overview.is_restricted {
-            (view::tile("In", latest(|it| it.bytes_in_rate, byte_rate), html! {
-                (latest(|it| it.records_in_rate, format::compact)) " records/s"
+            (view::tile("In", latest(|sample| sample.bytes_in_rate, byte_rate), html! {
+                (latest(|sample| sample.records_in_rate, format::compact)) " records/s"
             }))
-            (view::tile("Out", latest(|it| it.bytes_out_rate, byte_rate), "To consumers"))
+            (view::tile("Out", latest(|sample| sample.bytes_out_rate, byte_rate), "To consumers"))
         }
     })
 }
 
 fn balancer(params: &ListParams, report: &BalancerReport) -> Markup {
     let brokers = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(", ");
-    let copied = |it: &MoveReport| it.copied_bytes as f64 / it.size_bytes.max(1) as f64;
+    let copied = |entry: &MoveReport| entry.copied_bytes as f64 / entry.size_bytes.max(1) as f64;
+
     let columns = Table::<MoveReport>::new("")
         .parameter("sort_moves")
-        .text("Partition", "topic", |it| &it.topic)
-        .index("From broker", "from", |it| it.from.first().copied())
-        .index("To broker", "to", |it| it.to.first().copied())
+        .text("Partition", "topic", |entry| &entry.topic)
+        .index("From broker", "from", |entry| entry.from.first().copied())
+        .index("To broker", "to", |entry| entry.to.first().copied())
         .ranked("Copied", "copied", copied)
-        .number("Size", "size_bytes", |it| it.size_bytes);
-    let table = columns.show(params, &report.moves, |it| {
+        .number("Size", "size_bytes", |entry| entry.size_bytes);
+
+    let table = columns.show(params, &report.moves, |entry| {
         html! {
             tr {
-                td { (view::link(&view::topic_url(&it.topic), &format!("{}-{}", it.topic, it.partition))) }
-                td { (brokers(&it.from)) }
-                td { (brokers(&it.to)) }
-                td { (view::meter(copied(it), Tone::Info)) }
-                td.num { (format::bytes(it.size_bytes)) }
+                @let partition = format!("{}-{}", entry.topic, entry.partition);
+                td { (view::link(&view::topic_url(&entry.topic), &partition)) }
+                td { (brokers(&entry.from)) }
+                td { (brokers(&entry.to)) }
+                td { (view::meter(copied(entry), Tone::Info)) }
+                td.num { (format::bytes(entry.size_bytes)) }
             }
         }
     });
+
     let mut summary = report.summary() + ".";
     summary[..1].make_ascii_uppercase();
     let content = html! {
@@ -218,15 +239,21 @@ pub(super) fn quorum(params: &ListParams, quorum: Option<&Quorum>) -> Markup {
             view::empty_state(Icon::Warning, "No active controller responded", help),
         );
     };
+
     let is_leader = |voter: &QuorumReplica| quorum.leader == Some(voter.id);
-    let since_fetch =
-        |it: &QuorumReplica| it.since_fetch_ms.filter(|_| !is_leader(it)).map(|ms| ms as f64 / 1e3);
+    let since_fetch = |voter: &QuorumReplica| {
+        if is_leader(voter) { None } else { voter.since_fetch_ms.map(|ms| ms as f64 / 1e3) }
+    };
+
     let columns = Table::<QuorumReplica>::new("id")
         .parameter("sort_voters")
-        .index("Voter", "id", |it| it.id)
-        .ranked("Role", "role", |it| if it.state == ReplicaState::Away { 2 } else { u8::from(is_leader(it)) })
-        .number("Lag", "lag", |it| it.lag)
+        .index("Voter", "id", |voter| voter.id)
+        .ranked("Role", "role", |voter| {
+            if voter.state == ReplicaState::Away { 2 } else { u8::from(is_leader(voter)) }
+        })
+        .number("Lag", "lag", |voter| voter.lag)
         .number("Last fetch", "since_fetch", since_fetch);
+
     let table = columns.show(params, &quorum.voters, |voter| {
         html! {
             tr {
@@ -245,6 +272,7 @@ pub(super) fn quorum(params: &ListParams, quorum: Option<&Quorum>) -> Markup {
             }
         }
     });
+
     let note = html! {
         "Epoch " (quorum.epoch)
         @if !quorum.observers.is_empty() { " · " (format::plural(quorum.observers.len(), "observer")) }

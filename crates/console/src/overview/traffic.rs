@@ -13,6 +13,8 @@ const LATE_COUNT_MAX: usize = 3;
 /// Adds up the histories of several nodes. Percentiles cannot be added, so each is that of the slowest node.
 pub(crate) fn merge(histories: Vec<Vec<Sample>>) -> Vec<Sample> {
     let node_count = histories.iter().filter(|history| !history.is_empty()).count();
+
+    // For each time, the total and the number of nodes that it includes.
     let mut merged = BTreeMap::<i64, (Sample, usize)>::new();
     for sample in histories.into_iter().flatten() {
         let (total, count) = merged.entry(sample.at).or_default();
@@ -28,8 +30,12 @@ pub(crate) fn merge(histories: Vec<Vec<Sample>>) -> Vec<Sample> {
         total.produce = slowest(total.produce.take(), sample.produce);
         total.fetch = slowest(total.fetch.take(), sample.fetch);
     }
-    // A total that still lacks a node's latest sample would look like a drop in traffic.
-    let late_count = merged.values().rev().take(LATE_COUNT_MAX + 1).position(|it| it.1 >= node_count);
+
+    // A total that still lacks a node's latest sample would look like a drop in traffic, so the last totals
+    // are dropped until one is complete. If none of them is, the node is absent rather than late, and all are
+    // kept.
+    let late_count =
+        merged.values().rev().take(LATE_COUNT_MAX + 1).position(|(_, count)| *count >= node_count);
     let kept_count = merged.len() - late_count.unwrap_or(0);
     merged.into_values().take(kept_count).map(|(sample, _)| sample).collect()
 }
@@ -48,19 +54,20 @@ pub(super) fn charts(history: &[Sample]) -> Markup {
             history.iter().map(move |sample| (sample.at, select(sample).map_or(f64::NAN, value)))
         };
         Chart::new(title, Unit::Millis)
-            .series("p99", line(|it| it.p99_ms))
-            .series("p50", line(|it| it.p50_ms))
+            .series("p99", line(|latency| latency.p99_ms))
+            .series("p50", line(|latency| latency.p50_ms))
     };
+
     html! {
         div.columns {
             (Chart::new("Throughput", Unit::ByteRate)
-                .series("In", line(|it| it.bytes_in_rate))
-                .series("Out", line(|it| it.bytes_out_rate)))
+                .series("In", line(|sample| sample.bytes_in_rate))
+                .series("Out", line(|sample| sample.bytes_out_rate)))
             (Chart::new("Records and requests", Unit::Rate)
-                .series("Records in", line(|it| it.records_in_rate))
-                .series("Requests", line(|it| it.request_rate)))
-            (latency("Produce latency", |it| it.produce.as_ref()))
-            (latency("Fetch latency", |it| it.fetch.as_ref()))
+                .series("Records in", line(|sample| sample.records_in_rate))
+                .series("Requests", line(|sample| sample.request_rate)))
+            (latency("Produce latency", |sample| sample.produce.as_ref()))
+            (latency("Fetch latency", |sample| sample.fetch.as_ref()))
             (Chart::new("Errors", Unit::Rate)
                 .series("Failed requests", line(|sample| sample.failure_rate))
                 .series("Ordinary errors", line(|sample| sample.ordinary_error_rate)))

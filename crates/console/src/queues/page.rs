@@ -13,6 +13,7 @@ use crate::{HttpError, Session};
 pub(super) async fn list(session: Session, params: ListParams) -> Result<Markup, HttpError> {
     let Listing { page, total } = super::list(&session.cluster, &params).await?;
     let findings = session.findings.latest();
+
     let queues = html! {
         @if total > 0 {
             (queue_table(&params, &page.queues, &findings)) (view::pager(&params, total))
@@ -24,6 +25,7 @@ pub(super) async fn list(session: Session, params: ListParams) -> Result<Markup,
             (view::empty_state(Icon::Search, "No queue matches the filter", ""))
         }
     };
+
     let content = html! {
         (view::unavailable(&page.unavailable))
         (view::card("", queues))
@@ -44,12 +46,14 @@ pub(super) async fn detail(
 ) -> Result<Markup, HttpError> {
     let Detail { queue, dead_letters, unavailable } = super::load(&session.cluster, id.clone()).await?;
     let query = format!("?id={}", view::encode(&id));
+
     let subtitle = html! {
         span {
             (view::link(&view::group_url(&id), "share group")) " with " (format::plural(queue.workers, "worker"))
             @for topic in queue.topics.iter().take(5) { " · " (view::link(&view::topic_url(topic), topic)) }
         }
     };
+
     let consequence = format!(
         "Up to {} records are appended to their topic again. Every group that reads that topic gets them again.",
         count(REDRIVE_COUNT_MAX)
@@ -72,6 +76,7 @@ pub(super) async fn detail(
             view::card_with("Oldest dead letters", redrive, letter_table(&params, &dead_letters))
         }
     };
+
     let mut facts: Vec<_> =
         queue.configs.iter().map(|(key, value)| (key.as_str(), view::name(value))).collect();
     facts.extend(
@@ -80,6 +85,7 @@ pub(super) async fn detail(
             .iter()
             .map(|topic| ("Dead-letter topic", view::link(&view::topic_url(topic), topic))),
     );
+
     let content = html! {
         (view::unavailable(&unavailable))
         @for problem in &queue.problems { (view::notice(Tone::Warning, view::prose(&view::sentence(problem)))) }
@@ -95,6 +101,7 @@ pub(super) async fn detail(
         (letters)
         @if !facts.is_empty() { (view::card("Settings", view::facts(&facts))) }
     };
+
     let url = format!("/api/v1/queues/dead-letter-topic{query}");
     let hint = "It needs `errors.deadletterqueue.group.enable=true`.";
     let dialog = FormDialog::new("dead-letter-topic", "Set dead-letter topic", "PUT", &url)
@@ -102,31 +109,32 @@ pub(super) async fn detail(
         .render(view::field("Topic", hint, html! { input name="topic" required placeholder="dlq.jobs"; }));
     let actions =
         html! { button.button.write type="button" data-open="dead-letter-topic" { "Set dead-letter topic" } };
+
     let page = Page::detail(&session, Section::Queues, &id).subtitle(subtitle).actions(actions);
     Ok(page.render(html! { (view::live("queue", content)) (dialog) }))
 }
 
 pub(super) fn queue_columns() -> Table<'static, Queue> {
     Table::<Queue>::new("group")
-        .text("Group", "group", |it| &it.group)
-        .text("Topics", "topics", |it| it.topics.first().map_or("", String::as_str))
-        .number("Workers", "workers", |it| it.workers)
-        .number("Ready", "ready", |it| it.ready)
-        .number("In flight", "in_flight", |it| it.in_flight)
-        .number("Backing off", "backing_off", |it| it.backing_off)
-        .number("Delayed", "delayed", |it| it.delayed)
-        .number("Dead", "dead", |it| it.dead)
+        .text("Group", "group", |queue| &queue.group)
+        .text("Topics", "topics", |queue| queue.topics.first().map_or("", String::as_str))
+        .number("Workers", "workers", |queue| queue.workers)
+        .number("Ready", "ready", |queue| queue.ready)
+        .number("In flight", "in_flight", |queue| queue.in_flight)
+        .number("Backing off", "backing_off", |queue| queue.backing_off)
+        .number("Delayed", "delayed", |queue| queue.delayed)
+        .number("Dead", "dead", |queue| queue.dead)
         .number("Dropped", "dropped", |queue| queue.dropped)
-        .number("Oldest", "oldest_seconds", |it| it.oldest_seconds)
+        .number("Oldest", "oldest_seconds", |queue| queue.oldest_seconds)
 }
 
 pub(super) fn delay_columns() -> Table<'static, DelayTopic> {
     Table::<DelayTopic>::new("topic")
         .parameter("sort_delay_topics")
-        .text("Delay topic", "topic", |it| &it.topic)
-        .text("Target", "target", |it| &it.target)
-        .number("Pending", "pending", |it| it.pending)
-        .index("Next due", "next_due_at", |it| it.next_due_at)
+        .text("Delay topic", "topic", |delay| &delay.topic)
+        .text("Target", "target", |delay| &delay.target)
+        .number("Pending", "pending", |delay| delay.pending)
+        .index("Next due", "next_due_at", |delay| delay.next_due_at)
 }
 
 fn queue_table(params: &ListParams, queues: &[Queue], findings: &Findings) -> Markup {
@@ -158,15 +166,18 @@ fn queue_table(params: &ListParams, queues: &[Queue], findings: &Findings) -> Ma
 
 fn delay_table(params: &ListParams, topics: &[DelayTopic], findings: &Findings) -> Markup {
     let rows = html! {
-        @for it in topics {
+        @for delay in topics {
             tr {
-                td { (view::link(&view::topic_url(&it.topic), &it.topic)) " " (findings.of_topic(&it.topic)) }
-                td { (view::link(&view::topic_url(&it.target), &it.target)) }
-                td.num { (optional(it.pending, count)) }
+                td {
+                    (view::link(&view::topic_url(&delay.topic), &delay.topic))
+                    " " (findings.of_topic(&delay.topic))
+                }
+                td { (view::link(&view::topic_url(&delay.target), &delay.target)) }
+                td.num { (optional(delay.pending, count)) }
                 td.wrap {
-                    @if let Some(problem) = &it.problem {
+                    @if let Some(problem) = &delay.problem {
                         (view::badge(Tone::Warning, "Blocked")) " " (view::prose(problem))
-                    } @else if let Some(at) = it.next_due_at {
+                    } @else if let Some(at) = delay.next_due_at {
                         (format::time(at))
                     }
                 }
@@ -177,30 +188,33 @@ fn delay_table(params: &ListParams, topics: &[DelayTopic], findings: &Findings) 
 }
 
 fn letter_table(params: &ListParams, letters: &[Letter]) -> Markup {
-    let text = |it: &Letter, field: &Option<String>| match field {
+    let text = |letter: &Letter, field: &Option<String>| match field {
         Some(text) => html! { span.mono { (view::name(text)) } },
-        None if it.is_unverified => html! { span.muted { "unverified" } },
-        None if it.is_too_large => html! { span.muted { "too large" } },
-        None => html! { span.muted { @if it.is_deleted { "deleted" } @else { "null" } } },
+        None if letter.is_unverified => html! { span.muted { "unverified" } },
+        None if letter.is_too_large => html! { span.muted { "too large" } },
+        None => html! { span.muted { @if letter.is_deleted { "deleted" } @else { "null" } } },
     };
+
     let columns = Table::<Letter>::new("")
-        .ranked("Time", "died_at", |it| it.died_at)
-        .text("Partition", "topic", |it| &it.topic)
-        .number("Offset", "offset", |it| it.offset)
-        .number("Deliveries", "delivery_count", |it| it.delivery_count)
-        .text("Reason", "reason", |it| &it.reason)
-        .mixed("Key", "key", |it| it.key.as_deref().unwrap_or_default())
-        .mixed("Value", "value", |it| it.value.as_deref().unwrap_or_default());
-    columns.show(params, letters, |it| {
+        .ranked("Time", "died_at", |letter| letter.died_at)
+        .text("Partition", "topic", |letter| &letter.topic)
+        .number("Offset", "offset", |letter| letter.offset)
+        .number("Deliveries", "delivery_count", |letter| letter.delivery_count)
+        .text("Reason", "reason", |letter| &letter.reason)
+        .mixed("Key", "key", |letter| letter.key.as_deref().unwrap_or_default())
+        .mixed("Value", "value", |letter| letter.value.as_deref().unwrap_or_default());
+
+    columns.show(params, letters, |letter| {
         html! {
             tr {
-                td.muted { (format::time(it.died_at)) }
-                td { (view::link(&view::topic_url(&it.topic), &format!("{}-{}", it.topic, it.partition))) }
-                td.num { (it.offset) }
-                td.num { (it.delivery_count) }
-                td { (view::name(&it.reason)) }
-                td { (text(it, &it.key)) }
-                td.wrap { (text(it, &it.value)) }
+                td.muted { (format::time(letter.died_at)) }
+                @let partition = format!("{}-{}", letter.topic, letter.partition);
+                td { (view::link(&view::topic_url(&letter.topic), &partition)) }
+                td.num { (letter.offset) }
+                td.num { (letter.delivery_count) }
+                td { (view::name(&letter.reason)) }
+                td { (text(letter, &letter.key)) }
+                td.wrap { (text(letter, &letter.value)) }
             }
         }
     })

@@ -24,15 +24,16 @@ const DIFF_TIMEOUT: Duration = Duration::from_millis(300);
 
 pub(super) fn columns() -> Table<'static, Entry> {
     Table::<Entry>::new("subject")
-        .text("Subject", "subject", |it| &it.subject)
-        .text("Format", "format", |it| it.schema_type.name())
-        .text("For the topic", "topic", |it| subject::topic_of(&it.subject).unwrap_or_default())
-        .number("Latest version", "version", |it| it.version)
-        .number("Id", "id", |it| it.id)
+        .text("Subject", "subject", |entry| &entry.subject)
+        .text("Format", "format", |entry| entry.schema_type.name())
+        .text("For the topic", "topic", |entry| subject::topic_of(&entry.subject).unwrap_or_default())
+        .number("Latest version", "version", |entry| entry.version)
+        .number("Id", "id", |entry| entry.id)
 }
 
 pub(super) async fn list(session: Session, params: ListParams) -> Result<Markup, HttpError> {
     let page = super::list(&session, &params).await?;
+
     let rows = html! {
         @for entry in &page.items {
             tr {
@@ -44,6 +45,7 @@ pub(super) async fn list(session: Session, params: ListParams) -> Result<Markup,
             }
         }
     };
+
     let content = html! {
         @if page.total > 0 {
             (columns().render(&params, rows))
@@ -57,6 +59,7 @@ pub(super) async fn list(session: Session, params: ListParams) -> Result<Markup,
             (view::empty_state(Icon::Search, "No subject matches the filter", ""))
         }
     };
+
     let page = Page::new(&session, Section::Schemas, "Schemas")
         .actions(view::open_button("register", "Register schema"));
     Ok(page.render(html! {
@@ -80,7 +83,9 @@ fn render(
 ) -> Markup {
     let url = url_of(&entry.subject);
     let query = format!("?subject={}", view::encode(&entry.subject));
-    let end = (versions.partition_point(|it| *it < entry.version) + VERSION_COUNT_MAX / 2)
+
+    // The picker shows a window of versions around the current one, shifted so that it stays within the list.
+    let end = (versions.partition_point(|number| *number < entry.version) + VERSION_COUNT_MAX / 2)
         .clamp(VERSION_COUNT_MAX.min(versions.len()), versions.len());
     let picker = html! {
         nav.segments.versions aria-label="Version" {
@@ -89,6 +94,7 @@ fn render(
             }
         }
     };
+
     let mut facts = vec![(
         "Topics",
         html! {
@@ -97,23 +103,28 @@ fn render(
         },
     )];
     let context = subject::split(&entry.subject).0;
-    facts.extend((!entry.references.is_empty()).then(|| ("References", html! {
-        @for it in &entry.references {
-            @let target = format!("{}&version={}", url_of(&subject::qualify(context, &it.subject)), it.version);
-            div { (view::name(&it.name)) " is " (view::link(&target, &format!("{} version {}", it.subject, it.version))) }
-        }
-    })));
-    facts.extend((!referenced_by.is_empty()).then(|| {
-        (
-            "Referenced by",
-            html! {
-                @for subject in referenced_by { div { (view::link(&url_of(subject), subject)) } }
-            },
-        )
-    }));
-    for (label, value) in [("Metadata", &entry.metadata), ("Rules", &entry.rule_set)] {
-        facts.extend((!value.is_null()).then(|| (label, html! { code { (value) } })));
+    if !entry.references.is_empty() {
+        let references = html! {
+            @for reference in &entry.references {
+                @let subject_url = url_of(&subject::qualify(context, &reference.subject));
+                @let target = format!("{subject_url}&version={}", reference.version);
+                @let label = format!("{} version {}", reference.subject, reference.version);
+                div { (view::name(&reference.name)) " is " (view::link(&target, &label)) }
+            }
+        };
+        facts.push(("References", references));
     }
+    if !referenced_by.is_empty() {
+        let links =
+            html! { @for subject in referenced_by { div { (view::link(&url_of(subject), subject)) } } };
+        facts.push(("Referenced by", links));
+    }
+    for (label, value) in [("Metadata", &entry.metadata), ("Rules", &entry.rule_set)] {
+        if !value.is_null() {
+            facts.push((label, html! { code { (value) } }));
+        }
+    }
+
     let consequence = "Producers can no longer use its versions. Existing records can still be read.";
     let actions = html! {
         (Action::new("Delete subject", "DELETE", &format!("/api/v1/schemas/view{query}"))
@@ -121,6 +132,7 @@ fn render(
         button.button.write type="button" data-open="compatibility" { "Set compatibility" }
         (view::open_button("register", "New version"))
     };
+
     let level_dialog = FormDialog::new("compatibility", "Set compatibility", "PUT", &format!("/api/v1/schemas/compatibility{query}"))
         .done("The level was set.")
         .then(&url)
@@ -160,9 +172,12 @@ fn is_cut(text: &str) -> bool {
 /// Returns the changed lines, each group with three lines around it.
 fn differences(old: &Entry, new: &Entry) -> Markup {
     let texts = [old, new].map(Entry::indented);
-    // A new last field would otherwise also change the line before it.
-    let [old, new] =
-        texts.each_ref().map(|text| Vec::from_iter(shown(text).lines().map(|it| it.trim_end_matches(','))));
+
+    // Trailing commas are ignored. A new last field would otherwise also change the line before it.
+    let [old, new] = texts
+        .each_ref()
+        .map(|text| Vec::from_iter(shown(text).lines().map(|line| line.trim_end_matches(','))));
+
     let operations = similar::capture_diff_slices_deadline(
         Algorithm::Myers,
         &old,
@@ -170,6 +185,7 @@ fn differences(old: &Entry, new: &Entry) -> Markup {
         Some(Instant::now() + DIFF_TIMEOUT),
     );
     let groups = similar::group_diff_ops(operations, 3);
+
     html! {
         pre.schema #changes tabindex="0" {
             @if texts.iter().any(|text| is_cut(text)) { span.muted { "Only the starts of the texts were compared.\n" } }
@@ -197,7 +213,9 @@ fn register_dialog(entry: &Entry, then: &str) -> Markup {
             (field("Subject", "", html! { input name="subject" required placeholder="orders-value" value=(entry.subject); }))
             (field("Format", "", html! {
                 select name="schema_type" {
-                    @for (name, it) in formats { option value=(name) selected[it == entry.schema_type] { (it.name()) } }
+                    @for (name, kind) in formats {
+                        option value=(name) selected[kind == entry.schema_type] { (kind.name()) }
+                    }
                 }
             }))
         }
