@@ -49,6 +49,7 @@ pub fn export(draft: &mut Draft, image: &MetadataImage, target: Target<'_>) {
     users::export_quotas_and_credentials(draft, image, target);
     users::export_tokens(draft, image, target);
     acls::export(draft, image, target);
+
     if let Some(next) = image.producer_ids.next_producer_id {
         reserve_producer_ids(draft, next.0);
     }
@@ -68,10 +69,13 @@ pub fn reserve_producer_ids(draft: &mut Draft, next: i64) {
     }
 }
 
-/// Keeps Kafka from generating the id of a node that was added after the takeover.
+/// Keeps Kafka from generating the id of a node that was added after the takeover. Kafka writes
+/// `/brokers/seqid`, and adds the znode's new version to `reserved.broker.max.id`. So the version is raised
+/// until the next generated id is above every broker's.
 fn reserve_broker_ids(draft: &mut Draft, image: &MetadataImage, target: Target<'_>) {
     let reserved = target.config.get("reserved.broker.max.id").and_then(|id| id.trim().parse().ok());
     let version = draft.tree.get(paths::BROKER_SEQUENCE_ID).map_or(0, |znode| znode.version);
+
     for id in image.cluster.brokers.keys() {
         let needed = id.0.saturating_sub(reserved.unwrap_or(1000));
         if needed.saturating_sub(version) > SKIPPED_BROKER_IDS_MAX {

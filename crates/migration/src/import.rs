@@ -52,7 +52,7 @@ pub struct LocalNode<'a> {
     pub encoder: &'a PasswordEncoder,
 }
 
-/// The result of [`import`]. Unless [`Self::has_blockers`] is `false`, it is incomplete and only fit for a
+/// The result of [`import`]. If [`Self::has_blockers`] is `true`, it is incomplete, and only fit for a
 /// report. `Debug` omits the parts that contain passwords.
 #[derive(Clone, PartialEq)]
 pub struct Import {
@@ -123,6 +123,7 @@ pub fn import(tree: &Tree, node: LocalNode<'_>) -> Import {
         problems: Vec::new(),
     };
     let mut importer = Importer { tree, node, result };
+
     importer.import_cluster();
     importer.import_broker_configs();
     importer.import_topics();
@@ -130,8 +131,11 @@ pub fn import(tree: &Tree, node: LocalNode<'_>) -> Import {
     importer.import_quotas_and_credentials();
     importer.import_tokens();
     importer.import_acls();
+
+    // The replay builds the image, which the last check needs.
     importer.verify();
     importer.check_unclean_elections();
+
     let mut result = importer.result;
     result.summary = Summary::of(&result);
     result.problems.sort();
@@ -164,6 +168,7 @@ impl Importer<'_> {
             let name: String = name.chars().take(100).collect();
             return self.block(path, format!("{name} exceeds {STRING_SIZE_MAX} bytes: shorten or delete it"));
         }
+
         let resource_type = resource.kind.id();
         let resource_name = resource.name.to_string();
         self.push(ConfigRecord { resource_type, resource_name, name, value: Some(value) });
@@ -185,6 +190,8 @@ fn hashed_id(parts: &[&[u8]]) -> Uuid {
         hasher.update((part.len() as u64).to_be_bytes());
         hasher.update(part);
     }
+
+    // Kafka's generator rejects some ids. For those, the input is extended and hashed again.
     loop {
         let digest = hasher.clone().finalize();
         let bits = u128::from_be_bytes(digest[..16].try_into().expect("SHA-256 has 32 bytes"));

@@ -18,6 +18,7 @@ const TOKEN_OPERATIONS_SINCE: KafkaVersion = KafkaVersion(3, 3);
 const REMEDY: &str = "Start Ottla, and replace or delete the ACL";
 
 pub(super) fn export(draft: &mut Draft, image: &MetadataImage, target: Target<'_>) {
+    // One znode holds all ACLs of one resource pattern.
     let mut by_path: BTreeMap<String, Vec<&StandardAcl>> = BTreeMap::new();
     for acl in image.acls.by_id().values() {
         // The controller accepts no other resource types.
@@ -28,6 +29,7 @@ pub(super) fn export(draft: &mut Draft, image: &MetadataImage, target: Target<'_
                 .push(acl);
         }
     }
+
     let mut exported = BTreeSet::new();
     for (path, acls) in by_path {
         let before: BTreeSet<AclEntry> =
@@ -40,6 +42,8 @@ pub(super) fn export(draft: &mut Draft, image: &MetadataImage, target: Target<'_
             exported.insert(path);
         }
     }
+
+    // Delete the ACLs of all other znodes, children first. A znode that still has children is only emptied.
     let existing = [paths::LITERAL_ACLS, paths::PREFIXED_ACLS].map(|root| draft.descendants(root)).concat();
     for path in existing.iter().rev().filter(|path| !exported.contains(*path)) {
         if draft.read::<AclsZnode>(path).is_some_and(|znode| !znode.acls.is_empty()) {
@@ -63,11 +67,15 @@ fn entries(
     let mut entries = BTreeSet::new();
     let mut left_out = Vec::new();
     let subject = path.escape_debug().to_string();
+
     for acl in acls {
         let is_for_tokens = acl.operation >= AclOperation::CreateTokens as i8;
-        // An older release never reads the znodes of this resource type.
+        // An older release never reads the znodes of the resource type User, so these can have any operation.
         let is_read = acl.resource_type != ResourceType::User as i8;
-        let lacked = target.version.lacks(TOKEN_OPERATIONS_SINCE).filter(|_| is_for_tokens && is_read);
+        let lacked =
+            if is_for_tokens && is_read { target.version.lacks(TOKEN_OPERATIONS_SINCE) } else { None };
+
+        // An entry that Kafka had before is kept, because it shows that the release knows the operation.
         match (AclEntry::of(acl), lacked) {
             (None, _) => left_out.push((acl, "Kafka with ZooKeeper lacks its operation".to_owned())),
             (Some(entry), Some(reason)) if !before.contains(&entry) => {
@@ -82,6 +90,9 @@ fn entries(
             _ => left_out.push((acl, "Kafka cannot load an ACL for this name".to_owned())),
         }
     }
+
+    // Leaving out an ACL grants nothing, unless it was the resource's last, and a resource without ACLs is
+    // open to all.
     let is_open_without_acls = target.config.get("allow.everyone.if.no.acl.found").is_some_and(is_true);
     for (acl, reason) in left_out {
         if is_open_without_acls && entries.is_empty() {

@@ -51,6 +51,9 @@ const PEM_SINCE: KafkaVersion = KafkaVersion(2, 7);
 
 pub(super) fn export(draft: &mut Draft, image: &MetadataImage, target: Target<'_>) {
     export_topics(draft, image, target);
+
+    // A broker's configs are exported if it has any in ZooKeeper or in the image, so that deletions apply
+    // too.
     let mut brokers: BTreeSet<String> = draft.names(paths::BROKER_CONFIGS).into_iter().collect_set();
     for (resource, _) in image.configs.iter() {
         let reason = "its configs are lost, because ZooKeeper cannot hold them";
@@ -63,6 +66,7 @@ pub(super) fn export(draft: &mut Draft, image: &MetadataImage, target: Target<'_
             ConfigResourceType::Topic | ConfigResourceType::BrokerLogger => {}
         }
     }
+
     export_broker(draft, image, None, target);
     for id in brokers.iter().filter_map(|name| name.parse().ok()) {
         export_broker(draft, image, Some(BrokerId(id)), target);
@@ -75,17 +79,21 @@ pub fn export_passwords(draft: &mut Draft, image: &MetadataImage, id: BrokerId, 
     let path = paths::broker_config(Some(id));
     let mut passwords = configs_of(image, &ConfigResource::broker(id));
     passwords.retain(|key, _| is_password_key(key));
+
+    // Keep the stored values that are not passwords of the import, or that are still right.
     let mut config = stored(draft, &path);
     config.retain(|key, encrypted| {
         if !is_password_key(key) || !is_imported_broker_config(key, true) {
             return true;
         }
-        // A value that stays is not encrypted again, which would change it.
+        // A password that is unchanged is not encrypted again, because the random salt would change the
+        // znode. One with a placeholder was never imported, so the image cannot have deleted it.
         encoder.decrypt(encrypted).is_ok_and(|password| match passwords.get(key) {
             Some(current) => *current == password,
             None => has_placeholder(&password),
         })
     });
+
     passwords.retain(|key, _| !config.contains_key(key));
     for (key, password) in passwords {
         match encoder.encrypt(&password) {
@@ -93,10 +101,13 @@ pub fn export_passwords(draft: &mut Draft, image: &MetadataImage, id: BrokerId, 
             Err(error) => draft.block(&path, format!("cannot encrypt {key}: {error}")),
         }
     }
+
     put_if_changed(draft, &path, config);
 }
 
 fn export_topics(draft: &mut Draft, image: &MetadataImage, target: Target<'_>) {
+    // Remove the configs of deleted topics. The keys in the znodes are noted first: Kafka has written them,
+    // so it knows them, even if its release seems too old.
     let mut keys_in_use = BTreeSet::new();
     for name in draft.names(paths::TOPIC_CONFIGS) {
         keys_in_use.extend(stored(draft, &paths::topic_config(&name)).into_keys());
@@ -104,9 +115,12 @@ fn export_topics(draft: &mut Draft, image: &MetadataImage, target: Target<'_>) {
             draft.remove(&paths::topic_config(&name));
         }
     }
+
+    // The topics by the key that they lose, and the reason. Each such key gets one warning.
     let mut left_out: BTreeMap<(String, String), Vec<&str>> = BTreeMap::new();
     for topic in image.topics.iter() {
         let mut config = configs_of(image, &ConfigResource::topic(&topic.name));
+
         if config.iter().any(|(key, value)| is_tiering(key, value))
             && let Some(reason) = why_no_tiering(target)
         {
@@ -116,6 +130,7 @@ fn export_topics(draft: &mut Draft, image: &MetadataImage, target: Target<'_>) {
             );
             draft.block(paths::topic_config(&topic.name), reason);
         }
+
         translate_timestamp_bounds(&mut config, "", target.version);
         config.retain(|key, value| {
             let since = TOPIC_KEYS.iter().find(|(_, keys)| keys.contains(&key.as_str()));
@@ -131,9 +146,11 @@ fn export_topics(draft: &mut Draft, image: &MetadataImage, target: Target<'_>) {
         });
         draft.put(&paths::topic_config(&topic.name), &ConfigZnode { config });
     }
+
     for ((key, reason), topics) in left_out {
         draft.warn(format!("topic config {key}"), format!("left out for {}: {reason}", abbreviated(&topics)));
     }
+
     let key = "log.message.format.version";
     if target.config.get(key).is_some_and(|value| is_old_format(key, value)) {
         draft.warn(key, format!("remove the key from every broker's file before Kafka starts: {OLD_FORMAT}"));
@@ -144,6 +161,7 @@ fn export_topics(draft: &mut Draft, image: &MetadataImage, target: Target<'_>) {
 fn why_no_tiering(target: Target<'_>) -> Option<String> {
     let has_plug_in = target.config.get("remote.log.storage.system.enable").is_some_and(is_true)
         && target.config.get("remote.log.storage.manager.class.name").is_some();
+
     let reason = if !target.has_topic_ids {
         Some("the keys of the objects contain topic ids, which this Kafka does not have")
     } else if !has_plug_in {
@@ -161,27 +179,36 @@ fn export_broker(draft: &mut Draft, image: &MetadataImage, id: Option<BrokerId>,
     let path = paths::broker_config(id);
     let before = stored(draft, &path);
     let mut config = before.clone();
-    // What the import omits has never been in the image.
+    // Keep the stored configs that this function does not get from the image: passwords, which
+    // `export_passwords` handles, and whatever the import has omitted.
     config.retain(|key, value| {
         is_password_key(key) || !is_imported_broker_config(key, id.is_some()) || has_placeholder(value)
     });
+
     let mut exported =
         configs_of(image, &id.map_or_else(ConfigResource::cluster_default, ConfigResource::broker));
     exported.retain(|key, _| key != ZOOKEEPER_ROLLBACK_ENABLE && !(is_password_key(key) && id.is_some()));
     translate_timestamp_bounds(&mut exported, "log.", target.version);
+
     for (key, value) in exported {
         let is_newer = NEWER_BROKER_KEYS.iter().any(|prefix| key.starts_with(prefix));
-        let reason = match before.get(&key) == Some(&value) {
-            _ if is_old_format(&key, &value) => Some(OLD_FORMAT),
-            true => None,
-            false if is_newer => Some(NO_SUCH_KEY),
-            false if !is_imported_broker_config(&key, id.is_some()) => Some("set it in the broker's file"),
-            false => None,
+        let is_unchanged = before.get(&key) == Some(&value);
+        let reason = if is_old_format(&key, &value) {
+            Some(OLD_FORMAT)
+        } else if is_unchanged {
+            None
+        } else if is_newer {
+            Some(NO_SUCH_KEY)
+        } else if !is_imported_broker_config(&key, id.is_some()) {
+            Some("set it in the broker's file")
+        } else {
+            None
         };
         if let Some(reason) = reason {
             draft.warn(&path, format!("{key} is left out: {reason}"));
             continue;
         }
+
         if key.ends_with("store.type")
             && value.trim() == "PEM"
             && let Some(reason) = target.version.lacks(PEM_SINCE)
@@ -190,6 +217,7 @@ fn export_broker(draft: &mut Draft, image: &MetadataImage, id: Option<BrokerId>,
         }
         config.insert(key, value);
     }
+
     put_if_changed(draft, &path, config);
 }
 

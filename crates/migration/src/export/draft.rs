@@ -16,7 +16,7 @@ const ZNODE_SIZE_MAX: usize = 1_040_000;
 pub struct Draft {
     /// The znodes. Changing a content does not change the version.
     pub tree: Tree,
-    /// The problems.
+    /// The blockers and the warnings, in the order in which they were found.
     pub problems: Vec<Problem>,
 }
 
@@ -38,6 +38,7 @@ impl Draft {
         if self.read(path).as_ref() == Some(content) {
             return;
         }
+
         let data = content.encode();
         if data.len() > ZNODE_SIZE_MAX {
             let reason =

@@ -33,10 +33,12 @@ impl KafkaVersion {
             (paths::IP_CONFIGS, Self(2, 7)),
             ("/kafka-acl/User", Self::NEWEST),
         ];
+
         let present = introduced.into_iter().filter_map(|(path, version)| tree.get(path).map(|_| version));
         let with_ids = has_topic_ids(tree).then_some(Self(2, 8));
         let with_features = has_protocol_3_3(tree).then_some(Self::NEWEST);
-        let protocol = config.get("inter.broker.protocol.version").and_then(|it| it.parse().ok());
+        let protocol = config.get("inter.broker.protocol.version").and_then(|text| text.parse().ok());
+
         present.chain(with_ids).chain(with_features).chain(protocol).max().unwrap_or(Self::OLDEST)
     }
 
@@ -51,7 +53,7 @@ impl KafkaVersion {
 pub(super) fn has_protocol_3_3(tree: &Tree) -> bool {
     let features = tree.get(paths::FEATURE);
     let features = features.and_then(|znode| json::parse(&znode.data, VALUE_COUNT_MAX).ok());
-    features.is_some_and(|it| it["version"] == 2)
+    features.is_some_and(|content| content["version"] == 2)
 }
 
 impl FromStr for KafkaVersion {

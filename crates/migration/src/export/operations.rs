@@ -63,6 +63,8 @@ impl fmt::Debug for Operation {
 /// Ottla's znodes are written first, because they record the ids of the topics that are then overwritten.
 #[must_use]
 pub fn operations(before: &Tree, after: &Tree) -> Vec<Operation> {
+    // Each write raises a znode's version by 1, and a new znode has the version 0. The paths are sorted, so a
+    // parent is created before its children.
     let mut operations = Vec::new();
     for (path, znode) in &after.znodes {
         let write_count = match before.get(path) {
@@ -74,7 +76,10 @@ pub fn operations(before: &Tree, after: &Tree) -> Vec<Operation> {
         };
         operations.extend((0..write_count).map(|_| Operation::Set(path.clone(), znode.data.clone())));
     }
+
     operations.sort_by_key(|operation| !operation.is_internal());
+
+    // In reverse order, children are deleted before their parent.
     let deleted = before.znodes.keys().rev().filter(|path| after.get(path).is_none());
     operations.extend(deleted.cloned().map(Operation::Delete));
     operations
@@ -89,6 +94,8 @@ pub fn batches(mut operations: &[Operation]) -> impl Iterator<Item = &[Operation
             size <= BATCH_SIZE_MAX
         };
         let count = operations.iter().take_while(fits).count();
+
+        // An operation that exceeds the limit by itself gets its own multi.
         let (batch, rest) = operations.split_at_checked(count.max(1))?;
         operations = rest;
         Some(batch)

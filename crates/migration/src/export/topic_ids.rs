@@ -104,13 +104,20 @@ pub(super) fn record(draft: &mut Draft, cluster_id: &str, name: &str, id: Option
 }
 
 pub(super) fn cluster_id(tree: &Tree) -> String {
-    znodes::read::<ClusterIdZnode>(tree, paths::CLUSTER_ID).ok().flatten().map(|it| it.id).unwrap_or_default()
+    znodes::read::<ClusterIdZnode>(tree, paths::CLUSTER_ID)
+        .ok()
+        .flatten()
+        .map(|znode| znode.id)
+        .unwrap_or_default()
 }
 
+/// Returns the recorded ids of a name. Without a record, no export has replaced the topic, so both are the id
+/// that the import has given it.
 fn topic_ids(tree: &Tree, cluster_id: &str, name: &str) -> TopicIds {
     if let Ok(Some(recorded)) = znodes::read(tree, &format!("{TOPIC_IDS_PATH}/{name}")) {
         return recorded;
     }
+
     let imported = tree.get(&paths::topic(name)).map(|znode| {
         let stored = TopicZnode::decode(&znode.data).ok().and_then(|topic| topic.topic_id);
         stored.unwrap_or_else(|| derived_topic_id(cluster_id, name, znode.created_zxid)).to_string()

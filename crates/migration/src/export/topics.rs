@@ -20,27 +20,35 @@ pub(super) fn export(draft: &mut Draft, image: &MetadataImage, target: Target<'_
         topic_ids::record(draft, &cluster_id, name, None);
         draft.remove(&paths::topic(name));
     }
-    // Kafka would apply these requests to whichever topic has the name now.
-    draft.descendants(paths::DELETE_TOPICS).iter().for_each(|marker| draft.remove(marker));
+
+    // Pending deletions, reassignments and elections are removed. Kafka would apply them to whichever topic
+    // has the name now.
+    for marker in draft.descendants(paths::DELETE_TOPICS) {
+        draft.remove(&marker);
+    }
     draft.remove(paths::REASSIGN_PARTITIONS);
     draft.remove(paths::PREFERRED_REPLICA_ELECTION);
 
-    // A controller does not touch a state with an epoch above its own, which will be this one plus 1.
+    // Kafka's controller does not change a state whose epoch is above its own. The next controller will have
+    // the stored epoch plus 1, so it can change these.
     let controller_epoch = draft.read(paths::CONTROLLER_EPOCH).map_or(0, |ControllerEpochZnode(epoch)| epoch);
     for topic in image.topics.iter() {
         topic_ids::record(draft, &cluster_id, &topic.name, Some(topic.id));
         let path = paths::topic(&topic.name);
         draft.put(&path, &assignment(topic, target));
+
         let partitions = format!("{path}/partitions");
         for index in draft.names(&partitions) {
             if !index.parse().is_ok_and(|index| topic.partition(index).is_some()) {
                 draft.remove(&format!("{partitions}/{index}"));
             }
         }
+
         for (index, partition) in &topic.partitions {
             draft.put(&paths::partition_state(&topic.name, *index), &state(partition, controller_epoch));
         }
     }
+
     warn_of_unclean_elections(draft, image, target);
 }
 
@@ -61,6 +69,7 @@ pub fn remove_from_isrs(draft: &mut Draft, is_lost: impl Fn(&str, i32, i32) -> b
                 stranded.push(format!("{name}-{index}"));
                 continue;
             };
+
             if is_lost(name, index, state.leader) {
                 state.leader = first;
             }
@@ -70,7 +79,8 @@ pub fn remove_from_isrs(draft: &mut Draft, is_lost: impl Fn(&str, i32, i32) -> b
     stranded
 }
 
-/// Kafka's controller resumes a reassignment from the replicas that it adds and removes.
+/// Returns the znode of a topic. It includes the replicas that are being added and removed, from which
+/// Kafka's controller resumes a reassignment.
 fn assignment(topic: &TopicImage, target: Target<'_>) -> TopicZnode {
     let by_partition = |select: fn(&PartitionRegistration) -> &[BrokerId]| {
         let lists = topic.partitions.iter().map(|(index, partition)| (*index, select(partition)));
@@ -86,17 +96,21 @@ fn assignment(topic: &TopicImage, target: Target<'_>) -> TopicZnode {
 }
 
 fn state(partition: &PartitionRegistration, controller_epoch: i32) -> PartitionStateZnode {
+    // A replica in a lost directory has no log. It leaves the ISR, unless no other member would remain.
     let has_log = |id: &&BrokerId| partition.directory(**id) != Some(DirectoryId::LOST);
     let mut isr: Vec<i32> = partition.isr.iter().filter(has_log).map(|id| id.0).collect();
     if isr.is_empty() {
         isr = partition.isr.iter().map(|id| id.0).collect();
     }
-    // Without a leader, every broker would log an error for each partition before the election.
+
+    // An offline partition gets its first in-sync replica as leader. Without a leader, every broker would log
+    // an error for each partition before the election.
     let mut candidates = [partition.leader].into_iter().chain(partition.replicas.iter().copied());
     PartitionStateZnode {
         controller_epoch,
         leader: candidates.find(|id| isr.contains(&id.0)).unwrap_or(BrokerId::NONE).0,
-        // A broker writes a leader epoch to a log only after its metadata log has that epoch.
+        // A broker writes a leader epoch to a log only after its metadata log has that epoch. So this one is
+        // above the epochs in all logs.
         leader_epoch: partition.leader_epoch.0.saturating_add(1),
         isr,
         // Recovery involves no work in Kafka, and a leader below protocol version 3.2 cannot report its end.
@@ -111,13 +125,19 @@ fn warn_of_unclean_elections(draft: &mut Draft, image: &MetadataImage, target: T
         |resource: &ConfigResource| Some(is_true(image.configs.get(resource)?.get(UNCLEAN_ELECTION)?));
     let default = value(&ConfigResource::cluster_default());
     let default = default.unwrap_or_else(|| target.config.get(UNCLEAN_ELECTION).is_some_and(is_true));
+
     let mut at_risk = Vec::new();
-    for topic in image.topics.iter().filter(|it| value(&ConfigResource::topic(&it.name)).unwrap_or(default)) {
-        for (index, partition) in topic.partitions.iter().filter(|(_, it)| it.isr.len() < it.replicas.len()) {
+    for topic in
+        image.topics.iter().filter(|topic| value(&ConfigResource::topic(&topic.name)).unwrap_or(default))
+    {
+        for (index, partition) in
+            topic.partitions.iter().filter(|(_, state)| state.isr.len() < state.replicas.len())
+        {
             let isr: Vec<String> = partition.isr.iter().map(ToString::to_string).collect();
             at_risk.push(format!("{}-{index} (in sync: {})", topic.name, isr.join(",")));
         }
     }
+
     if !at_risk.is_empty() {
         let reason = "these partitions lose records if another replica starts before one that is in sync";
         draft.warn(UNCLEAN_ELECTION, format!("{reason}: {}", abbreviated(&at_risk)));

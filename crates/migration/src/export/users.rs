@@ -30,17 +30,23 @@ const QUOTAS: [(&str, KafkaVersion); 5] = [
 const TOKEN_REQUESTER_SINCE: KafkaVersion = KafkaVersion(3, 3);
 
 pub(super) fn export_quotas_and_credentials(draft: &mut Draft, image: &MetadataImage, target: Target<'_>) {
-    // A name can be encoded in several ways, so an entity keeps the znode that it has.
+    // Start from the stored configs of every entity, without its quotas and credentials. Those that the image
+    // still has are added again below.
     let existing = entities(draft);
     let mut configs = BTreeMap::new();
     for (_, path) in &existing {
         let mut config = stored(draft, path);
         let exported = QUOTAS.iter().map(|(key, _)| key).chain(SCRAM_MECHANISMS.iter().map(|(key, _)| key));
-        exported.for_each(|key| drop(config.remove(*key)));
+        for key in exported {
+            config.remove(*key);
+        }
         configs.insert(path.clone(), config);
     }
-    // The release may be newer than it appears to be, and knows the keys that it has written.
+
+    // The release may be newer than it appears to be. It knows at least the keys that it has written.
     let keys_in_use = existing.iter().flat_map(|(_, path)| stored(draft, path).into_keys()).collect_set();
+
+    // A name can be encoded in several ways, so an entity keeps the znode that it has.
     let existing = existing.into_iter().collect_map();
     let path_of = |draft: &mut Draft, entity: &ClientQuotaEntity| {
         let path = existing.get(entity).cloned().or_else(|| new_path(entity));
@@ -50,22 +56,26 @@ pub(super) fn export_quotas_and_credentials(draft: &mut Draft, image: &MetadataI
         }
         path
     };
+
     for (entity, quotas) in image.client_quotas.iter() {
         let Some(path) = path_of(draft, entity) else { continue };
         let before = stored(draft, &path);
         for (key, value) in quotas {
-            let unchanged = before.get(&**key).filter(|text| text.trim().parse() == Ok(*value));
             let since = QUOTAS.iter().find(|(name, _)| *name == &**key).map(|(_, since)| *since);
-            if let Some(reason) =
-                since.and_then(|it| target.version.lacks(it)).filter(|_| !keys_in_use.contains(&**key))
+            if let Some(reason) = since.and_then(|since| target.version.lacks(since))
+                && !keys_in_use.contains(&**key)
             {
                 draft.warn(&path, format!("{key} is left out: {reason}"));
                 continue;
             }
+
+            // An unchanged value keeps its text, such as `1.0E7`, so that the znode is not written.
+            let unchanged = before.get(&**key).filter(|text| text.trim().parse() == Ok(*value));
             let text = unchanged.cloned().unwrap_or_else(|| quota_text(*value));
             configs.entry(path.clone()).or_default().insert(key.to_string(), text);
         }
     }
+
     for ((mechanism, user), credential) in &image.scram.credentials {
         let entity = ClientQuotaEntity { entries: [(USER.to_owned(), Some(user.to_string()))].into() };
         let key = SCRAM_MECHANISMS.iter().find(|(_, known)| known == mechanism);
@@ -73,9 +83,10 @@ pub(super) fn export_quotas_and_credentials(draft: &mut Draft, image: &MetadataI
             configs.entry(path).or_default().insert((*key).to_owned(), encode_scram_credential(credential));
         }
     }
+
     for (path, config) in configs {
-        // Kafka reads the parent of a user's clients as that user's configs.
-        let user = path.strip_prefix(paths::USER_CONFIGS).and_then(|it| it[1..].split_once('/'));
+        // Kafka reads the parent of `USER/clients/ID` as that user's configs, so it must have valid content.
+        let user = path.strip_prefix(paths::USER_CONFIGS).and_then(|rest| rest[1..].split_once('/'));
         let user = user.map(|(name, _)| format!("{}/{name}", paths::USER_CONFIGS));
         if let Some(user) = user.filter(|user| draft.tree.get(user).is_none()) {
             draft.put(&user, &ConfigZnode::default());
@@ -89,12 +100,14 @@ pub(super) fn export_tokens(draft: &mut Draft, image: &MetadataImage, target: Ta
     for id in draft.names(paths::TOKENS).iter().filter(|id| !tokens.contains_key(id.as_str())) {
         draft.remove(&paths::token(id));
     }
+
     for (id, token) in tokens {
         let path = paths::token(id);
         let mut znode = TokenZnode::of(id, token);
         if draft.read::<TokenZnode>(&path).is_some_and(|old| old.to_token().as_ref() == Ok(&**token)) {
             continue;
         }
+
         if let Some(reason) = target.version.lacks(TOKEN_REQUESTER_SINCE)
             && znode.token_requester.take().is_some()
         {
@@ -112,11 +125,15 @@ fn entities(draft: &Draft) -> Vec<(ClientQuotaEntity, String)> {
             components.iter().map(|(kind, name)| Some(((*kind).to_owned(), entity_name(name).ok()?)));
         found.extend(entries.collect::<Option<_>>().map(|entries| (ClientQuotaEntity { entries }, path)));
     };
+
     for (kind, root) in ROOTS {
         for (name, _) in draft.tree.children(root) {
             add(format!("{root}/{name}"), &[(kind, name)]);
             let clients = format!("{root}/{name}/clients");
-            for (client, _) in draft.tree.children(&clients).filter(|_| kind == USER) {
+            if kind != USER {
+                continue;
+            }
+            for (client, _) in draft.tree.children(&clients) {
                 add(format!("{clients}/{client}"), &[(USER, name), (CLIENT_ID, client)]);
             }
         }

@@ -25,6 +25,9 @@ impl Importer<'_> {
                 }
             }
         }
+
+        // The set is sorted, so an ACL has the same index, and thus the same id, in every import of this
+        // tree.
         for (index, acl) in (0u64..).zip(acls) {
             let id = hashed_id(&[self.result.cluster_id.as_bytes(), &index.to_be_bytes()]);
             self.push(acl.record(id));
@@ -34,6 +37,7 @@ impl Importer<'_> {
 
 /// Returns the ACL for an entry of the znode at `path`, or the reason why there is none.
 fn acl(path: &str, entry: &AclEntry) -> Result<StandardAcl, String> {
+    // The path is `ROOT/TYPE/NAME`, and the root selects the pattern type.
     let pattern = [(paths::LITERAL_ACLS, LITERAL), (paths::PREFIXED_ACLS, PREFIXED)].into_iter().find_map(
         |(root, pattern_type)| {
             let (type_name, name) = path.strip_prefix(root)?.strip_prefix('/')?.split_once('/')?;
@@ -43,6 +47,7 @@ fn acl(path: &str, entry: &AclEntry) -> Result<StandardAcl, String> {
     );
     let (resource_type, pattern_type, name) =
         pattern.ok_or("an ACL has an unknown resource type or pattern type")?;
+
     let AclEntry { principal, permission_type, operation, host } = entry;
     if [name, principal, host].iter().any(|text| text.len() > STRING_SIZE_MAX) {
         return Err(format!("a field of an ACL exceeds {STRING_SIZE_MAX} bytes"));
@@ -56,6 +61,7 @@ fn acl(path: &str, entry: &AclEntry) -> Result<StandardAcl, String> {
              whole network in Ottla"
         ));
     }
+
     entry.to_acl(resource_type, pattern_type, name).ok_or_else(|| {
         format!(
             "the ACL `{permission_type} {operation}` of {principal} has an unknown operation or permission"

@@ -38,14 +38,16 @@ pub fn is_imported_broker_config(key: &str, is_per_broker: bool) -> bool {
 #[must_use]
 pub fn is_listener_config(key: &str, file: &StaticConfig) -> bool {
     let name = without_listener(key).unwrap_or_default();
-    let is_store = ["ssl.keystore.", "ssl.key.", "ssl.truststore."].iter().any(|it| name.starts_with(it));
+    let is_store =
+        ["ssl.keystore.", "ssl.key.", "ssl.truststore."].iter().any(|prefix| name.starts_with(prefix));
     (is_store || support::why_static_only(key).is_some())
         && !is_ignored_by_kafka(key, true)
         && listener_of(key).is_none_or(|listener| is_bound(file, &listener))
         && !is_unused_sasl_config(file, key)
 }
 
-/// Dynamic listeners would replace the static ones, and so remove the controller listener.
+/// Returns `true` for a key that Ottla reads only from the configuration file. For example, dynamic listeners
+/// would replace the static ones, and so remove the controller listener.
 fn is_file_only(key: &str) -> bool {
     [LISTENERS, ADVERTISED_LISTENERS, PROTOCOL_MAP].contains(&key)
         || key.starts_with("config.providers")
@@ -55,9 +57,11 @@ fn is_file_only(key: &str) -> bool {
 /// Returns `true` for a key that Kafka drops when it loads the znode, but that Ottla would apply.
 /// Source: Kafka `DynamicBrokerConfig.fromPersistentProps`.
 fn is_ignored_by_kafka(key: &str, is_per_broker: bool) -> bool {
+    // These keys count only in the znode of one broker, and not in that of all brokers.
     if key == ADVERTISED_LISTENERS || is_password_key(key) && !is_per_broker {
         return !is_per_broker;
     }
+
     // Only the key is of interest, so it is validated with a value that is valid for it.
     let def = broker_def(without_listener(key).unwrap_or(key));
     let value = def.and_then(|def| def.default_text()).unwrap_or("1");
@@ -73,6 +77,7 @@ impl Importer<'_> {
                 self.warn(&path, "the znode is not imported, because its name is not a broker id");
                 continue;
             }
+
             let Some(ConfigZnode { mut config }) = self.read(&path) else { continue };
             config.remove(ZOOKEEPER_ROLLBACK_ENABLE);
             old_configs::translate(&mut config);
@@ -87,19 +92,26 @@ impl Importer<'_> {
         if is_ignored_by_kafka(&key, id.is_some()) {
             return self.warn(path, format!("{key} is not imported: Kafka ignores it in this znode too"));
         }
+
         let is_own = id.is_some() && id == self.node.id;
         let is_password = is_password_key(&key);
         let value = if is_password { self.node.encoder.decrypt(&stored) } else { Ok(stored) };
         if !is_own && value == Err(PasswordError::MissingSecret) {
             self.result.brokers_needing_secret.extend(id);
         }
+
+        // Four kinds of config get no record. An own password that cannot be decrypted is a blocker. A
+        // broker's SASL config is kept by that broker itself. A key that is only read from the file, or a
+        // value with a placeholder, must be in the file. Another broker's password with another secret is set
+        // by that broker.
         let has_placeholder = value.as_ref().is_ok_and(|value| placeholders(value).next().is_some());
         let mut value = match (value, id) {
             (Err(error), _) if is_own => return self.block(path, format!("cannot decrypt {key}: {error}")),
             (_, Some(_)) if support::why_static_only(&key).is_some() && !has_placeholder => return,
             (value, _) if is_file_only(&key) || has_placeholder => {
-                let is_local = is_own || id.is_none() && self.node.id.is_some();
-                return self.check_file_only(path, &key, value.ok().filter(|_| is_local).as_deref());
+                let is_local = is_own || (id.is_none() && self.node.id.is_some());
+                let local_value = if is_local { value.ok() } else { None };
+                return self.check_file_only(path, &key, local_value.as_deref());
             }
             (Ok(value), _) => value,
             (Err(_), id) => {
@@ -112,10 +124,12 @@ impl Importer<'_> {
                 return self.warn(path, format!("{key} cannot be decrypted here: {reason}"));
             }
         };
+
         if key == SEGMENT_SIZE && TopicConfig::old_segment_bytes(&value).is_some() {
             self.warn(path, format!("{key} is raised from {value} to its minimum, {SEGMENT_SIZE_MIN}"));
             value = SEGMENT_SIZE_MIN.to_string();
         }
+
         if let Err(error) = validate::dynamic_broker_configs(&[(key.clone(), value.clone())].into(), true) {
             // An old Kafka may accept the value, and Ottla would ignore it.
             return self.block(path, format!("{}. Correct it with kafka-configs.sh", error.text()));
@@ -128,6 +142,7 @@ impl Importer<'_> {
         {
             self.warn(path, format!("{key} has no effect: {reason}"));
         }
+
         if is_own && is_password {
             self.result.own_passwords.insert(key.clone(), value.clone());
         }
@@ -171,6 +186,8 @@ impl Importer<'_> {
             errors.extend(BrokerConfig::resolve(layers).err().map(|error| error.to_string()));
             errors
         };
+
+        // Errors of the file alone are not caused by the import, so they are not reported here.
         let known = errors(&ConfigLayers::of_static(Arc::clone(&file)));
         let found = errors(&ConfigLayers::new(file, &self.result.image.configs, id));
         for error in found.into_iter().filter(|error| !known.contains(error)) {
@@ -184,10 +201,11 @@ fn is_in_file(config: &StaticConfig, key: &str, value: &str) -> bool {
     let controllers = items(config.get("controller.listener.names").unwrap_or_default());
     let broker_listeners = |text: Option<&str>| {
         let mut listeners = items(text?);
-        listeners.retain(|it| !controllers.contains(it.split(':').next().unwrap_or_default()));
+        listeners.retain(|listener| !controllers.contains(listener.split(':').next().unwrap_or_default()));
         Some(listeners).filter(|listeners| !listeners.is_empty())
     };
     let listeners = || broker_listeners(config.get(LISTENERS).or(Some("PLAINTEXT://:9092")));
+
     match key {
         // The file's value has been resolved, and the dynamic one cannot be.
         _ if placeholders(value).next().is_some() => config.get(key).is_some(),
@@ -219,9 +237,11 @@ fn is_in_file(config: &StaticConfig, key: &str, value: &str) -> bool {
 
 /// Returns `true` for a SASL config of a listener that the broker lacks, or that does not use SASL.
 fn is_unused_sasl_config(config: &StaticConfig, key: &str) -> bool {
-    let Some(name) = listener_of(key).filter(|_| support::why_static_only(key).is_some()) else {
+    let Some(name) = listener_of(key) else { return false };
+    if support::why_static_only(key).is_none() {
         return false;
-    };
+    }
+
     let protocols = support::listener_protocols(&ConfigLayers::of_static(Arc::new(config.clone())));
     let is_without_sasl = |protocol: &SecurityProtocol| !protocol.name().starts_with("SASL");
     !is_bound(config, &name)
@@ -230,7 +250,9 @@ fn is_unused_sasl_config(config: &StaticConfig, key: &str) -> bool {
 
 /// Returns `true` if `listeners` has a listener with this upper-case name.
 fn is_bound(config: &StaticConfig, name: &str) -> bool {
-    items(config.get(LISTENERS).unwrap_or_default()).iter().any(|it| it.starts_with(&format!("{name}:")))
+    items(config.get(LISTENERS).unwrap_or_default())
+        .iter()
+        .any(|listener| listener.starts_with(&format!("{name}:")))
 }
 
 /// Returns the `<listener>` in `listener.name.<listener>.<key>`, in upper case.

@@ -19,11 +19,16 @@ impl Importer<'_> {
     pub(super) fn import_cluster(&mut self) {
         let feature_level = MetadataVersion::IBP_3_9_IV0.level();
         self.push(FeatureLevelRecord { name: METADATA_VERSION.into(), feature_level });
+
+        // This config keeps the cluster in a state that Kafka can load, until `ottla migrate finalize`
+        // deletes it.
         let path = paths::broker_config(None);
         let resource = ConfigResource::cluster_default();
         self.push_config(&path, &resource, ZOOKEEPER_ROLLBACK_ENABLE.into(), "true".into());
+
         self.import_cluster_id();
         self.import_producer_ids();
+
         self.check_features();
         self.check_kraft_migration();
         self.check_requested_reassignment();
@@ -35,6 +40,7 @@ impl Importer<'_> {
             let reason = "ZooKeeper has no Kafka cluster here: check zookeeper.connect, including its chroot";
             return self.block(paths::CLUSTER_ID, reason);
         }
+
         let Some(ClusterIdZnode { id }) = self.read(paths::CLUSTER_ID) else { return };
         if !(1..=255).contains(&id.len()) || !id.bytes().all(|byte| byte.is_ascii_graphic()) {
             return self.block(paths::CLUSTER_ID, "the cluster id is not 1 to 255 visible ASCII characters");
@@ -46,12 +52,13 @@ impl Importer<'_> {
     fn import_producer_ids(&mut self) {
         let Some(block) = self.read::<ProducerIdBlockZnode>(paths::PRODUCER_ID_BLOCK) else { return };
         let is_valid = (0..=block.block_end).contains(&block.block_start);
-        // The whole block may be in use (KAFKA-15552).
-        match block.block_end.checked_add(1).filter(|_| is_valid) {
-            Some(next_producer_id) => {
+
+        // The whole block may be in use (KAFKA-15552), so allocation continues after its end.
+        match block.block_end.checked_add(1) {
+            Some(next_producer_id) if is_valid => {
                 self.push(ProducerIdsRecord { broker_id: block.broker, broker_epoch: -1, next_producer_id });
             }
-            None => self.block(
+            _ => self.block(
                 paths::PRODUCER_ID_BLOCK,
                 format!(
                     "{} to {} is not a valid block: repair the znode",
@@ -86,7 +93,7 @@ impl Importer<'_> {
         };
         if !partitions.is_empty() {
             let names: Vec<_> =
-                partitions.iter().map(|it| format!("{}-{}", it.topic, it.partition)).collect();
+                partitions.iter().map(|request| format!("{}-{}", request.topic, request.partition)).collect();
             let reason = format!("a reassignment of {} is in progress", abbreviated(&names));
             self.block(paths::REASSIGN_PARTITIONS, format!("{reason}: {FINISH_REASSIGNMENT}"));
         }

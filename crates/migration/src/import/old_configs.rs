@@ -26,6 +26,7 @@ pub(super) fn translate(configs: &mut BTreeMap<String, String>) {
             }
         }
     }
+
     for (key, min) in RAISED_MINIMUMS {
         if let Some(value) = configs.get_mut(key)
             && value.trim().parse().is_ok_and(|number: i64| (0..min).contains(&number))

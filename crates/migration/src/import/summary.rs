@@ -59,10 +59,13 @@ impl Summary {
             resources.map(|(_, configs)| configs.len()).sum()
         };
         let users = image.scram.credentials.keys().map(|(_, user)| user).collect_set();
+
         let mut summary = Self {
             topic_count: image.topics.len(),
             deleted_topic_count: import.topics.values().filter(|topic| topic.is_deleted).count(),
             topic_config_count: config_count(ConfigResourceType::Topic),
+
+            // The import adds the rollback's config itself, so that one is not counted.
             broker_config_count: config_count(ConfigResourceType::Broker)
                 - usize::from(image.is_zookeeper_rollback_enabled()),
             quota_count: image.client_quotas.iter().map(|(_, quotas)| quotas.len()).sum(),
@@ -73,6 +76,7 @@ impl Summary {
             record_count: import.bootstrap.records.len(),
             ..Self::default()
         };
+
         for partition in image.topics.iter().flat_map(|topic| topic.partitions.values()) {
             let is_under_replicated = partition.isr.len() < partition.replicas.len();
             summary.partition_count += 1;

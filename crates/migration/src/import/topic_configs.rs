@@ -17,9 +17,12 @@ const NO_TOPIC_ID: &str = "the topic uses tiered storage, but ZooKeeper has no i
 impl Importer<'_> {
     pub(super) fn import_topic_configs(&mut self) {
         let tree = self.tree;
+
+        // The topics by a key that has no effect, and the reason. Each such key gets one warning.
         let mut ignored: BTreeMap<(String, &str), Vec<&str>> = BTreeMap::new();
         let has_remote_storage =
             RemoteStorageConfig::is_enabled_in(&ConfigLayers::of_static(Arc::new(self.node.config.clone())));
+
         for (name, _) in tree.children(paths::TOPIC_CONFIGS) {
             // Kafka leaves the configs behind if a creation or a deletion is interrupted. A later topic with
             // this name must not inherit them.
@@ -29,6 +32,7 @@ impl Importer<'_> {
             let is_id_stored = topic.is_id_stored;
             let path = paths::topic_config(name);
             let resource = ConfigResource::topic(name);
+
             let Some(ConfigZnode { mut config }) = self.read(&path) else { continue };
             old_configs::translate(&mut config);
             for (key, value) in config {
@@ -44,6 +48,7 @@ impl Importer<'_> {
                 self.push_config(&path, &resource, key, value);
             }
         }
+
         for ((key, reason), topics) in ignored {
             self.warn(
                 format!("topic config {key}"),
@@ -58,11 +63,13 @@ impl Importer<'_> {
         let image = &self.result.image;
         let layers = ConfigLayers::new(file, &image.configs, self.node.id.unwrap_or_default());
         let defaults = TopicConfig::defaults(&layers);
+
         let affected = image.topics.iter().filter(|topic| {
             let overrides = image.configs.get_or_empty(&ConfigResource::topic(&topic.name));
             topic.partitions.values().any(|partition| partition.replicas.len() > 1)
                 && defaults.with_overrides(&overrides).unclean_leader_election_enable
         });
+
         let mut names: Vec<_> = affected.map(|topic| Arc::clone(&topic.name)).collect();
         if !names.is_empty() {
             names.sort();
@@ -76,14 +83,18 @@ impl Importer<'_> {
     }
 }
 
-/// Errors: the reason why Ottla cannot serve a topic with this config.
+/// Checks that Ottla can serve a topic with this config.
+///
+/// Errors: the reason why it cannot.
 pub(crate) fn check(key: &str, value: &str) -> Result<(), String> {
     if let Some(problem) = confluent_tiering(key, value) {
         return Err(problem.reason);
     }
+
     match key {
         "segment.bytes" if TopicConfig::old_segment_bytes(value).is_some() => Ok(()),
-        // Ottla would use the default instead, which may delete records that the topic is meant to keep.
+        // An invalid value is an error. Ottla would use the default instead, which may delete records that
+        // the topic is meant to keep.
         _ => match topic_def(key).map(|def| def.parse(value)) {
             Some(Err(error)) => Err(format!("{error}. Correct it with kafka-configs.sh")),
             _ => Ok(()),

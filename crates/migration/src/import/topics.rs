@@ -31,8 +31,10 @@ pub fn derived_topic_id(cluster_id: &str, name: &str, created_zxid: i64) -> Topi
 impl Importer<'_> {
     pub(super) fn import_topics(&mut self) {
         let tree = self.tree;
+
         // With `delete.topic.enable=false`, Kafka's controller removes the marker and keeps the topic.
         let can_delete = self.node.config.get("delete.topic.enable").is_none_or(is_true);
+
         let mut deleted = Vec::new();
         let mut kept = Vec::new();
         let mut without_isr = Vec::new();
@@ -44,6 +46,9 @@ impl Importer<'_> {
             } else if is_marked {
                 kept.push(name);
             }
+
+            // A topic that is being deleted gets no records, so it may be invalid. Its id and its replicas
+            // are still noted, because a node with another `delete.topic.enable` may have imported it.
             match self.assignment(name, znode, is_deleted) {
                 Ok(topic) => {
                     if !is_deleted {
@@ -55,7 +60,10 @@ impl Importer<'_> {
                 Err(reason) => self.block(paths::topic(name), reason),
             }
         }
+
         self.check_unique_ids();
+
+        // One warning for each kind of topic, however many there are.
         let mut warn = |subject: &str, reason: &str, names: String| {
             if !names.is_empty() {
                 self.warn(subject, format!("{reason}: {names}"));
@@ -76,11 +84,13 @@ impl Importer<'_> {
         if name == topic_name::CLUSTER_METADATA {
             return Err("the name is that of the metadata log: delete the topic with Kafka".into());
         }
+
         let topic = TopicZnode::decode(&znode.data).map_err(|error| error.to_string())?;
         let mut changes = topic.adding_replicas.iter().chain(&topic.removing_replicas);
         if let Some((index, _)) = changes.find(|(_, replicas)| !replicas.is_empty()) {
             return Err(format!("a reassignment of partition {index} is in progress: {FINISH_REASSIGNMENT}"));
         }
+
         let cluster_id = &self.result.cluster_id;
         let id = topic.topic_id.unwrap_or_else(|| derived_topic_id(cluster_id, name, znode.created_zxid));
         if id == TopicId::METADATA {
@@ -89,6 +99,7 @@ impl Importer<'_> {
         if topic.partitions.is_empty() {
             return Err("the topic has no partitions: delete the znode".into());
         }
+
         let mut replicas = Vec::with_capacity(topic.partitions.len());
         for (expected, (index, ids)) in (0..).zip(topic.partitions) {
             if index != expected {
@@ -97,6 +108,7 @@ impl Importer<'_> {
                      place of {expected}: repair the znode, or delete the topic with Kafka"
                 ));
             }
+
             let is_valid = |(position, id): (usize, &i32)| *id >= 0 && !ids[..position].contains(id);
             if !(1..=REPLICA_COUNT_MAX).contains(&ids.len()) || !ids.iter().enumerate().all(is_valid) {
                 return Err(format!(
@@ -147,6 +159,8 @@ fn partition_record(
     state: Option<&Znode>,
 ) -> Result<PartitionRecord, String> {
     let replicas: Vec<i32> = replicas.iter().map(|id| id.0).collect();
+
+    // The version of the state's znode is the partition epoch.
     let (state, partition_epoch) = match state {
         Some(znode) => {
             // Unlike other znodes, this one must not be deleted: every replica would then count as in sync.
@@ -161,6 +175,7 @@ fn partition_record(
         // The partition has never had a leader, so all of its replicas are empty.
         None => (PartitionStateZnode { isr: replicas.clone(), ..PartitionStateZnode::default() }, 0),
     };
+
     if ![state.leader_epoch, partition_epoch].iter().all(|epoch| (0..=EPOCH_MAX).contains(epoch)) {
         return Err(format!(
             "the leader epoch {} or the znode's version {partition_epoch} is out of range: repair the znode",
@@ -173,6 +188,7 @@ fn partition_record(
             state.leader_recovery_state
         ));
     }
+
     // A completed reassignment can leave a removed replica in the ISR. It has deleted its log.
     let mut isr = Vec::with_capacity(replicas.len());
     for id in state.isr {
@@ -180,6 +196,7 @@ fn partition_record(
             isr.push(id);
         }
     }
+
     Ok(PartitionRecord {
         partition_id: index,
         topic_id: topic_id.0,

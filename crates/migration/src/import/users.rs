@@ -25,8 +25,12 @@ impl Importer<'_> {
             for (name, _) in tree.children(root) {
                 let path = format!("{root}/{name}");
                 self.import_entity(&path, &[(entity_type, name)]);
+
+                if entity_type != USER {
+                    continue;
+                }
                 let clients = format!("{path}/clients");
-                for (client, _) in tree.children(&clients).filter(|_| entity_type == USER) {
+                for (client, _) in tree.children(&clients) {
                     self.import_entity(&format!("{clients}/{client}"), &[(USER, name), (CLIENT_ID, client)]);
                 }
             }
@@ -40,17 +44,20 @@ impl Importer<'_> {
         if config.is_empty() {
             return;
         }
+
         let entity = match entity(components) {
             Ok(entity) => entity,
             Err(reason) => return self.block(path, reason),
         };
-        let (is_ip, user) = match &entity[..] {
-            [only] => {
-                (only.entity_type == IP, only.entity_name.as_ref().filter(|_| only.entity_type == USER))
-            }
-            _ => (false, None),
+
+        // Only a named user without a client id can have credentials.
+        let is_ip = matches!(&entity[..], [only] if only.entity_type == IP);
+        let user = match &entity[..] {
+            [only] if only.entity_type == USER => only.entity_name.as_ref(),
+            _ => None,
         };
         let quota_keys: &[&str] = if is_ip { &[IP_QUOTA] } else { &CLIENT_QUOTAS };
+
         for (key, text) in config {
             let mechanism = SCRAM_MECHANISMS.iter().find(|(name, _)| *name == key);
             if let Some(((_, mechanism), user)) = mechanism.zip(user) {
@@ -76,7 +83,8 @@ impl Importer<'_> {
         }
     }
 
-    /// The znodes have no HMAC. Every node derives it from the token id and the secret key, as Kafka does.
+    /// Imports the delegation tokens. The znodes have no HMAC: every node derives it from the token id and
+    /// the secret key, as Kafka does.
     pub(super) fn import_tokens(&mut self) {
         let mut has_tokens = false;
         for (name, _) in self.tree.children(paths::TOKENS) {
@@ -89,6 +97,7 @@ impl Importer<'_> {
                     continue;
                 }
             };
+
             let is_principal = |text: &String| text.contains(':') && text.len() <= STRING_SIZE_MAX;
             if znode.token_id != name || name.len() > STRING_SIZE_MAX || !token.principals().all(is_principal)
             {
@@ -98,6 +107,7 @@ impl Importer<'_> {
             has_tokens = true;
             self.push(token.record(name));
         }
+
         let is_set = |key: &&str| self.node.config.get(key).is_some_and(|secret| !secret.trim().is_empty());
         let has_secret = ["delegation.token.secret.key", "delegation.token.master.key"].iter().any(is_set);
         if has_tokens && self.node.id.is_some() && !has_secret {

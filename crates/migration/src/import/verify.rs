@@ -19,6 +19,7 @@ impl Importer<'_> {
             quorum_node_ids: Vec::new(),
         };
         let mut controller = Controller::new(config, &MetadataImage::default(), Now::default());
+
         let replayed = (0..).zip(&self.result.bootstrap.records).try_for_each(|(offset, record)| {
             let at = Provenance { last_contained_offset: Offset(offset), ..Provenance::default() };
             controller.replay(at, record)
@@ -26,6 +27,7 @@ impl Importer<'_> {
         if let Err(error) = replayed {
             return self.block(REPLAY_SUBJECT, format!("the imported records do not replay: {error}"));
         }
+
         self.result.image = controller.image().clone();
         self.check_effective_config();
     }
