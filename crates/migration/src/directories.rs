@@ -120,6 +120,7 @@ impl DirectoryPaths {
             return Ok(None);
         };
         let Some(membership) = &state.membership else { return Ok(None) };
+
         if let Some((path, _)) = self.first_of_kafka(disk) {
             return Err(Problem::blocker(
                 path.display(),
@@ -128,8 +129,10 @@ impl DirectoryPaths {
                  and its replicas are outdated: move its content away, or remove it from log.dirs",
             ));
         }
+
         let has_log = self.metadata_log(disk)? != MetadataLogContent::Nothing;
-        Ok((has_log || !membership.bootstrap_servers.is_empty()).then_some(state))
+        let can_start = has_log || !membership.bootstrap_servers.is_empty();
+        Ok(can_start.then_some(state))
     }
 
     /// Returns the content of the metadata log.
@@ -178,12 +181,15 @@ impl Locks {
             // A process that was killed may have created the directory without syncing its parents.
             disk.sync_all(dir).map_err(failed)?;
         }
+
         let is_new = !disk.exists(&path).map_err(failed)?;
         let lock = disk.lock(&path).map_err(failed)?;
         let in_use =
             || Problem::blocker(dir.display(), "another broker is using the directory: stop it first");
         self.held.push(lock.ok_or_else(in_use)?);
-        self.created.extend(is_new.then_some(path));
+        if is_new {
+            self.created.push(path);
+        }
         Ok(())
     }
 
@@ -254,6 +260,8 @@ impl Directories {
         self.all.iter().filter_map(|dir| Some((&*dir.path, dir.properties.as_ref()?)))
     }
 
+    /// Checks that the directories belong to one node, and that a conversion can have left them in this
+    /// state.
     fn check(&self) -> Result<(), Problem> {
         let node_id = self.node_id();
         let cluster_id = self.cluster_id().map(|(_, id)| id);
@@ -264,6 +272,7 @@ impl Directories {
                 return Err(Problem::blocker(path.display(), reason));
             }
         }
+
         let mut locations = BTreeMap::new();
         for dir in &self.all {
             for Replica { name, .. } in &dir.replicas {
@@ -273,9 +282,12 @@ impl Directories {
                 }
             }
         }
+
+        // The conversion formats the metadata directory first. If only another directory is formatted, the
+        // metadata directory was therefore lost, or is not mounted.
         let metadata_dir = self.metadata().path.display();
         let has_id = self.metadata_directory_id().is_some();
-        if let Some(other) = self.first_of_version(1).filter(|_| !has_id) {
+        if !has_id && let Some(other) = self.first_of_version(1) {
             let reason = format!(
                 "the metadata directory is not formatted for KRaft, but {} is: is its disk mounted? If the \
                  disk is lost, empty all of log.dirs, and the node fetches its replicas again",
@@ -283,6 +295,8 @@ impl Directories {
             );
             return Err(Problem::blocker(metadata_dir, reason));
         }
+
+        // A node writes metadata records only after all of its directories are converted.
         if self.metadata_log == MetadataLogContent::Records && (!has_id || self.first_of_version(0).is_some())
         {
             let reason = format!(
@@ -302,8 +316,10 @@ impl Directory {
             Err(error) if error.is_not_found() => Vec::new(),
             entries => entries.map_err(|error| unreadable(path, &error))?,
         };
+
         let properties = MetaProperties::read(disk, &path.join(META_PROPERTIES));
         let properties = properties.map_err(|error| unreadable(path, &error))?;
+
         let mut replicas = Vec::new();
         for entry in entries.iter().filter(|entry| entry.kind == EntryKind::Directory) {
             if entry.name == CLUSTER_METADATA_DIR && path != metadata_dir {
@@ -311,8 +327,12 @@ impl Directory {
                               or set metadata.log.dir to it";
                 return Err(Problem::blocker(path.display(), reason));
             }
-            let is_replica = ![CLUSTER_METADATA_DIR, REMOTE_LOG_INDEX_CACHE].contains(&&*entry.name);
-            let Some(name) = ReplicaDirName::parse(&entry.name).filter(|_| is_replica) else { continue };
+
+            // These two directories are not replicas, although `__cluster_metadata-0` is named like one.
+            if [CLUSTER_METADATA_DIR, REMOTE_LOG_INDEX_CACHE].contains(&&*entry.name) {
+                continue;
+            }
+            let Some(name) = ReplicaDirName::parse(&entry.name) else { continue };
             if matches!(name.kind, ReplicaDirKind::Current | ReplicaDirKind::Future) {
                 let stored = partition_metadata::read(disk, &path.join(&entry.name));
                 let topic_id = match stored.map_err(|error| unreadable(path, &error))? {
@@ -322,6 +342,7 @@ impl Directory {
                 replicas.push(Replica { name, topic_id });
             }
         }
+
         if properties.is_none() && !replicas.is_empty() {
             let reason = "the directory holds logs but no meta.properties, so its broker is unknown: \
                           start Kafka once, which writes the file, or remove the directory from log.dirs";
@@ -336,6 +357,7 @@ fn metadata_log(disk: &dyn Disk, dir: &Path) -> Result<MetadataLogContent, Stora
         Err(error) if error.is_not_found() => Vec::new(),
         entries => entries?,
     };
+
     let mut content = MetadataLogContent::Nothing;
     for entry in entries {
         let has_records = match SnapshotName::parse(&entry.name) {

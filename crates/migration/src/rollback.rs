@@ -112,6 +112,8 @@ impl Rollback {
     ///
     /// Errors: a node is running, ZooKeeper cannot be read, or the rollback is refused.
     pub async fn preview(&mut self) -> anyhow::Result<Report> {
+        // An incomplete export is an error only if its node has stopped writing. A running node is reported
+        // before any other error.
         loop {
             let (tree, writer) = Writer::read(&self.ensemble).await?;
             select_takeover(&mut self.nodes, &tree)?;
@@ -140,6 +142,10 @@ impl Rollback {
         Ok(report)
     }
 
+    /// Reads the tree, plans the run of `node`, and performs it.
+    ///
+    /// Errors: [`Conflict`] if the attempt must be repeated with a new tree; otherwise those of
+    /// [`Self::run`].
     async fn attempt(
         &self,
         node: &LocalNode,
@@ -154,21 +160,27 @@ impl Rollback {
             report.repeated_nodes = Vec::new();
             return Ok(());
         };
+
+        // If another node is still writing its export, this one starts over.
         let plan = match plan::plan(tree, &claim, node, &self.options) {
             Err(error) if error.is::<ExportIncomplete>() && writer.wait_for_change().await? => {
                 bail!(Conflict)
             }
             result => result?,
         };
+
         if let Some(blocker) = plan.problems.iter().find(|problem| problem.is_blocker()) {
             bail!("{blocker}");
         }
+
         let mut written_count = 0;
         for batch in batches(&plan.before_restore) {
             on_step(Step::Writing(written_count, plan.before_restore.len()));
             writer.commit(&claim, batch).await?;
             written_count += batch.len();
         }
+
+        // The directories are durable before ZooKeeper records that they are restored.
         if let Some(topics) = &plan.topics {
             on_step(Step::Restoring(node.id));
             directories::restore(node, &plan.cluster_id, &plan.placement, topics)?;
@@ -178,6 +190,9 @@ impl Rollback {
                 node.disk.sync_all(&dir)?;
             }
         }
+
+        // The report is updated first: if the response to the last multi is lost, the next attempt finds no
+        // claim, and has no plan to report.
         report.add(node, &plan)?;
         for batch in batches(&plan.after_restore).chain([&*plan.release]) {
             writer.commit(&claim, batch).await?;
@@ -185,23 +200,28 @@ impl Rollback {
         Ok(())
     }
 
+    /// Checks that neither Kafka nor a node on another host is running.
     async fn check_stopped(&self, tree: &Tree) -> anyhow::Result<()> {
         // After the rollback, Kafka may run on the other nodes.
         if tree.get(CLAIM_PATH).is_none() {
             return Ok(());
         }
-        // Kafka would not notice the changes of configs and ACLs.
+
+        // Kafka would not notice the changes of configs and ACLs, because the export sends no notifications.
         if let Some((id, _)) = tree.children(paths::BROKER_IDS).next() {
             bail!(
                 "Kafka is running as broker {id}\n  Stop it until the rollback is complete. The \
                  registration of a killed broker expires after zookeeper.session.timeout.ms."
             );
         }
+
+        // The local nodes are known to be stopped, because their directories are locked.
         let mut listeners = BTreeSet::new();
         for node in &self.nodes {
             listeners.extend(plan::listeners(tree, node)?);
         }
         listeners.retain(|(id, _)| self.nodes.iter().all(|node| node.id != *id));
+
         let mut open = running::open_listeners(&listeners).await;
         open.dedup_by_key(|(id, _)| *id);
         let open: Vec<_> =
@@ -218,10 +238,14 @@ impl Report {
         let index = self.nodes.iter().position(|report| report.node_id == node.id.0);
         let earlier = index.map(|index| self.nodes.remove(index));
         let (earlier_count, mut set_aside) =
-            earlier.map(|it| (it.znode_write_count, it.set_aside)).unwrap_or_default();
+            earlier.map(|earlier| (earlier.znode_write_count, earlier.set_aside)).unwrap_or_default();
         set_aside.extend(
-            placement.set_aside.iter().map(|it| node.set_aside.dir(&it.log_dir).join(it.name.as_str())),
+            placement
+                .set_aside
+                .iter()
+                .map(|replica| node.set_aside.dir(&replica.log_dir).join(replica.name.as_str())),
         );
+
         let writes = plan.before_restore.iter().chain(&plan.after_restore);
         self.nodes.extend(plan.topics.as_ref().map(|_| NodeReport {
             node_id: node.id.0,
@@ -230,6 +254,7 @@ impl Report {
             replica_count: placement.kept.len(),
             set_aside,
         }));
+
         self.remaining_nodes.clone_from(&plan.remaining);
         self.repeated_nodes =
             plan.remaining.iter().copied().filter(|id| plan.progress.restored.contains_key(id)).collect();
@@ -252,11 +277,15 @@ fn select_takeover(nodes: &mut [LocalNode], tree: &Tree) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Plans the run of each node in turn, on the tree that the previous plans would leave.
 fn preview(mut tree: Tree, nodes: &[LocalNode], options: &Options) -> anyhow::Result<Report> {
     let mut report = Report::default();
     for node in nodes {
         let Some(claim) = plan::claim(&tree, node)? else {
             ensure!(directories::is_restored(node)?, plan::left_behind(node));
+
+            // If nothing shows that a rollback has run or would run, the command was probably given by
+            // mistake.
             ensure!(
                 !report.nodes.is_empty() || node.set_aside.exists,
                 "the cluster was never taken over, or its rollback is complete: node {} can run Kafka as it \
@@ -265,6 +294,7 @@ fn preview(mut tree: Tree, nodes: &[LocalNode], options: &Options) -> anyhow::Re
             );
             continue;
         };
+
         let plan = plan::plan(tree, &claim, node, options)?;
         report.add(node, &plan)?;
         tree = plan.tree;

@@ -89,8 +89,10 @@ impl Conversion<'_> {
                 disk.open(&path, OpenMode::Truncate)?.write_at(&[IoSlice::new(content.as_bytes())], 0)?;
                 count += 1;
             }
-            // One call replaces two for each of thousands of replicas. It also covers the files of an attempt
-            // whose process was killed before this point. A torn file is unreadable, and is written again.
+
+            // One sync of the file system replaces the syncs of a file and of its directory for each of
+            // thousands of replicas. It also covers the files of an earlier attempt whose process was killed
+            // before this point. A torn file is unreadable, and is written again.
             disk.sync_all(&dir.path)?;
         }
         Ok(count)
@@ -117,12 +119,19 @@ impl Conversion<'_> {
             {
                 replace_file(disk, &dir.path.join(META_PROPERTIES_COPY), &original)?;
             }
-            let stored = dir.properties.as_ref().filter(|_| !is_of_kafka(dir)).and_then(|it| it.directory_id);
-            let id = match stored {
-                _ if ids.is_empty() => *directory_id,
-                Some(id) => id,
-                None => DirectoryId(random.uuid()),
+
+            // The first directory is the metadata directory, whose id is in the node's state. Any other keeps
+            // the id from an interrupted attempt, or gets a new one.
+            let stored = match &dir.properties {
+                Some(properties) if !is_of_kafka(dir) => properties.directory_id,
+                _ => None,
             };
+            let id = if ids.is_empty() {
+                *directory_id
+            } else {
+                stored.unwrap_or_else(|| DirectoryId(random.uuid()))
+            };
+
             // A file of version 1 is written again, because its rename may not be durable yet.
             MetaProperties::new(cluster_id.clone(), BrokerId(*node_id), id).write(disk, &path)?;
             ids.push(id);

@@ -55,7 +55,11 @@ pub(super) fn rewrite(disk: &dyn Disk, log_dir: &Path, placement: &Placement) ->
         // Ottla treats a malformed checkpoint as empty, but Kafka takes the log directory offline.
         let stored = valid(read_offsets(disk, &path))?;
         let mut offsets = stored.clone().unwrap_or_default();
-        offsets.retain(|partition, _| placement.kept.get(partition).is_some_and(|it| it.log_dir == log_dir));
+        offsets.retain(|partition, _| {
+            placement.kept.get(partition).is_some_and(|replica| replica.log_dir == log_dir)
+        });
+
+        // A truncation marker lowers the recovery point, and a log start marker raises the log start offset.
         if name == RECOVERY_POINT_CHECKPOINT {
             for (partition, truncated) in &markers.truncations {
                 offsets.entry(partition.clone()).and_modify(|offset| *offset = (*offset).min(*truncated));
@@ -66,10 +70,13 @@ pub(super) fn rewrite(disk: &dyn Disk, log_dir: &Path, placement: &Placement) ->
                 *offset = (*offset).max(*start);
             }
         }
+
         if stored.as_ref() != Some(&offsets) {
             write_offsets(disk, &path, offsets.iter().map(|(partition, offset)| (partition, *offset)))?;
         }
     }
+
+    // The markers are removed only after the checkpoints have their offsets.
     markers.files.iter().try_for_each(|path| disk.remove_file(path).map(drop))
 }
 
@@ -92,6 +99,7 @@ impl Markers {
             if let Some(offset) = names().filter_map(parse_truncation_marker).min() {
                 markers.truncations.insert(partition.clone(), offset);
             }
+
             // As at Ottla's startup, the leader epochs must confirm the marker
             // (docs/design/recovery.md#checkpoints).
             if let Some(offset) = names().filter_map(parse_log_start_marker).max()
@@ -100,6 +108,7 @@ impl Markers {
             {
                 markers.log_starts.insert(partition.clone(), offset.min(first.start_offset));
             }
+
             let is_marker =
                 |name: &&str| parse_truncation_marker(name).or(parse_log_start_marker(name)).is_some();
             markers.files.extend(names().filter(is_marker).map(|name| dir.join(name)));

@@ -36,6 +36,7 @@ pub(super) fn review(node: &LocalNode) -> Result<Vec<Problem>, StorageError> {
         "the directory is missing or not formatted, and is left alone. If its disk returns, empty it";
     let mut problems: Vec<_> =
         node.absent_dirs.iter().map(|dir| Problem::warning(dir.display(), reason)).collect();
+
     for dir in &node.log_dirs {
         for entry in node.disk.list(dir)?.iter().filter(|entry| entry.kind == EntryKind::Directory) {
             if ReplicaDirName::parse(&entry.name).is_none() && entry.name != REMOTE_LOG_INDEX_CACHE {
@@ -58,6 +59,7 @@ pub(super) fn check_journals(node: &LocalNode) -> anyhow::Result<()> {
     {
         let JournalContents { logs, corruption, .. } = JournalContents::read(&*node.disk, dir)?;
         corruption.first().map_or(Ok(()), |corrupt| Err(StorageError::from(corrupt)))?;
+
         let recovery_points =
             read_offsets(&*node.disk, &dir.join(RECOVERY_POINT_CHECKPOINT)).unwrap_or_default();
         for (name, batches) in logs {
@@ -66,6 +68,9 @@ pub(super) fn check_journals(node: &LocalNode) -> anyhow::Result<()> {
             if !node.disk.exists(&path)? {
                 continue;
             }
+
+            // Inspect the log as a start after a power loss would open it. If that would replay bytes from
+            // the journal, the log's own files lack them.
             let context = OpenContext {
                 topic_id: None,
                 recovery_point: recovery_points.get(&name.topic_partition).copied().unwrap_or(Offset::ZERO),
@@ -93,6 +98,8 @@ pub(super) fn check_journals(node: &LocalNode) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Checks that no log has a marker of corrupt records.
+///
 /// Errors: a log has a known corrupt range, at which Kafka's recovery would truncate it.
 pub(super) fn check_corrupt_ranges(node: &LocalNode) -> anyhow::Result<()> {
     for dir in &node.log_dirs {
@@ -133,9 +140,13 @@ pub(super) fn restore(
     let disk = &*node.disk;
     // A killed node or an interrupted run may have left writes in the page cache that the next steps rely on.
     node.dirs().iter().try_for_each(|dir| disk.sync_all(dir))?;
+
+    // Version 0 comes first in every directory, so that Ottla cannot start on a partly restored node.
     for dir in &node.log_dirs {
         restore_meta_properties(node, cluster_id, dir)?;
     }
+
+    // Give Kafka the partition directories and the checkpoints that agree with ZooKeeper.
     for dir in &node.log_dirs {
         journal::remove_files(disk, dir)?;
         checkpoints::mark_log_starts(disk, dir, placement)?;
@@ -147,6 +158,8 @@ pub(super) fn restore(
             clean_shutdown::write(disk, dir, -1)?;
         }
     }
+
+    // The metadata log is set aside, where a later run can still read it. Ottla's other files are removed.
     for dir in node.dirs() {
         let is_log_dir = node.log_dirs.contains(&dir);
         let entries = disk.list(&dir)?;
@@ -154,7 +167,8 @@ pub(super) fn restore(
         let of_kraft =
             |name: &&str| *name == CLUSTER_METADATA_DIR || (*name == META_PROPERTIES && !is_log_dir);
         node.set_aside.add(disk, &dir, &names.filter(of_kraft).collect::<Vec<_>>())?;
-        // A partition's directory may have the same prefix.
+
+        // A partition's directory may have the same prefix, so only files are selected.
         let files =
             entries.iter().filter(|entry| entry.kind == EntryKind::File).map(|entry| entry.name.as_str());
         let prefixes = [REMOTE_METADATA_SNAPSHOT_PREFIX, SCRUB_PROGRESS_PREFIX];
@@ -164,6 +178,7 @@ pub(super) fn restore(
         for name in numbered.chain([META_PROPERTIES_COPY, BOOTSTRAP_CHECKPOINT]).chain(own) {
             disk.remove_file(&dir.join(name))?;
         }
+
         disk.sync_all(&dir)?;
     }
     Ok(())
@@ -178,6 +193,7 @@ fn restore_meta_properties(node: &LocalNode, cluster_id: &str, dir: &Path) -> Re
         let properties = MetaProperties::read(disk, path).ok().flatten();
         properties.is_some_and(|properties| properties.version == 0 && properties.node_id == Some(node.id))
     };
+
     if is_of_kafka(&path) {
         Ok(())
     } else if is_of_kafka(&copy) {

@@ -79,17 +79,20 @@ impl LocalNode {
             set_aside: SetAside::default(),
             locks: Vec::new(),
         };
+
         for dir in node.dirs() {
             // A running broker has the file, and a refusal must not create it.
             if node.disk.exists(&dir.join(LOCK))? {
                 node.lock(&dir)?;
             }
         }
+
         node.identify()?;
         node.set_aside = SetAside::find(&*node.disk, &node.dirs())?;
         if let Some(id) = id.filter(|id| *id != node.id) {
             bail!("the configuration is that of node {id}, but its directories belong to node {}", node.id);
         }
+
         ensure!(node.state.as_ref().is_none_or(|state| state.origin == Origin::Takeover), FORMED_BY_OTTLA);
         node.metadata = node.read_metadata(&node.metadata_dir)?;
         Ok(node)
@@ -146,11 +149,14 @@ impl LocalNode {
         self.cluster_id = self.state.as_ref().map(|state| state.cluster_id.clone());
         for dir in self.dirs() {
             let Some(properties) = MetaProperties::read(&*self.disk, &dir.join(META_PROPERTIES))? else {
+                // An unformatted directory is not in use, unless it is the metadata directory with the state
+                // file.
                 if dir != self.metadata_dir || self.state.is_none() {
                     self.absent_dirs.extend(self.log_dirs.extract_if(.., |path| *path == dir));
                 }
                 continue;
             };
+
             is_converted |= properties.version == 1;
             id = id.or(properties.node_id);
             self.cluster_id = self.cluster_id.take().or_else(|| properties.cluster_id.clone());
@@ -161,9 +167,13 @@ impl LocalNode {
                 dir.display()
             );
         }
+
+        // A converted node without its metadata directory may have lost the longest metadata log, so its
+        // other directories do not identify it.
         let has_metadata_dir =
             self.state.is_some() || self.disk.exists(&self.metadata_dir.join(META_PROPERTIES))?;
-        self.id = id.filter(|_| has_metadata_dir || !is_converted).with_context(|| {
+        let id = if is_converted && !has_metadata_dir { None } else { id };
+        self.id = id.with_context(|| {
             format!(
                 "{} is not the directory of a node\n  Check log.dirs, and that the disk is mounted. If the \
                  disk is lost, pass --skip-node on another node.",
@@ -179,6 +189,8 @@ impl LocalNode {
         if self.disk.list(&dir).is_err_and(|error| error.is_not_found()) {
             return Ok(None);
         }
+
+        // Opening a log may repair it. The overlay keeps those writes in memory.
         let overlay = OverlayDisk::new(Arc::clone(&self.disk)).shared();
         let stored = read_stored(&overlay, &dir, Now::default()).with_context(|| {
             format!(
@@ -186,11 +198,13 @@ impl LocalNode {
                 dir.display()
             )
         })?;
+
         ensure!(
             !stored.has_lost_records,
             "{} is corrupt or incomplete. If other nodes have the metadata, move this directory away",
             dir.display()
         );
+
         if stored.image.features.metadata_version.is_none() {
             return Ok(None);
         }
@@ -199,6 +213,7 @@ impl LocalNode {
             "the migration was finalized, or the cluster was never taken over from ZooKeeper: it cannot \
              return"
         );
+
         let end = LogEnd { epoch: stored.end.epoch.0, offset: stored.end.offset.0 };
         let voters = stored.voters.iter().flat_map(|voters| voters.ids()).collect();
         Ok(Some(Metadata { image: stored.image, end, voters }))

@@ -10,11 +10,14 @@ pub(super) fn restore(log_dir: &Path, aside: &Path) -> io::Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }
+
     let owner = fs::metadata(log_dir)?;
-    // Kafka writes to `aside` as to a partition's, and may have access through the group alone.
+    // Kafka writes to `aside` as to a partition's directory, and may have access through its group alone. So
+    // `aside` gets the permissions of the log directory.
     if fs::symlink_metadata(aside).is_ok_and(|metadata| metadata.is_dir()) {
         fs::set_permissions(aside, owner.permissions())?;
     }
+
     if owner.uid() == 0 { Ok(()) } else { change_owner(log_dir, &owner) }
 }
 
@@ -26,6 +29,7 @@ fn change_owner(dir: &Path, owner: &Metadata) -> io::Result<()> {
         if entry.file_name() == "lost+found" || (!metadata.is_dir() && metadata.nlink() > 1) {
             continue;
         }
+
         if metadata.uid() == 0 {
             lchown(entry.path(), Some(owner.uid()), Some(owner.gid()))?;
         }

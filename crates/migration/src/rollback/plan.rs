@@ -42,10 +42,15 @@ pub(super) struct Plan {
     pub(super) after_restore: Vec<Operation>,
     /// The last multi, which removes the claim and the fence. It is empty unless the rollback is complete.
     pub(super) release: Vec<Operation>,
+    /// The id in `/cluster/id`.
     pub(super) cluster_id: String,
+    /// `true` if the run exports the node's metadata log.
     pub(super) is_exporting: bool,
+    /// The progress after all writes.
     pub(super) progress: Progress,
+    /// The nodes on which the rollback must run after this one.
     pub(super) remaining: Vec<i32>,
+    /// The blockers and the warnings of the export.
     pub(super) problems: Vec<Problem>,
     /// The tree after all writes.
     pub(super) tree: Tree,
@@ -54,16 +59,19 @@ pub(super) struct Plan {
 /// A draft whose changes are collected in stages, each of which is written after the one before.
 struct Stages {
     draft: Draft,
+    /// The tree at the end of the previous stage.
     written: Tree,
 }
 
 impl Stages {
+    /// Ends a stage, and returns its writes.
     fn end(&mut self) -> Vec<Operation> {
         let operations = operations(&self.written, &self.draft.tree);
         self.written.clone_from(&self.draft.tree);
         operations
     }
 
+    /// Ends a stage that also stores `progress`.
     fn end_with(&mut self, progress: &Progress) -> Vec<Operation> {
         self.draft.put(PROGRESS_PATH, progress);
         self.end()
@@ -82,6 +90,7 @@ pub(super) fn claim(tree: &Tree, node: &LocalNode) -> anyhow::Result<Option<Clai
             node.id
         );
     }
+
     let claim = Claim::read(tree).map_err(anyhow::Error::msg)?;
     ensure!(claim.as_ref().is_none_or(|claim| claim.origin == Origin::Takeover), FORMED_BY_OTTLA);
     Ok(claim)
@@ -93,11 +102,12 @@ pub(super) fn listeners(tree: &Tree, node: &LocalNode) -> anyhow::Result<BTreeSe
     for (id, registration) in NodeRegistration::read_all(tree).map_err(anyhow::Error::msg)? {
         listeners.extend([(id, registration.controller), (id, registration.inter_broker)]);
     }
+
     // Nodes that joined through another node are only in the metadata log.
     let Some(Metadata { image, .. }) = &node.metadata else { return Ok(listeners) };
-    let controllers = image.cluster.controllers.values().map(|it| (it.id, &it.endpoints));
-    for (id, endpoints) in controllers.chain(image.cluster.brokers.values().map(|it| (it.id, &it.endpoints)))
-    {
+    let controllers = image.cluster.controllers.values().map(|node| (node.id, &node.endpoints));
+    let brokers = image.cluster.brokers.values().map(|node| (node.id, &node.endpoints));
+    for (id, endpoints) in controllers.chain(brokers) {
         if let Some(Endpoint { host, port, .. }) = endpoints.first()
             && listeners.iter().all(|(known, _)| *known != id)
         {
@@ -114,6 +124,7 @@ pub(super) fn plan(tree: Tree, claim: &Claim, node: &LocalNode, options: &Option
     let cluster_id = cluster_id(&tree)?;
     let mut progress = read_progress(&tree, claim, node)?;
     let mut stages = Stages { draft: Draft::new(tree.clone()), written: tree };
+
     let mut before_restore = Vec::new();
     let mut after_restore = Vec::new();
     let mut release = Vec::new();
@@ -121,15 +132,20 @@ pub(super) fn plan(tree: Tree, claim: &Claim, node: &LocalNode, options: &Option
     let mut remaining = Vec::new();
     let mut is_exporting = false;
     let mut placement = Placement::default();
+
+    // Once the rollback is finishing, every directory is final, and only Ottla's znodes remain to be deleted.
     if progress.is_finishing {
         ensure!(!progress.skipped.contains(&node.id.0), left_behind(node));
     } else {
         directories::check_journals(node)?;
         directories::check_corrupt_ranges(node)?;
+
         add_nodes(&mut progress, &stages.draft.tree, node, options)?;
         let exported = select_export(&mut progress, node, options)?;
         is_exporting = exported.is_some();
-        // The claimant had a metadata log, so the cluster may have changed since the import.
+
+        // If the claimant had a metadata log, the cluster may have changed since the import. Without that log
+        // and without any export, ZooKeeper would return to Kafka with outdated metadata.
         let is_claimant = node.state.as_ref().is_some_and(|state| state.directory_id == claim.directory_id);
         ensure!(
             is_exporting || progress.export.is_some() || !(is_claimant && claim.has_metadata_log),
@@ -138,15 +154,23 @@ pub(super) fn plan(tree: Tree, claim: &Claim, node: &LocalNode, options: &Option
             node.id,
             node.metadata_dir.join(CLUSTER_METADATA_DIR).display()
         );
-        // The rollback must not complete while this run changes the directories.
+
+        // The node counts as not restored until its directories are done, so that no other node completes the
+        // rollback meanwhile.
         progress.restored.remove(&node.id.0);
         before_restore = export(&mut stages, &mut progress, node, exported);
+
+        // Plan the directories for the topics that ZooKeeper has after the export, and record that
+        // afterwards.
         let current = Topics::read(&stages.draft.tree);
         progress.restored.insert(node.id.0, fingerprint(&current, node.id));
         placement = Placement::plan(node, &current)?;
         progress.missing.insert(node.id.0, placement.missing(node, &current));
         remaining = progress.remaining(&current);
         after_restore = stages.end_with(&progress);
+
+        // The last node shrinks the ISRs, which no later export can overwrite. Only then is the rollback
+        // marked as finishing.
         if remaining.is_empty() {
             exclude_skipped(&mut stages.draft, &progress, &current);
             exclude_missing(&mut stages.draft, &progress);
@@ -156,6 +180,8 @@ pub(super) fn plan(tree: Tree, claim: &Claim, node: &LocalNode, options: &Option
         }
         topics = Some(current);
     }
+
+    // The topic ids may need several multis. The claim and the fence are removed together, in the last one.
     if progress.is_finishing {
         stages.draft.remove(TOPIC_IDS_PATH);
         after_restore.extend(stages.end());
@@ -164,6 +190,7 @@ pub(super) fn plan(tree: Tree, claim: &Claim, node: &LocalNode, options: &Option
         stages.draft.remove(paths::CONTROLLER);
         release.extend(stages.end());
     }
+
     let Draft { tree, problems } = stages.draft;
     Ok(Plan {
         before_restore,
@@ -189,12 +216,18 @@ pub(super) fn left_behind(node: &LocalNode) -> String {
     )
 }
 
+/// Returns the stored progress, or a new one, with all registered nodes.
 fn read_progress(tree: &Tree, claim: &Claim, node: &LocalNode) -> anyhow::Result<Progress> {
     let registrations = NodeRegistration::read_all(tree).map_err(anyhow::Error::msg)?;
-    // The log of an earlier takeover may well be the longest.
-    if let Some(state) = node.state.as_ref().filter(|_| node.served_image().is_some()) {
-        let is_own =
-            |(id, it): &(BrokerId, NodeRegistration)| *id == node.id && it.directory_id == state.directory_id;
+
+    // A node that has served must be registered with this very disk. The log of an earlier takeover may well
+    // be the longest, and must not be exported.
+    if let Some(state) = &node.state
+        && node.served_image().is_some()
+    {
+        let is_own = |(id, registration): &(BrokerId, NodeRegistration)| {
+            *id == node.id && registration.directory_id == state.directory_id
+        };
         ensure!(
             registrations.iter().any(is_own),
             "the directories of node {0} are from an earlier takeover, or from a replaced disk\n  Use its \
@@ -202,6 +235,7 @@ fn read_progress(tree: &Tree, claim: &Claim, node: &LocalNode) -> anyhow::Result
             node.id
         );
     }
+
     let mut progress =
         znodes::read(tree, PROGRESS_PATH).map_err(anyhow::Error::msg)?.unwrap_or_else(|| Progress {
             kafka_version: KafkaVersion::infer(tree, &node.config),
@@ -213,6 +247,7 @@ fn read_progress(tree: &Tree, claim: &Claim, node: &LocalNode) -> anyhow::Result
             skipped: BTreeSet::new(),
             is_finishing: false,
         });
+
     progress.nodes.extend(registrations.iter().map(|(id, _)| id.0).chain([claim.node_id, node.id.0]));
     Ok(progress)
 }
@@ -239,6 +274,7 @@ fn add_nodes(
         }
         progress.nodes.extend(&known);
     }
+
     for id in &options.skipped_nodes {
         ensure!(*id != node.id.0, "--skip-node {id} names the node on which the command runs");
         ensure!(
@@ -257,9 +293,15 @@ fn select_export<'a>(
     node: &'a LocalNode,
     options: &Options,
 ) -> anyhow::Result<Option<&'a Metadata>> {
-    let is_longest = |it: &&Metadata| progress.export.is_none_or(|export| export.end <= it.end);
+    let is_longest = |metadata: &&Metadata| progress.export.is_none_or(|export| export.end <= metadata.end);
     let mut exported = node.metadata.as_ref().filter(is_longest);
-    if let Some(export) = progress.export.filter(|export| !export.is_complete && exported.is_none()) {
+
+    // An interrupted export has left a mix in ZooKeeper. A shorter log may replace it only if the operator
+    // has declared the exporting node lost.
+    if let Some(export) = progress.export
+        && !export.is_complete
+        && exported.is_none()
+    {
         if !progress.skipped.contains(&export.node_id) {
             return Err(ExportIncomplete(export.node_id).into());
         }
@@ -269,8 +311,12 @@ fn select_export<'a>(
         // One of the finished nodes may have a longer log than this one.
         progress.restored.clear();
     }
+
+    // Another release needs another export, which only the longest log can give.
     if let Some(version) = options.kafka_version.filter(|version| *version != progress.kafka_version) {
-        if let Some(export) = progress.export.filter(|_| exported.is_none()) {
+        if let Some(export) = progress.export
+            && exported.is_none()
+        {
             bail!(
                 "node {0} has written the metadata for Kafka {1}\n  Run the rollback on node {0} again with \
                  --kafka-version {version}, or omit the option.",
@@ -290,15 +336,19 @@ fn export(
     node: &LocalNode,
     exported: Option<&Metadata>,
 ) -> Vec<Operation> {
-    let export = exported.map(|it| Export { node_id: node.id.0, end: it.end, is_complete: false });
+    let export =
+        exported.map(|metadata| Export { node_id: node.id.0, end: metadata.end, is_complete: false });
     progress.export = export.or(progress.export);
     let mut operations = stages.end_with(progress);
+
     if let Some(Metadata { image, .. }) = exported {
         let version = progress.kafka_version;
         let has_topic_ids = progress.has_topic_ids;
         export::export(&mut stages.draft, image, Target { version, has_topic_ids, config: &node.config });
     }
-    // A node that has not registered may not have set the passwords that the import could not decrypt.
+
+    // Only a node that has registered exports its passwords. Any other may not have set those that the import
+    // could not decrypt, and would delete them.
     if let Some(image) = node.served_image() {
         export::export_passwords(
             &mut stages.draft,
@@ -307,6 +357,7 @@ fn export(
             &PasswordEncoder::from_config(&node.config),
         );
     }
+
     operations.extend(stages.end());
     progress.export = progress.export.map(|export| Export { is_complete: true, ..export });
     operations.extend(stages.end_with(progress));
@@ -322,6 +373,7 @@ fn exclude_skipped(draft: &mut Draft, progress: &Progress, topics: &Topics) {
                       metadata that only it had received are lost";
         draft.warn(format!("node {id}"), reason);
     }
+
     if !lost.is_empty() {
         let stranded = export::remove_from_isrs(draft, |_, _, id| lost.contains(&id));
         if !stranded.is_empty() {
@@ -329,6 +381,8 @@ fn exclude_skipped(draft: &mut Draft, progress: &Progress, topics: &Topics) {
                           election, and lose all records if such a node returns empty before that";
             draft.warn(paths::TOPICS, format!("{reason}: {}", abbreviated(&stranded)));
         }
+
+        // A lost node's log may have allocated producer ids that no export has seen.
         let last =
             draft.read::<ProducerIdBlockZnode>(paths::PRODUCER_ID_BLOCK).map_or(0, |block| block.block_end);
         export::reserve_producer_ids(draft, last.saturating_add(1 + PRODUCER_ID_GAP));
@@ -338,7 +392,8 @@ fn exclude_skipped(draft: &mut Draft, progress: &Progress, topics: &Topics) {
 /// Keeps Kafka from electing a replica whose directory is missing, and which it would create empty.
 fn exclude_missing(draft: &mut Draft, progress: &Progress) {
     let stranded = export::remove_from_isrs(draft, |topic, index, id| {
-        progress.missing.get(&id).and_then(|it| it.get(topic)).is_some_and(|it| it.contains(&index))
+        let partitions = progress.missing.get(&id).and_then(|topics| topics.get(topic));
+        partitions.is_some_and(|partitions| partitions.contains(&index))
     });
     if !stranded.is_empty() {
         let reason = "no in-sync replica has a directory, so Kafka will empty the other replicas too. To \

@@ -70,6 +70,7 @@ pub(super) fn fingerprint(topics: &Topics, node: BrokerId) -> String {
             hasher.update(format!("{name} {index} {} {}\n", topic.id, topic.is_id_stored));
         }
     }
+
     let digest = hasher.finalize();
     format!("{:032x}", u128::from_be_bytes(digest[..16].try_into().expect("SHA-256 has 32 bytes")))
 }

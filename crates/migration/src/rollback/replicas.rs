@@ -33,7 +33,10 @@ pub(super) struct Replica {
     pub(super) log_dir: PathBuf,
     pub(super) path: PathBuf,
     pub(super) name: ReplicaDirName,
+    /// The content of its `partition.metadata`.
     stored: PartitionMetadata,
+    /// The topic to which it belongs: the stored id, the one that an earlier run has saved, or a presumed
+    /// one.
     topic_id: Option<TopicId>,
 }
 
@@ -66,18 +69,25 @@ impl Placement {
         for log_dir in &node.log_dirs {
             replicas.extend(list(node, log_dir, topics)?);
         }
-        // A future replica counts only without a current one: the move then stopped between its two renames.
+
+        // The first suitable directory of a partition is kept. A future replica therefore counts only without
+        // a current one: its move then stopped between its two renames.
         replicas.sort_by_key(|replica| (replica.name.kind, replica.is_set_aside()));
+
         let mut placement = Self::default();
         for replica in replicas {
             let partition = &replica.name.topic_partition;
             let is_assigned = topics.get(&partition.topic).is_some_and(|topic| {
                 replica.topic_id == Some(topic.id) && topic.is_assigned(partition.partition, node.id)
             });
+
+            // With an absent log directory, the current replica may be there, and a future one may be a
+            // partial copy.
             let is_complete = match replica.name.kind {
                 ReplicaDirKind::Future => node.absent_dirs.is_empty(),
                 kind => kind == ReplicaDirKind::Current,
             };
+
             if is_assigned
                 && replica.name.kind == ReplicaDirKind::Future
                 && let Some(kept) = placement.kept.get(partition)
@@ -127,6 +137,7 @@ impl Placement {
             log_dir,
             &leaving.map(|replica| replica.name.as_str()).collect::<Vec<_>>(),
         )?;
+
         for replica in self.kept_in(log_dir).filter(|replica| replica.path != replica.served_path()) {
             disk.rename(&replica.path, &replica.served_path())?;
             disk.sync_dir(log_dir)?;
@@ -154,12 +165,17 @@ impl Placement {
                 removed.push((replica, topic.id));
             }
         }
+
         if removed.is_empty() {
             return Ok(());
         }
+
+        // The ids are saved before their files are removed, because a later run needs them.
         let aside = node.set_aside.create(disk, log_dir)?;
         let mut ids = read_topic_ids(disk, &aside)?;
-        ids.extend(removed.iter().map(|(it, id)| (it.name.topic_partition.to_string(), id.to_string())));
+        ids.extend(
+            removed.iter().map(|(replica, id)| (replica.name.topic_partition.to_string(), id.to_string())),
+        );
         let bytes = serde_json::to_vec_pretty(&ids).expect("the map has string keys");
         replace_file(disk, &aside.join(TOPIC_IDS_FILE), &bytes)?;
         for (replica, _) in removed {
@@ -211,6 +227,7 @@ fn list(node: &LocalNode, log_dir: &Path, topics: &Topics) -> Result<Vec<Replica
             let Some(name) = name.filter(|name| is_partition && name.kind != ReplicaDirKind::Delete) else {
                 continue;
             };
+
             let path = parent.join(&entry.name);
             let stored = partition_metadata::read(disk, &path)?;
             let topic_id = match (&stored, ids.get(&entry.name)) {

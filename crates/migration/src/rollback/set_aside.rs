@@ -33,6 +33,7 @@ impl SetAside {
             let existing = disk.list(dir)?.iter().find_map(|entry| index_of(&entry.name));
             indexes.extend(existing.map(|index| (dir.clone(), index)));
         }
+
         let exists = !indexes.is_empty();
         for dir in dirs {
             let unused = (0..i32::MAX).find(|index| indexes.values().all(|used| used != index));
@@ -65,6 +66,7 @@ impl SetAside {
         if names.is_empty() {
             return Ok(());
         }
+
         let aside = self.create(disk, dir)?;
         for name in names {
             disk.rename(&dir.join(name), &aside.join(name))?;

@@ -56,6 +56,9 @@ impl<'a> Writer<'a> {
         if operations.is_empty() {
             return Ok(());
         }
+
+        // The first operation rewrites the claim at the version that was read, so that the multi fails if
+        // another node has written since.
         let client = self.ensemble.client().await?;
         let mut multi = client.new_multi_writer();
         let claim = Claim { state: ClaimState::RollingBack, ..claim.clone() };
@@ -72,6 +75,8 @@ impl<'a> Writer<'a> {
             };
             added.map_err(EnsembleError::at(operation.path()))?;
         }
+
+        // After a lost connection, the multi may or may not have been applied. The next read shows which.
         let error = match multi.commit().await {
             Ok(_) => {
                 self.claim_version = self.claim_version.map(|version| version.wrapping_add(1));

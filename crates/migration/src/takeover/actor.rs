@@ -58,8 +58,10 @@ impl Actor<'_> {
     ///
     /// Errors: the disk failed, or `/controller_epoch` is malformed.
     pub fn claim(&mut self, origin: Origin) -> anyhow::Result<Vec<Write>> {
+        // As in an election, the controller epoch is raised.
         let epoch = znodes::read::<ControllerEpochZnode>(self.tree, paths::CONTROLLER_EPOCH);
         let epoch = epoch.map_err(anyhow::Error::msg)?.map_or(0, |epoch| epoch.0).saturating_add(1);
+
         // The transaction of an earlier attempt may still arrive, so its directory id is kept.
         let directory_id = self.dirs.state.as_ref().map(|state| state.directory_id);
         let cluster_id = match origin {
@@ -68,6 +70,7 @@ impl Actor<'_> {
         };
         let node_id = self.dirs.node_id().or(self.node.id).unwrap_or(self.node.default_id);
         let state = self.write_state(node_id, cluster_id, origin, directory_id)?;
+
         let claim = Claim {
             node_id: node_id.0,
             directory_id: state.directory_id,
@@ -77,12 +80,14 @@ impl Actor<'_> {
             has_metadata_log: false,
             brokers_without_passwords: Vec::new(),
         };
+
         // The highest quorum epoch also keeps the controller of a KIP-866 migration from replacing the fence.
         let fence = ControllerZnode {
             broker_id: FENCE_BROKER_ID,
             timestamp: self.now.0,
             kraft_controller_epoch: Some(i32::MAX),
         };
+
         let create = |path: &str, data| Write::Create(path.to_owned(), data);
         let mut writes = vec![
             Write::put(self.tree, paths::CONTROLLER_EPOCH, ControllerEpochZnode(epoch).encode()),
@@ -92,8 +97,11 @@ impl Actor<'_> {
             create(NODES_PATH, Vec::new()),
             create(&NodeRegistration::path(node_id), self.node.registration(state.directory_id).encode()),
         ];
+
         if origin == Origin::New {
-            writes.extend(self.tree.get("/cluster").is_none().then(|| create("/cluster", Vec::new())));
+            if self.tree.get("/cluster").is_none() {
+                writes.push(create("/cluster", Vec::new()));
+            }
             let id = ClusterIdZnode { id: state.cluster_id };
             writes.push(Write::put(self.tree, paths::CLUSTER_ID, id.encode()));
         }
@@ -105,23 +113,30 @@ impl Actor<'_> {
     ///
     /// Errors: the disk failed, or the import has blockers.
     pub fn create_metadata_log(&mut self, claim: Claim, new: &NewCluster) -> anyhow::Result<Vec<Write>> {
-        // The claim may be that of an earlier attempt than the state file's.
+        // The claim may be from an earlier attempt than the state file, whose ids may then differ. Those in
+        // ZooKeeper win.
         let cluster_id = znodes::read::<ClusterIdZnode>(self.tree, paths::CLUSTER_ID).ok().flatten();
         let cluster_id = cluster_id.context("the znode /cluster/id was deleted")?.id;
         let state = &NodeState { node_id: claim.node_id, cluster_id, ..self.state().clone() };
         if state != self.state() {
             state.write(self.disk, &self.dirs.metadata().path)?;
         }
-        let bootstrap = match (claim.origin, self.import.problems.iter().find(|it| it.is_blocker())) {
+
+        let bootstrap = match (claim.origin, self.import.problems.iter().find(|problem| problem.is_blocker()))
+        {
             (Origin::Takeover, None) => self.import.bootstrap.clone(),
             (Origin::Takeover, Some(blocker)) => bail!("{blocker}"),
             (Origin::New, _) => self.new_metadata(new)?,
         };
+
         let record_count = bootstrap.records.len();
         let first = FirstSnapshot { endpoint: self.node.controller.clone(), bootstrap, timestamp: self.now };
         Conversion { directories: self.dirs, state }.write_first_snapshot(self.disk, first)?;
         tracing::info!(record_count, "wrote the first snapshot of the metadata log");
+
         self.convert_to(state)?;
+
+        // The claim records the metadata log last. Until then, a crash only repeats this step.
         let brokers_without_passwords = self.import.undecrypted_passwords.keys().map(|id| id.0).collect();
         let claim = Claim { has_metadata_log: true, brokers_without_passwords, ..claim };
         Ok(vec![Write::put(self.tree, CLAIM_PATH, claim.encode())])
@@ -134,6 +149,7 @@ impl Actor<'_> {
         let Admission { node_id, cluster_id, origin, directory_id, .. } = admission;
         let node_id = node_id.expect("a formatted node has an id");
         let state = self.write_state(node_id, cluster_id, origin, directory_id)?;
+
         let registration = self.node.registration(state.directory_id).encode();
         let version = self.tree.get(CLAIM_PATH).expect("a node registers under a claim").version;
         Ok(vec![
@@ -147,6 +163,8 @@ impl Actor<'_> {
     /// Errors: the disk failed.
     pub fn convert(&mut self, claim: &Claim) -> Result<Vec<DirectoryId>, StorageError> {
         let state = &self.state().clone();
+
+        // A first snapshot that was not written under the current claim is from a claim that was deleted.
         if state.directory_id != claim.directory_id {
             Conversion { directories: self.dirs, state }.remove_first_snapshot(self.disk)?;
         }
@@ -193,6 +211,8 @@ impl Actor<'_> {
         Ok(state)
     }
 
+    /// Writes the missing topic ids into Kafka's directories, and then `meta.properties` into all. Returns
+    /// the ids of the directories.
     fn convert_to(&mut self, state: &NodeState) -> Result<Vec<DirectoryId>, StorageError> {
         let conversion = Conversion { directories: self.dirs, state };
         let is_of_kafka = self.dirs.first_of_version(0).is_some();
@@ -205,9 +225,11 @@ impl Actor<'_> {
                 let partitions = abbreviated(&lost);
                 tracing::warn!(partitions, "the only replicas of partitions are missing, and start empty");
             }
+
             let file_count = conversion.write_topic_ids(self.disk, |replica| logs.new_topic_id(replica))?;
             tracing::info!(file_count, "wrote the missing topic ids");
         }
+
         let ids = conversion.write_meta_properties(self.disk, self.random)?;
         if is_of_kafka {
             tracing::info!("rewrote meta.properties; ZooKeeper-mode Kafka cannot start on these directories");
@@ -219,6 +241,7 @@ impl Actor<'_> {
     /// ZooKeeper before the first start, which is how the brokers' own SCRAM user is created.
     fn new_metadata(&self, new: &NewCluster) -> anyhow::Result<BootstrapMetadata> {
         let mut bootstrap = BootstrapMetadata::new(new.metadata_version, &BTreeMap::new())?;
+
         let prepared = self.import.bootstrap.records.iter().filter(|record| {
             matches!(
                 record,
@@ -227,6 +250,7 @@ impl Actor<'_> {
                     | MetadataRecord::AccessControlEntry(_)
             )
         });
+
         bootstrap.records.extend(prepared.cloned());
         bootstrap.records.extend(new.scram_credentials.iter().cloned().map(MetadataRecord::from));
         Ok(bootstrap)

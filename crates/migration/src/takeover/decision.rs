@@ -32,6 +32,7 @@ pub fn next_step(
         Err(problem) => Err(problem),
     };
     let step = step.map_err(|problem| vec![problem])?;
+
     let blockers = view.blockers(&step);
     if blockers.is_empty() { Ok(step) } else { Err(blockers) }
 }
@@ -60,12 +61,14 @@ enum Content {
     Formatted,
 }
 
+/// The inputs of a decision, with the ids that they agree on.
 struct View<'a> {
     node: &'a Candidate,
     dirs: &'a Directories,
     tree: &'a Tree,
     import: &'a Import,
     content: Content,
+    /// The id in the directories, or else the configured one.
     node_id: Option<BrokerId>,
     /// The id in `/cluster/id`.
     cluster_id: Option<String>,
@@ -84,6 +87,7 @@ impl<'a> View<'a> {
             (None, Some(_)) => Content::Formatted,
             (None, None) => Content::Empty,
         };
+
         let metadata_dir = dirs.metadata().path.display();
         let node_id = dirs.node_id().or(node.id);
         match (node_id, node.id) {
@@ -102,6 +106,8 @@ impl<'a> View<'a> {
             }
             _ => {}
         }
+
+        // The cluster id must be the same in ZooKeeper, in the directories and in the configuration.
         let cluster_id = znodes::read::<ClusterIdZnode>(tree, paths::CLUSTER_ID)?.map(|znode| znode.id);
         let mismatch = match (&cluster_id, dirs.cluster_id(), &node.cluster_id) {
             (None, ..) if content != Content::Empty => {
@@ -129,6 +135,8 @@ impl<'a> View<'a> {
         let mut blockers: Vec<_> = match step {
             // A running Kafka may still resolve a blocker, such as a reassignment.
             Step::WaitForKafka(_) => return Vec::new(),
+
+            // A new cluster has no id yet, which the import reports.
             Step::Claim(Origin::New) => {
                 let of_import = of_import.filter(|problem| problem.subject != paths::CLUSTER_ID);
                 return of_import.chain(self.prepared_broker_configs()).collect();
@@ -137,10 +145,13 @@ impl<'a> View<'a> {
             // Old tools can still write znodes after the import. A node needs only its configs and topic ids.
             Step::Register(_) | Step::Complete(..) => {
                 let needed = [paths::BROKER_CONFIGS, paths::TOPICS, REPLAY_SUBJECT];
-                of_import.filter(|it| needed.iter().any(|root| it.subject.starts_with(root))).collect()
+                of_import
+                    .filter(|problem| needed.iter().any(|root| problem.subject.starts_with(root)))
+                    .collect()
             }
             _ => of_import.collect(),
         };
+
         if *step == Step::Claim(Origin::Takeover) {
             blockers.extend(self.missing_secret());
         }
@@ -171,8 +182,10 @@ impl<'a> View<'a> {
         })
     }
 
+    /// Decides for a cluster without a claim.
     fn unclaimed(&self) -> Result<Step, Problem> {
         self.check_no_fence()?;
+
         let has_kafka = self.cluster_id.is_some() || self.tree.children(paths::TOPICS).next().is_some();
         let running = running_kafka(self.tree);
         Ok(match self.content {
@@ -185,6 +198,9 @@ impl<'a> View<'a> {
             Content::Kafka => match (running, &self.missing()[..]) {
                 (Some(reason), _) => Step::WaitForKafka(reason),
                 (None, []) => Step::Claim(Origin::Takeover),
+
+                // The claimant starts before all other nodes, so it must have every log for which it is in
+                // sync.
                 (None, [partition, ..]) => Step::Wait(format!(
                     "this broker is in the ISR of {partition}, but has no log with that topic's id, so \
                      another broker must take the cluster over first. Is a disk of log.dirs not mounted? If \
@@ -222,12 +238,14 @@ impl<'a> View<'a> {
         }
     }
 
+    /// Decides for a cluster with a claim.
     fn claimed(&self, claim: Claim) -> Result<Step, Problem> {
         if claim.state != ClaimState::Running {
             let reason = "the cluster is being rolled back to Kafka: run `ottla migrate rollback` on every \
                           remaining node. Then Kafka can start, or Ottla can take the cluster over again";
             return Err(Problem::blocker(CLAIM_PATH, reason));
         }
+
         let Some(cluster_id) = self.cluster_id.clone() else {
             return Err(Problem::blocker(paths::CLUSTER_ID, "the znode was deleted: restore it"));
         };
@@ -236,10 +254,14 @@ impl<'a> View<'a> {
                           check zookeeper.connect, including its chroot";
             return Err(Problem::blocker(CLAIM_PATH, reason));
         }
+
         if claim.has_metadata_log {
             return self.join(claim, cluster_id);
         }
-        let is_claimant = self.dirs.state.as_ref().is_some_and(|it| it.directory_id == claim.directory_id);
+
+        // Only the disk that has made the claim creates the metadata log. All other nodes wait for it.
+        let is_claimant =
+            self.dirs.state.as_ref().is_some_and(|state| state.directory_id == claim.directory_id);
         if is_claimant && self.dirs.metadata_log != MetadataLogContent::Records {
             return Ok(Step::CreateMetadataLog(claim));
         }
@@ -248,7 +270,9 @@ impl<'a> View<'a> {
              which it started is lost, delete the znodes {ROOT_PATH} and /controller",
             claim.node_id
         );
-        // Of several empty nodes with the same id, one may have won the claim a moment ago.
+
+        // A node with the claimant's id and other data would wait forever. An empty one only waits: of
+        // several empty nodes with the same id, one may have won the claim a moment ago.
         if self.node_id == Some(BrokerId(claim.node_id)) && self.content != Content::Empty {
             return Err(Problem::blocker(CLAIM_PATH, format!("another disk of {reason}")));
         }
@@ -260,19 +284,30 @@ impl<'a> View<'a> {
         let registrations = NodeRegistration::read_all(self.tree)?;
         let rank = registrations.iter().position(|(id, _)| Some(*id) == self.node_id);
         let own = rank.map(|rank| &registrations[rank].1);
+
+        // A registration with this node's address is an earlier one of this node, even under another id.
         let is_other = |(id, other): &&(BrokerId, NodeRegistration)| {
             Some(*id) != self.node_id && other.inter_broker != self.node.inter_broker
         };
         let others: Vec<_> = registrations.iter().filter(is_other).map(|(_, other)| other.clone()).collect();
+
+        // The node's directory id is that of its formatted metadata directory, or else the one in its state
+        // file.
         let recorded_id = self.dirs.state.as_ref().map(|state| state.directory_id);
-        // The claimant's state file without its converted directory is from a copy of the disk.
+        // The claimant converts its directories before the claim records the metadata log. So a state file
+        // with the claim's id, but without a converted directory, is from a copy of the disk, and needs a new
+        // id.
         let pending_id = recorded_id.filter(|id| *id != claim.directory_id);
         let directory_id = self.dirs.metadata_directory_id().or(pending_id);
+
+        // The node needs metadata from somewhere: its own log, or another node. A first snapshot counts only
+        // if it was written under this claim.
         let has_log = match self.dirs.metadata_log {
             MetadataLogContent::Nothing => false,
             MetadataLogContent::FirstSnapshot => directory_id == Some(claim.directory_id),
             MetadataLogContent::Records => true,
         };
+
         if others.is_empty() && !has_log {
             let reason = format!(
                 "node {} has run this cluster alone, and its metadata log is not in these directories. \
@@ -287,6 +322,9 @@ impl<'a> View<'a> {
             };
             return Err(Problem::blocker(CLAIM_PATH, reason + hint));
         }
+
+        // The last step needs a registration and a state file that both match this disk. The first registered
+        // nodes become voters.
         let is_registered =
             own.is_some() && own == directory_id.map(|id| self.node.registration(id)).as_ref();
         if is_registered && recorded_id == directory_id && self.content != Content::Empty {
@@ -294,6 +332,7 @@ impl<'a> View<'a> {
             let auto_join = rank.is_some_and(|rank| rank < VOTER_COUNT);
             return Ok(Step::Complete(claim, Membership { bootstrap_servers, auto_join }));
         }
+
         let admission = Admission {
             node_id: self.node_id,
             cluster_id,

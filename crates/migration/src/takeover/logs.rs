@@ -36,6 +36,7 @@ impl Logs<'_> {
         let topic = self.import.topics.get(&*partition.topic)?;
         let is_assigned =
             topic.replicas.get(usize::try_from(partition.partition).ok()?)?.contains(&self.node_id);
+
         let is_due = replica.topic_id.is_none_or(|id| id != topic.id && self.is_id_obsolete(partition));
         (is_assigned && is_due).then_some(topic.id)
     }
@@ -44,6 +45,9 @@ impl Logs<'_> {
     pub(super) fn missing(&self) -> Vec<MissingLog> {
         let replicas = self.dirs.current_replicas();
         let mut missing = Vec::new();
+
+        // A directory is the partition's log if it has no id yet, the right id, or an id that the conversion
+        // will replace.
         let is_of_kafka = self.dirs.first_of_version(0).is_some();
         for topic in self.import.image.topics.iter() {
             for (index, state) in topic.partitions.iter() {
@@ -57,6 +61,7 @@ impl Logs<'_> {
                 }
             }
         }
+
         missing.sort();
         missing
     }
@@ -66,7 +71,8 @@ impl Logs<'_> {
     /// Errors: the log of such a partition is missing, but its records probably still exist.
     pub(super) fn check_unreplicated(&self) -> Result<(), Problem> {
         let empty_dir = self.dirs.all.iter().find(|dir| dir.properties.is_none());
-        for MissingLog { partition, has_other_id, .. } in self.missing().iter().filter(|it| !it.is_replicated)
+        for MissingLog { partition, has_other_id, .. } in
+            self.missing().iter().filter(|log| !log.is_replicated)
         {
             if *has_other_id {
                 let reason = "the only replica has another topic id than ZooKeeper. If a tool from before \
@@ -92,10 +98,13 @@ impl Logs<'_> {
             && self.is_in_sync(partition)
     }
 
-    /// A partition without a state has never had a leader, and so has no log on any broker.
+    /// Returns `true` if the node is in the imported ISR, and must therefore have a log. A partition without
+    /// a state has never had a leader, and so has no log on any broker.
     fn is_in_sync(&self, TopicPartition { topic, partition }: &TopicPartition) -> bool {
-        let imported = self.import.topics.get(&**topic).and_then(|it| self.import.image.topics.by_id(it.id));
-        imported.and_then(|it| it.partition(*partition)).is_some_and(|it| it.isr.contains(&self.node_id))
+        let imported =
+            self.import.topics.get(&**topic).and_then(|found| self.import.image.topics.by_id(found.id));
+        let state = imported.and_then(|imported| imported.partition(*partition));
+        state.is_some_and(|state| state.isr.contains(&self.node_id))
             && self.tree.get(&paths::partition_state(topic, *partition)).is_some()
     }
 }

@@ -37,8 +37,19 @@ impl<'a> Observer<'a> {
         if self.status.as_ref() == Some(&status) {
             return Ok((&self.tree, &self.import));
         }
-        // A read is not atomic, and could show the fence of a simultaneous claim without the claim.
-        while std::mem::replace(&mut status, ensemble.read_subtrees(&STATUS).await?) != status {}
+
+        // A read is not atomic, and could show the fence of a simultaneous claim without the claim. So it is
+        // repeated until two reads agree.
+        loop {
+            let again = ensemble.read_subtrees(&STATUS).await?;
+            if again == status {
+                break;
+            }
+            status = again;
+        }
+
+        // Kafka's metadata is not needed while Kafka runs. Once it is fenced, one read for each claim
+        // suffices.
         let claimed_at = |tree: &Tree| tree.get(CLAIM_PATH).map(|znode| znode.created_zxid);
         let is_fenced = claimed_at(&status).is_some();
         if !is_fenced && running_kafka(&status).is_some() {
@@ -47,6 +58,8 @@ impl<'a> Observer<'a> {
             self.tree = ensemble.read_tree().await?;
             self.import = import(&self.tree, self.node);
         }
+
+        // The status in the tree is replaced by the consistent one from above.
         let is_below = |path: &str, root: &str| {
             path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
         };

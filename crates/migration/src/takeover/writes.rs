@@ -47,6 +47,7 @@ pub async fn commit(ensemble: &Ensemble, writes: &[Write]) -> Result<bool, Ensem
             };
             added.map_err(EnsembleError::at(write.path()))?;
         }
+
         match multi.commit().await {
             Ok(_) => Ok(true),
             Err(MultiWriteError::OperationFailed {
