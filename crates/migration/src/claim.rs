@@ -68,8 +68,8 @@ pub struct Claim {
     pub origin: Origin,
     /// The state of the cluster.
     pub state: ClaimState,
-    /// `true` once the claimant has durably written the first snapshot of the metadata log. It is never
-    /// written again, and no other node changes its directories before.
+    /// `true` once the claimant has durably written the first snapshot of the metadata log. From then on,
+    /// that snapshot is never written again. Until then, no other node changes its directories.
     pub has_metadata_log: bool,
     /// The brokers with passwords that the claimant could not decrypt. Each of them sets its own.
     pub brokers_without_passwords: Vec<i32>,

@@ -76,7 +76,8 @@ pub fn adopt_node_state(configuration: &mut Configuration) {
     configuration.set_node_id(BrokerId(state.node_id));
     configuration.set_discovered("controller.quorum.auto.join.enable", membership.auto_join.to_string());
 
-    // The voters in the metadata log follow later changes, and apply without bootstrap servers.
+    // A metadata log with records has the current voters, which apply if no bootstrap servers are set. The
+    // servers in the state file may be outdated, so they are set only until then.
     if paths.metadata_log(&PosixDisk) != Ok(MetadataLogContent::Records) {
         let servers = membership.bootstrap_servers.join(",");
         configuration.set_discovered("controller.quorum.bootstrap.servers", servers);
@@ -127,6 +128,7 @@ pub fn adopt_znodes(
         configs.remove_stores();
     }
 
+    // Only an error that the imported configs have caused is reported here. The start reports any other.
     let was_valid = check_startup(&configuration.layers()).is_ok();
     apply(configuration, &configs, id)?;
     match check_startup(&configuration.layers()) {

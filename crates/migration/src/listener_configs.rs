@@ -61,9 +61,11 @@ impl ListenerConfigs {
         let encoder = PasswordEncoder::from_config(file);
         let mut overrides = Vec::new();
         for (key, Entry { value, overridden }) in &self.0 {
+            // The file's value wins if it is not the one that this config overrode at the takeover.
             if file.get(key).is_some_and(|in_file| Some(digest(value, in_file)) != *overridden) {
                 continue;
             }
+
             let value = if is_password_key(key) { encoder.decrypt(value) } else { Ok(value.clone()) };
             let value = value.map_err(|error| {
                 Problem::blocker(paths::broker_config(Some(id)), format!("cannot decrypt {key}: {error}"))
@@ -76,7 +78,8 @@ impl ListenerConfigs {
     }
 }
 
-/// The encrypted form of a password is random, so it serves as the salt.
+/// Returns a salted digest of the file's `value`, which may be a password. The salt is the znode's value,
+/// whose encrypted form is random.
 fn digest(salt: &str, value: &str) -> String {
     STANDARD.encode(Sha256::new().chain_update(salt).chain_update(value.trim()).finalize())
 }

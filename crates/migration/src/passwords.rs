@@ -97,6 +97,7 @@ impl PasswordEncoder {
         let text = |name: &'static str| fields.get(name).copied().ok_or(PasswordError::Malformed(name));
         let bytes =
             |name: &'static str| STANDARD.decode(text(name)?).map_err(|_| PasswordError::Malformed(name));
+
         let algorithms = Algorithms::parse(
             text("keyFactoryAlgorithm")?,
             text("cipherAlgorithm")?,
@@ -106,14 +107,17 @@ impl PasswordEncoder {
         if algorithms.is_gcm && text("authenticationTagLength")? != GCM_TAG_BITS {
             return Err(PasswordError::Malformed("authenticationTagLength"));
         }
+
         let salt = bytes("salt")?;
         let iv = bytes("initializationVector")?;
         let encrypted = bytes("encryptedPassword")?;
         let length: usize =
             text("passwordLength")?.parse().map_err(|_| PasswordError::Malformed("passwordLength"))?;
+
         if self.secret.is_none() && self.old_secret.is_none() {
             return Err(PasswordError::MissingSecret);
         }
+
         // CBC has no authentication. A wrong key shows in the padding, the encoding or the length.
         let decrypt = |secret: &String| {
             let password = String::from_utf8(algorithms.decrypt(secret, &salt, &iv, &encrypted)?).ok()?;
@@ -128,6 +132,7 @@ impl PasswordEncoder {
     pub fn encrypt(&self, password: &str) -> Result<String, PasswordError> {
         let secret = self.secret.as_ref().ok_or(PasswordError::MissingSecret)?;
         let algorithms = self.algorithms.clone()?;
+
         let mut salt = [0; SALT_SIZE];
         let mut iv = vec![0; algorithms.iv_size()];
         getrandom::fill(&mut salt).and(getrandom::fill(&mut iv)).map_err(|_| PasswordError::Random)?;

@@ -51,6 +51,7 @@ pub fn features(levels: &BTreeMap<String, i16>) -> Vec<Problem> {
     let oldest = MetadataVersion::MINIMUM;
     let newest = MetadataVersion::LATEST_PRODUCTION;
     let mut problems = Vec::new();
+
     // Kafka before 3.3 has no level at all.
     let metadata_version = levels.get(METADATA_VERSION).copied().unwrap_or(0);
     if metadata_version < oldest.level() {
@@ -58,6 +59,7 @@ pub fn features(levels: &BTreeMap<String, i16>) -> Vec<Problem> {
             format!("the level is below {oldest}: upgrade Kafka, and raise it with kafka-features.sh");
         problems.push(Problem::blocker(METADATA_VERSION, reason));
     }
+
     for (name, &level) in levels {
         let reason = match supported.get(name.as_str()) {
             Some(range) if level <= range.max => continue,

@@ -19,7 +19,7 @@ pub struct Znode {
 /// is in the tree too, except for `/`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tree {
-    /// The znodes.
+    /// The znodes by path. The order puts each znode before its descendants.
     pub znodes: BTreeMap<String, Znode>,
 }
 

@@ -73,10 +73,12 @@ fn decode_json<T: Content>(data: &[u8]) -> Result<T, ZnodeError> {
         #[serde(default, deserialize_with = "number_or_text")]
         version: i64,
     }
+
     // Serde would also fill a struct from an array.
     if !data.trim_ascii_start().starts_with(b"{") {
         return Err(ZnodeError::Malformed("not a JSON object".into()));
     }
+
     let Header { version } = serde_json::from_slice(data).map_err(|error| malformed(&error))?;
     if !(0..=T::VERSION_MAX).contains(&version) {
         return Err(ZnodeError::UnknownVersion(version));
@@ -96,7 +98,7 @@ fn encode_json(version: impl Serialize, content: &impl Serialize) -> Vec<u8> {
 
 fn malformed(error: &serde_json::Error) -> ZnodeError {
     let message = error.to_string();
-    // The other messages about data quote the value.
+    // Other messages about the data quote the value, which may be a secret.
     if !error.is_data() || message.starts_with("missing field") {
         return ZnodeError::Malformed(message);
     }
@@ -111,6 +113,7 @@ fn number_or_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i64, D::
         Number(i64),
         Text(String),
     }
+
     match Integer::deserialize(deserializer)? {
         Integer::Number(number) => Ok(number),
         Integer::Text(text) => text.parse().map_err(serde::de::Error::custom),

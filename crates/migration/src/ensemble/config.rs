@@ -63,15 +63,19 @@ impl EnsembleConfig {
             parse_connect(text(config, CONNECT).unwrap_or_default()).map_err(|reason| {
                 Problem::blocker(CONNECT, format!("{reason}; the form is HOST:PORT,HOST:PORT/CHROOT"))
             })?;
-        let timeout = |key| positive(config, key).map(|it| it.map(|ms| Duration::from_millis(ms.into())));
+
+        let timeout =
+            |key| positive(config, key).map(|value| value.map(|ms| Duration::from_millis(ms.into())));
         let session_timeout = timeout("zookeeper.session.timeout.ms")?.unwrap_or(DEFAULT_SESSION_TIMEOUT);
         let in_flight_count_max = positive(config, "zookeeper.max.in.flight.requests")?;
+
         Ok(Self {
             servers,
             chroot,
             session_timeout,
             connection_timeout: timeout("zookeeper.connection.timeout.ms")?.unwrap_or(session_timeout),
-            in_flight_count_max: in_flight_count_max.map_or(DEFAULT_IN_FLIGHT_COUNT_MAX, |it| it as usize),
+            in_flight_count_max: in_flight_count_max
+                .map_or(DEFAULT_IN_FLIGHT_COUNT_MAX, |count| count as usize),
             sets_acls: boolean(config, "zookeeper.set.acl")?.unwrap_or(false),
             login: LoginConfig::parse(jvm_properties)?,
             tls: TlsConfig::parse(config, jvm_properties)?,
@@ -125,35 +129,42 @@ pub(super) fn boolean(values: &BTreeMap<String, String>, key: &str) -> Result<Op
 }
 
 fn positive(values: &BTreeMap<String, String>, key: &str) -> Result<Option<u32>, Problem> {
-    let parse = |value: &str| value.parse::<i32>().ok().filter(|it| *it > 0).map(i32::unsigned_abs);
+    let parse = |value: &str| value.parse::<i32>().ok().filter(|number| *number > 0).map(i32::unsigned_abs);
     let invalid = |value| Problem::blocker(key, format!("`{value}` is not a number from 1 to {}", i32::MAX));
     text(values, key).map(|value| parse(value).ok_or_else(|| invalid(value))).transpose()
 }
 
+/// Parses `HOST:PORT,HOST:PORT/CHROOT` into the servers and the chroot.
 fn parse_connect(text: &str) -> Result<(Vec<Server>, String), String> {
+    // The chroot starts at the first slash, as in Kafka. So `a:2181/kafka,b:2181/kafka` names one server, and
+    // the chroot `/kafka,b:2181/kafka`.
     let (servers, chroot) = text.split_at(text.find('/').unwrap_or(text.len()));
     let chroot = if chroot == "/" { "" } else { chroot };
+
     // Source: ZooKeeper `PathUtils.validatePath`.
     let is_illegal = |c: char| c.is_control() || matches!(c, '\u{e000}'..='\u{f8ff}' | '\u{fff0}'..);
     if chroot.split('/').skip(1).any(|name| matches!(name, "" | "." | "..") || name.contains(is_illegal)) {
         return Err(format!("the chroot `{}` is not a valid path", chroot.escape_debug()));
     }
+
     let servers = servers.split(',').map(str::trim).filter(|item| !item.is_empty());
     let servers = servers.map(|item| parse_server(item).ok_or_else(|| format!("`{item}` is not an address")));
     let servers = servers.collect::<Result<Vec<_>, _>>()?;
     if servers.is_empty() {
         return Err("no server is named".to_owned());
     }
-    // A chroot that is repeated after each server is one odd path, for Kafka too.
     Ok((servers, chroot.to_owned()))
 }
 
 fn parse_server(text: &str) -> Option<Server> {
-    let (host, port) = match text.rsplit_once(':').filter(|_| !text.ends_with(']')) {
+    // The colons of an IPv6 address without a port, such as `[::1]`, do not separate a port.
+    let parts = if text.ends_with(']') { None } else { text.rsplit_once(':') };
+    let (host, port) = match parts {
         Some((host, "")) => (host, DEFAULT_PORT),
         Some((host, port)) => (host, port.parse().ok().filter(|port| *port != 0)?),
         None => (text, DEFAULT_PORT),
     };
+
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     let is_host = !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || ".-_:%".contains(c));
     is_host.then(|| Server { host: host.to_owned(), port })

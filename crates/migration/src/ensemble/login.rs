@@ -57,10 +57,14 @@ impl LoginConfig {
             Self::Given(login) => return Ok(Some(login.clone())),
             Self::File(properties) => properties,
         };
+
         let path = &jvm::jaas_file(properties).unwrap_or_default();
         let invalid = |reason: String| EnsembleError::Credentials(format!("{path}: {reason}"));
         let content = std::fs::read_to_string(path).map_err(|error| invalid(error.to_string()))?;
         let sections = jaas::parse_file(&content, properties).map_err(|error| invalid(error.to_string()))?;
+
+        // A file without the default section only has logins for other purposes. A section that was named
+        // explicitly must exist.
         let name = text(properties, SECTION).unwrap_or("Client");
         let Some(module) = sections.get(name).and_then(|modules| modules.first()) else {
             return match text(properties, SECTION) {
@@ -68,6 +72,7 @@ impl LoginConfig {
                 None => Ok(None),
             };
         };
+
         match (module.option("username"), module.option("password")) {
             _ if module.class == KERBEROS_MODULE => kerberos(module, properties).map(Some),
             (Some(user), Some(password)) => Self::password(user, password).load(),
@@ -128,9 +133,12 @@ fn kerberos(module: &LoginModule, properties: &BTreeMap<String, String>) -> Resu
                 .to_owned(),
         ));
     }
+
     let uses_keytab = module.option("useKeyTab").is_some_and(|value| value.eq_ignore_ascii_case("true"));
-    check_environment(CLIENT_KEYTAB, module.option("keyTab").filter(|_| uses_keytab))
-        .map_err(EnsembleError::KerberosEnvironment)?;
+    let keytab = if uses_keytab { module.option("keyTab") } else { None };
+    check_environment(CLIENT_KEYTAB, keytab).map_err(EnsembleError::KerberosEnvironment)?;
+
+    // The principal has the form `service/host@REALM`, in which the host and the realm are optional.
     let principal = text(properties, "zookeeper.server.principal").and_then(|name| name.split('@').next());
     Ok(match principal.and_then(|name| name.split_once('/')) {
         Some((service, host)) => Login::Kerberos { service: service.to_owned(), host: Some(host.to_owned()) },

@@ -47,8 +47,11 @@ pub(super) async fn subtrees(
     roots: &[&str],
     in_flight_count_max: usize,
 ) -> Result<Tree, EnsembleError> {
-    // The server may lag behind the ensemble's leader.
+    // The server may lag behind the ensemble's leader. After a sync, it has every write that was complete
+    // before this call.
     client.sync("/").await.map_err(EnsembleError::at("/"))?;
+
+    // Each response adds the children of its znode to the queue.
     let mut tree = Tree::default();
     let mut queue: Vec<_> = roots.iter().map(|root| (*root).to_owned()).collect();
     let mut in_flight = FuturesUnordered::new();
@@ -58,12 +61,15 @@ pub(super) async fn subtrees(
         {
             in_flight.push(read_znode(client, path));
         }
+
         let Some(result) = in_flight.next().await else { break };
-        if let Some((path, znode, children)) = result? {
+        if let Some(ReadZnode { path, znode, children }) = result? {
             queue.extend(children.iter().map(|name| format!("{}/{name}", path.trim_end_matches('/'))));
             tree.znodes.insert(path, znode);
         }
     }
+
+    // The parents of the roots, such as `/config`, are added without their content or other children.
     let mut parents = BTreeSet::new();
     for root in roots {
         parents.extend(root.match_indices('/').skip(1).map(|(end, _)| root[..end].to_owned()));
@@ -87,10 +93,11 @@ pub(super) async fn old_consumers(
         Err(Error::NoNode | Error::NoAuth) => return Ok(tree),
         groups => groups.map_err(EnsembleError::at(OLD_CONSUMERS))?,
     };
+
     tree.znodes.insert(OLD_CONSUMERS.to_owned(), Znode::default());
-    for groups in groups.chunks(in_flight_count_max) {
+    for chunk in groups.chunks(in_flight_count_max) {
         let mut requests = Vec::new();
-        for group in groups {
+        for group in chunk {
             let group = format!("{OLD_CONSUMERS}/{group}");
             let offsets = format!("{group}/offsets");
             requests.push(async move {
@@ -98,6 +105,7 @@ pub(super) async fn old_consumers(
                 (result, group, offsets)
             });
         }
+
         for (result, group, offsets) in join_all(requests).await {
             match result {
                 Ok(Some(stat)) if stat.num_children > 0 => {
@@ -111,18 +119,23 @@ pub(super) async fn old_consumers(
     Ok(tree)
 }
 
-/// Returns a znode with its path and the names of its children, or `None` if it does not exist.
-async fn read_znode(
-    client: &Client,
+/// A znode, as one request for its content and one for its children have returned it.
+struct ReadZnode {
     path: String,
-) -> Result<Option<(String, Znode, Vec<String>)>, EnsembleError> {
+    znode: Znode,
+    /// The names of the children, without their parent's path.
+    children: Vec<String>,
+}
+
+/// Reads a znode and the names of its children. Returns `None` if it does not exist.
+async fn read_znode(client: &Client, path: String) -> Result<Option<ReadZnode>, EnsembleError> {
     let read = async {
         let (data, stat) = client.get_data(&path).await?;
         let children = if stat.num_children > 0 { client.list_children(&path).await? } else { Vec::new() };
         Ok::<_, Error>((znode(data, &stat), children))
     };
     match read.await {
-        Ok((znode, children)) => Ok(Some((path, znode, children))),
+        Ok((znode, children)) => Ok(Some(ReadZnode { path, znode, children })),
         Err(Error::NoNode) => Ok(None),
         Err(error) => Err(EnsembleError::at(&path)(error)),
     }

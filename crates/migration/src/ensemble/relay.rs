@@ -22,6 +22,7 @@ const SOCKET_TABLE: &str = "/proc/self/net/tcp";
 /// The kernel does not read the table atomically, so one pass can miss a socket while others are closed.
 const TABLE_READ_COUNT_MAX: usize = 3;
 
+// The codes of ZooKeeper's operations.
 const CREATE: i32 = 1;
 const DELETE: i32 = 2;
 const SET_DATA: i32 = 5;
@@ -44,10 +45,11 @@ impl Relay {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
         let last_error = Arc::new(Mutex::new(None));
+
         let server = server.clone();
         let tls = tls.cloned();
         let errors = Arc::clone(&last_error);
-        // The client has one connection at a time.
+        // The client has one connection at a time, so connections are served one after the other.
         let task = tokio::spawn(async move {
             while let Ok((mut local, _)) = listener.accept().await {
                 // The error is stored before `local` is closed, which is when the client fails.
@@ -71,18 +73,23 @@ impl Drop for Relay {
     }
 }
 
+/// Relays one connection of the client to `server`, until either side closes it.
 async fn forward(local: &mut TcpStream, server: &Server, tls: Option<&ClientTls>) -> io::Result<()> {
-    // A server may also grant rights to this machine's address, which other users have anyway.
+    // With TLS, the relay authenticates with the node's certificate, which another user must not borrow.
+    // Without TLS, it lends only this machine's address, which other users have anyway.
     if tls.is_some() {
         check_peer(local)?;
     }
+
     let socket = TcpStream::connect((server.host.as_str(), server.port)).await?;
     socket.set_nodelay(true)?;
     local.set_nodelay(true)?;
+
     let Some((config, name)) = tls.map(|tls| tls.for_host(&server.host)) else {
         // The session explains a closed connection better than the socket's error does.
         return exchange(local, socket).await.or(Ok(()));
     };
+
     let remote =
         TlsConnector::from(config).connect(name, socket).await.map_err(|error| match error.kind() {
             io::ErrorKind::InvalidData => error,
@@ -94,16 +101,19 @@ async fn forward(local: &mut TcpStream, server: &Server, tls: Option<&ClientTls>
 async fn exchange(local: &mut TcpStream, remote: impl AsyncRead + AsyncWrite) -> io::Result<()> {
     let (mut from_local, mut to_local) = local.split();
     let (mut from_remote, mut to_remote) = tokio::io::split(remote);
+
     let requests = async {
         while let Some(request) = read_request(&mut from_local).await {
             if to_remote.write_all(&request).await.and(to_remote.flush().await).is_err() {
-                // If the server has closed the connection, its alert explains more than the failed write.
+                // If the server has closed the connection, its TLS alert explains more than the failed write.
+                // The wait lets the other direction read that alert, and end the exchange with it.
                 tokio::time::sleep(std::time::Duration::from_secs(1)).await;
                 break;
             }
         }
         to_remote.shutdown().await
     };
+
     tokio::select! {
         result = tokio::io::copy(&mut from_remote, &mut to_local) => result.map(drop),
         result = requests => result,
@@ -115,7 +125,9 @@ async fn read_request(client: &mut (impl AsyncRead + Unpin)) -> Option<Vec<u8>> 
     let size = client.read_u32().await.ok().filter(|size| *size <= REQUEST_SIZE_MAX)?;
     let mut request = size.to_be_bytes().to_vec();
     client.take(size.into()).read_to_end(&mut request).await.ok()?;
-    // The id of a request is positive. The first message of a connection has the version 0 in that place.
+
+    // The size is followed by the id of the request, which is positive, and the code of its operation. The
+    // first message of a connection has no id, but the protocol version 0 in that place.
     if let [_, _, _, _, a, b, c, d, operations @ ..] = &mut request[..]
         && i32::from_be_bytes([*a, *b, *c, *d]) > 0
         && operations.starts_with(&MULTI.to_be_bytes())
@@ -125,23 +137,30 @@ async fn read_request(client: &mut (impl AsyncRead + Unpin)) -> Option<Vec<u8>> 
     Some(request)
 }
 
-/// Replaces `create2` by `create` in the operations of a transaction.
+/// Replaces `create2` by `create` in the operations of a transaction. It stops, with `None`, at the end of
+/// the bytes or at an operation that it does not know.
 fn replace_create2(mut rest: &mut [u8]) -> Option<()> {
     fn number(rest: &mut &mut [u8]) -> Option<i32> {
         Some(i32::from_be_bytes(rest.split_off_mut(..4)?.try_into().ok()?))
     }
+
     fn skip_bytes(rest: &mut &mut [u8]) -> Option<()> {
         let size = usize::try_from(number(rest)?).unwrap_or(0);
         rest.split_off_mut(..size).map(drop)
     }
+
     loop {
         if rest.starts_with(&CREATE2.to_be_bytes()) {
             rest[..4].copy_from_slice(&CREATE.to_be_bytes());
         }
         let operation = number(&mut rest)?;
-        // The flag for the end and the error code, and then the path.
+
+        // Skip the rest of the operation's header (a flag of 1 byte, and an error code of 4), and then its
+        // path.
         rest.split_off_mut(..5)?;
         skip_bytes(&mut rest)?;
+
+        // Skip the content and the ACLs, to find the next operation.
         match operation {
             CREATE => {
                 skip_bytes(&mut rest)?;
@@ -154,10 +173,13 @@ fn replace_create2(mut rest: &mut [u8]) -> Option<()> {
             DELETE | CHECK => {}
             _ => return None,
         }
-        // The flags or the version.
+
+        // Each operation ends with one number: the flags of `create`, or the version of the others.
         number(&mut rest)?;
     }
 }
+
+/// Checks that the other end of a loopback connection belongs to this process's user.
 fn check_peer(stream: &TcpStream) -> io::Result<()> {
     let peer = stream.peer_addr()?;
     let own = stream.local_addr()?;
@@ -178,9 +200,12 @@ fn check_peer(stream: &TcpStream) -> io::Result<()> {
 fn owner(table: &str, local: SocketAddr, remote: SocketAddr) -> Option<u32> {
     const ESTABLISHED: &str = "01";
     let [local, remote] = [local, remote].map(|address| match address {
-        SocketAddr::V4(it) => Some(format!("{:08X}:{:04X}", u32::from_ne_bytes(it.ip().octets()), it.port())),
+        SocketAddr::V4(address) => {
+            Some(format!("{:08X}:{:04X}", u32::from_ne_bytes(address.ip().octets()), address.port()))
+        }
         SocketAddr::V6(_) => None,
     });
+
     let local = local?;
     let remote = remote?;
     table.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {

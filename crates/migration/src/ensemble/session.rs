@@ -61,6 +61,8 @@ pub(super) async fn open(
     config: &EnsembleConfig,
     credentials: &Credentials,
 ) -> Result<Client, EnsembleError> {
+    // The attempts run at the same time, but start one interval apart, so a healthy first server gets the
+    // only connection.
     let deadline = Instant::now() + config.connection_timeout;
     let mut attempts = FuturesUnordered::new();
     for (index, server) in (0..).zip(&config.servers) {
@@ -69,6 +71,8 @@ pub(super) async fn open(
             (server, open_until(server, config, credentials, deadline + ATTEMPT_INTERVAL * index).await)
         });
     }
+
+    // The first session wins. A rejected login ends all attempts, and any other failure only that server's.
     let mut reasons = Vec::new();
     let mut is_tls_failure = false;
     while let Some((server, result)) = attempts.next().await {
@@ -87,11 +91,13 @@ pub(super) async fn open(
         };
         reasons.push(format!("{server}: {reason}"));
     }
+
     reasons.sort();
     let reasons = reasons.join("; ");
     Err(if is_tls_failure { EnsembleError::Tls(reasons) } else { EnsembleError::Unreachable(reasons) })
 }
 
+/// Tries one server until it accepts a session, fails in a way that is not retried, or `deadline` passes.
 async fn open_until(
     server: &Server,
     config: &EnsembleConfig,
@@ -121,6 +127,8 @@ async fn open_until(
     Err(Failure::Unreachable(reason))
 }
 
+/// Opens a session on one server. If that fails, it finds the cause, which the client library does not
+/// report.
 async fn attempt(
     server: &Server,
     config: &EnsembleConfig,
@@ -129,12 +137,15 @@ async fn attempt(
     let unreachable = |error: io::Error| Failure::Unreachable(error.to_string());
     let relay = Relay::start(server, credentials.tls.as_ref()).await.map_err(unreachable)?;
     let address = relay.address.to_string();
+
+    // The library is limited to the operations of ZooKeeper 3.4, which every supported server has.
     let anonymous = Client::connector().with_session_timeout(config.session_timeout).with_fail_eagerly();
     let anonymous = anonymous.with_server_version(3, 4, 0);
     let connector = match credentials.login.as_ref().and_then(|login| login.options(&server.host)) {
         Some(options) => anonymous.clone().with_sasl(options),
         None => anonymous.clone(),
     };
+
     let error = match connector.connect(&address).await {
         Ok(client) => {
             keep_for_session(relay, &client);
@@ -142,6 +153,8 @@ async fn attempt(
         }
         Err(error) => error,
     };
+
+    // The relay knows the errors of the socket and of TLS. `InvalidData` is the kind of a TLS error.
     match (&credentials.login, relay.take_error()) {
         (Some(login), _) if error == Error::AuthFailed => Err(Failure::Login(login.remedy(&server.host))),
         (None, _) if error == Error::AuthFailed => Err(Failure::Login(
@@ -154,9 +167,12 @@ async fn attempt(
         }
         (_, Some(error)) => Err(unreachable(error)),
         (login, None) => {
+            // Without an error from the relay, check whether the port is open at all.
             TcpStream::connect((server.host.as_str(), server.port)).await.map_err(unreachable)?;
-            // A login can also fail in the client, for example without a Kerberos ticket. The second login
-            // distinguishes that from a server that has just become available.
+
+            // A login can also fail in the client, for example without a Kerberos ticket. The login is the
+            // cause if the server responds to a connection without one. The server may also have just become
+            // available, so the login is tried once more.
             if let Some(login) = login
                 && let Some(options) = login.options(&server.host)
                 && matches!(anonymous.clone().connect(&address).await, Ok(_) | Err(Error::AuthFailed))

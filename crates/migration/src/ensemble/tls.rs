@@ -59,6 +59,7 @@ impl TlsConfig {
         if !is_true("zookeeper.ssl.client.enable", "zookeeper.client.secure")? {
             return Ok(None);
         }
+
         for (key, property) in REVOCATION_KEYS {
             if is_true(key, property)? {
                 let reason =
@@ -66,19 +67,32 @@ impl TlsConfig {
                 return Err(Problem::blocker(key, reason));
             }
         }
+
+        // As in Kafka, a key in the broker's file overrides the JVM property.
         let mut tls = Self::default();
         for (key, fallbacks) in KEYS {
             let own = Configs::get(config, &format!("zookeeper.{key}"));
             let found = own.or_else(|| fallbacks.iter().find_map(|name| Configs::get(properties, name)));
-            tls.configs.extend(found.filter(|it| !it.value.trim().is_empty()).map(|it| (key, it)));
+            if let Some(setting) = found
+                && !setting.value.trim().is_empty()
+            {
+                tls.configs.insert(key, setting);
+            }
         }
+
         for (key, property) in PASSWORD_FILES {
             tls.password_files.extend(text(properties, property).map(|path| (key, path.to_owned())));
         }
+
+        // An empty algorithm turns the check of the host name off.
         let key = format!("zookeeper.{HOST_NAME_CHECK}");
         let is_off = boolean(properties, "zookeeper.ssl.hostnameVerification")? == Some(false);
-        let check = Configs::get(config, &key).or(is_off.then(|| Config { key, value: String::new() }));
-        tls.configs.extend(check.map(|check| (HOST_NAME_CHECK, check)));
+        if let Some(check) = Configs::get(config, &key) {
+            tls.configs.insert(HOST_NAME_CHECK, check);
+        } else if is_off {
+            tls.configs.insert(HOST_NAME_CHECK, Config { key, value: String::new() });
+        }
+
         Ok(Some(tls))
     }
 
@@ -94,6 +108,7 @@ impl TlsConfig {
                 .map_err(|error| EnsembleError::Credentials(format!("{path}: {error}")))?;
             complete.configs.insert(key, Config { key: path.clone(), value: content.trim_end().to_owned() });
         }
+
         ClientTls::from_configs(&complete).map_err(|error| EnsembleError::Credentials(error.to_string()))
     }
 }
@@ -106,6 +121,9 @@ impl Configs for TlsConfig {
             TRUST_STORE_PASSWORD => (key, TRUST_STORE),
             _ => (key, key),
         };
-        self.configs.get(key).filter(|_| self.configs.contains_key(store)).cloned()
+        if !self.configs.contains_key(store) {
+            return None;
+        }
+        self.configs.get(key).cloned()
     }
 }

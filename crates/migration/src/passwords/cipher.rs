@@ -54,10 +54,12 @@ impl Algorithms {
             value: value.chars().take(64).collect(),
             supported,
         };
+
         let is_gcm = [GCM, GCM_PADDED].iter().any(|name| name.eq_ignore_ascii_case(cipher));
         if !is_gcm && !CBC.eq_ignore_ascii_case(cipher) {
             return Err(unsupported("cipher.algorithm", cipher, "AES/CBC/PKCS5Padding or AES/GCM/NoPadding"));
         }
+
         let index = KEY_FACTORIES.iter().position(|(name, _)| name.eq_ignore_ascii_case(key_factory));
         let bits = key_bits.parse::<usize>().ok().filter(|bits| [128, 192, 256].contains(bits));
         let count = iterations.parse::<NonZeroU32>().ok().filter(|count| count.get() <= ITERATIONS_MAX);
@@ -78,7 +80,9 @@ impl Algorithms {
             ("keyLength", self.key_bits.to_string()),
             ("iterations", self.iterations.to_string()),
         ];
-        fields.extend(self.is_gcm.then(|| ("authenticationTagLength", GCM_TAG_BITS.to_owned())));
+        if self.is_gcm {
+            fields.push(("authenticationTagLength", GCM_TAG_BITS.to_owned()));
+        }
         fields
     }
 
@@ -106,7 +110,11 @@ impl Algorithms {
     /// Decrypts `encrypted`. Returns `None` if its size, padding or authentication tag is wrong.
     pub(super) fn decrypt(&self, secret: &str, salt: &[u8], iv: &[u8], encrypted: &[u8]) -> Option<Vec<u8>> {
         // Both modes produce at least one block.
-        let mut buffer = Some(encrypted.to_vec()).filter(|buffer| buffer.len() >= 16)?;
+        if encrypted.len() < 16 {
+            return None;
+        }
+
+        let mut buffer = encrypted.to_vec();
         let plain = if self.is_gcm {
             let nonce = Nonce::try_assume_unique_for_key(iv).ok()?;
             self.gcm_key(secret, salt).open_in_place(nonce, Aad::empty(), &mut buffer)

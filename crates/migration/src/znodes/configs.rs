@@ -41,6 +41,7 @@ pub fn decode_scram_credential(text: &str) -> Result<ScramCredential, ZnodeError
     let bytes =
         |name: &str| field(name).and_then(|value| STANDARD.decode(value).ok()).ok_or_else(|| invalid(name));
     let iterations = field("iterations").and_then(|count| count.parse::<i32>().ok());
+
     Ok(ScramCredential {
         salt: bytes("salt")?.into(),
         stored_key: bytes("stored_key")?.into(),

@@ -22,16 +22,18 @@ pub fn desanitize(sanitized: &str) -> Result<String, ZnodeError> {
     let is_escape =
         |rest: &str| rest.as_bytes().get(..2).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit));
     let is_valid = sanitized.split('%').skip(1).all(is_escape);
-    let name = String::from_utf8(percent_decode_str(&sanitized.replace('+', " ")).collect());
-    let name = name.ok().filter(|_| is_valid);
-    name.ok_or_else(|| ZnodeError::Malformed("a name is not percent-encoded UTF-8".into()))
+
+    match String::from_utf8(percent_decode_str(&sanitized.replace('+', " ")).collect()) {
+        Ok(name) if is_valid => Ok(name),
+        _ => Err(ZnodeError::Malformed("a name is not percent-encoded UTF-8".into())),
+    }
 }
 
 /// Returns the entity name for the name of a znode, or `None` for the default entity.
 ///
 /// Errors: those of [`desanitize`].
 pub fn entity_name(znode_name: &str) -> Result<Option<String>, ZnodeError> {
-    (znode_name != DEFAULT_ENTITY).then(|| desanitize(znode_name)).transpose()
+    if znode_name == DEFAULT_ENTITY { Ok(None) } else { desanitize(znode_name).map(Some) }
 }
 
 /// Reverses [`entity_name`].
