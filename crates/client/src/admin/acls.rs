@@ -90,7 +90,7 @@ pub struct Acl {
     pub principal: String,
     /// The client's IP address, or `*`.
     pub host: String,
-    /// The operation.
+    /// The operation that is allowed or denied. `ALL` stands for every operation.
     pub operation: AclOperation,
     /// The effect. A matching `DENY` overrides every `ALLOW`.
     pub permission: AclPermission,
@@ -108,15 +108,15 @@ pub struct AclFilter {
     pub resource_type: Option<ResourceType>,
     /// The name or prefix of the resource.
     pub resource_name: Option<String>,
-    /// The pattern type.
+    /// The pattern type. `MATCH` selects every ACL that applies to `resource_name`.
     pub pattern_type: Option<PatternType>,
-    /// The principal.
+    /// The principal, such as `User:alice`.
     pub principal: Option<String>,
-    /// The host.
+    /// The client's IP address, or `*`.
     pub host: Option<String>,
-    /// The operation.
+    /// The operation that is allowed or denied.
     pub operation: Option<AclOperation>,
-    /// The effect.
+    /// `ALLOW` or `DENY`.
     pub permission: Option<AclPermission>,
 }
 
@@ -165,8 +165,10 @@ impl Admin {
                 operation: filter.operation,
                 permission_type: filter.permission_type,
             };
+
             self.call("describe the ACLs", &request, |response| {
                 ApiError::check(response.error_code, response.error_message)?;
+
                 let mut acls = Vec::new();
                 for resource in response.resources {
                     acls.extend(resource.acls.into_iter().map(|entry| Acl {
@@ -179,6 +181,7 @@ impl Admin {
                         permission: AclPermission(entry.permission_type),
                     }));
                 }
+
                 acls.sort();
                 Ok(acls)
             })
@@ -201,11 +204,12 @@ impl Admin {
                 permission_type: acl.permission.0,
             };
             let request = CreateAclsRequest { creations: acls.iter().map(creation).collect() };
+
             self.call("create the ACLs", &request, |response| {
                 response
                     .results
                     .into_iter()
-                    .try_for_each(|it| ApiError::check(it.error_code, it.error_message))
+                    .try_for_each(|result| ApiError::check(result.error_code, result.error_message))
             })
             .await
         })
@@ -234,6 +238,8 @@ impl Admin {
                         });
                     }
                 }
+
+                // An ACL that several filters select is returned once.
                 acls.sort();
                 acls.dedup();
                 Ok(acls)

@@ -15,7 +15,8 @@ use crate::error::{ApiError, Error};
 pub(super) type PartitionResults<V> = BTreeMap<TopicPartition, Result<V, ApiError>>;
 
 /// Calls `send` for each leader with its partitions, and retries until every partition has a final result or
-/// the API timeout expires. Returns the results in the order of `items`.
+/// the API timeout expires. Returns the results in the order of `items`. `what` names the operation in
+/// errors.
 pub(super) async fn send_to_leaders<A: Clone, V, F: Future<Output = Result<PartitionResults<V>, Error>>>(
     client: &Client,
     what: &str,
@@ -27,16 +28,20 @@ pub(super) async fn send_to_leaders<A: Clone, V, F: Future<Output = Result<Parti
     let mut results: BTreeMap<TopicPartition, Result<V, Error>> = BTreeMap::new();
     let mut remaining: Vec<(TopicPartition, A)> = items.to_vec();
     let mut deadline = Deadline::start(client.options(), what);
+
     loop {
         let groups = deadline.run(pin!(group_by_leader(client, &remaining, &mut results))).await;
         for (leader, group) in groups.unwrap_or_default() {
             let Some(response) = deadline.run(pin!(send(leader, group.clone()))).await else { break };
+
+            // Each partition of the request gets an error first, which its own result then replaces. So one
+            // that the response omits is left with `MissingResult`.
             for (partition, _) in group {
-                let result = match &response {
-                    Ok(_) => None,
-                    Err(error) => Some(Err(error.clone())),
+                let error = match &response {
+                    Ok(_) => Error::MissingResult,
+                    Err(error) => error.clone(),
                 };
-                results.insert(partition, result.unwrap_or(Err(Error::MissingResult)));
+                results.insert(partition, Err(error));
             }
             for (partition, partition_result) in response.into_iter().flatten() {
                 let with_context = |error| Error::api(format!("{what} of {partition}"), error);
@@ -44,6 +49,9 @@ pub(super) async fn send_to_leaders<A: Clone, V, F: Future<Output = Result<Parti
                 results.insert(partition, result);
             }
         }
+
+        // Keep the partitions for which another round may succeed. An unknown partition may have just been
+        // created, so it is retried, but only for `unknown_topic_wait`.
         let elapsed = started.elapsed();
         remaining.retain(|(partition, _)| match results.get(partition) {
             Some(Err(error)) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
@@ -53,6 +61,7 @@ pub(super) async fn send_to_leaders<A: Clone, V, F: Future<Output = Result<Parti
             Some(Ok(_)) => false,
             None => true,
         });
+
         let wait = backoff.next_wait();
         if remaining.is_empty() || elapsed + wait >= client.options().api_timeout {
             return items
@@ -64,15 +73,18 @@ pub(super) async fn send_to_leaders<A: Clone, V, F: Future<Output = Result<Parti
                 })
                 .collect();
         }
+
         if let Some(Err(error)) = remaining.first().and_then(|(partition, _)| results.get(partition)) {
             deadline.last = error.clone();
         }
         deadline.run(pin!(tokio::time::sleep(wait))).await;
+
         // A failed refresh shows up as an error in the next round.
         deadline.run(pin!(client.refresh(&[], AutoCreate::Forbidden))).await;
     }
 }
 
+/// Groups `items` by the leader of their partition. If a leader is not found, stores the error in `results`.
 async fn group_by_leader<A: Clone, V>(
     client: &Client,
     items: &[(TopicPartition, A)],

@@ -81,8 +81,10 @@ impl Admin {
                 }
                 result => result?,
             };
+
             ApiError::check(response.error_code, response.error_message)
                 .map_err(|error| Error::api("describe the cluster", error))?;
+
             let mut brokers: Vec<BrokerDescription> = response
                 .brokers
                 .into_iter()
@@ -95,6 +97,7 @@ impl Admin {
                 })
                 .collect();
             brokers.sort_by_key(|broker| broker.id);
+
             Ok(ClusterDescription {
                 cluster_id: response.cluster_id,
                 controller: Some(BrokerId(response.controller_id)).filter(|&id| id != BrokerId::NONE),
@@ -103,10 +106,12 @@ impl Admin {
         })
     }
 
-    /// Replaces DescribeCluster, which Kafka has since 2.8 (KIP-700).
+    /// Builds a DescribeCluster response from Metadata, for brokers before Kafka 2.8, which lack that API
+    /// (KIP-700).
     async fn describe_cluster_from_metadata(&self) -> Result<DescribeClusterResponse, Error> {
         let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
         let metadata = self.client.send_to_any(&request).await?;
+
         let brokers = metadata.brokers.into_iter().map(|broker| DescribeClusterBroker {
             broker_id: broker.node_id,
             host: broker.host,
@@ -114,6 +119,7 @@ impl Admin {
             rack: broker.rack,
             ..Default::default()
         });
+
         Ok(DescribeClusterResponse {
             cluster_id: metadata.cluster_id.unwrap_or_default(),
             controller_id: metadata.controller_id,
@@ -185,6 +191,7 @@ fn log_dir(result: DescribeLogDirsResult) -> LogDir {
             is_future: partition.is_future_key,
         })
     });
+
     LogDir {
         replicas: replicas.collect(),
         path: result.log_dir,

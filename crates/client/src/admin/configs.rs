@@ -159,7 +159,7 @@ pub struct ConfigSynonym {
     pub name: String,
     /// `None` if the value is null or sensitive.
     pub value: Option<String>,
-    /// The level.
+    /// The level at which the value is set, such as the topic or the broker.
     pub source: ConfigSource,
 }
 
@@ -177,26 +177,26 @@ impl ConfigEntry {
 pub enum ConfigChange {
     /// Sets `name` to `value`.
     Set {
-        /// Key.
+        /// The config's key, such as `retention.ms`.
         name: String,
         /// New value.
         value: String,
     },
     /// Reverts `name` to its default.
     Delete {
-        /// Key.
+        /// The config's key, such as `retention.ms`.
         name: String,
     },
     /// Appends elements to a list config.
     Append {
-        /// Key.
+        /// The key of a list config, such as `cleanup.policy`.
         name: String,
         /// Comma-separated elements.
         value: String,
     },
     /// Removes elements from a list config.
     Subtract {
-        /// Key.
+        /// The key of a list config, such as `cleanup.policy`.
         name: String,
         /// Comma-separated elements.
         value: String,
@@ -251,6 +251,7 @@ impl Admin {
                 include_documentation: true,
                 include_synonyms: true,
             };
+
             let what = || format!("describe the configs of {resource}");
             self.client
                 .retry(&what(), || async {
@@ -281,9 +282,10 @@ impl Admin {
                 resources: topics.iter().map(resource).collect(),
                 ..Default::default()
             };
+
             let results = self.client.send_to_any(&request).await?.results.into_iter();
             Ok(results
-                .filter_map(|it| Some((it.resource_name, it.configs.into_iter().next()?.value?)))
+                .filter_map(|result| Some((result.resource_name, result.configs.into_iter().next()?.value?)))
                 .collect_map())
         })
     }
@@ -336,6 +338,7 @@ impl Admin {
         })
     }
 
+    /// Sends `request` to the broker that `resource` names, or to any broker if it names none.
     async fn send_for<R: Request>(
         &self,
         resource: &ConfigResource,
@@ -373,7 +376,11 @@ fn entry(config: DescribeConfigsResourceResult) -> ConfigEntry {
         is_sensitive: config.is_sensitive,
         documentation: config.documentation,
         synonyms: (config.synonyms.into_iter())
-            .map(|it| ConfigSynonym { name: it.name, value: it.value, source: it.source.into() })
+            .map(|synonym| ConfigSynonym {
+                name: synonym.name,
+                value: synonym.value,
+                source: synonym.source.into(),
+            })
             .collect(),
     }
 }

@@ -21,7 +21,7 @@ pub enum UpgradeType {
 /// One feature of a cluster, such as `metadata.version`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeatureDescription {
-    /// The name.
+    /// The feature's name, such as `metadata.version`.
     pub name: String,
     /// The cluster's finalized level. 0 means disabled.
     pub level: i16,
@@ -33,20 +33,22 @@ impl Admin {
     /// Returns the features that any one broker reports, sorted by name.
     pub fn describe_features(&self) -> BoxFuture<'_, Result<Vec<FeatureDescription>, Error>> {
         Box::pin(async move {
-            // The response of a connection's handshake may be out of date.
+            // Send ApiVersions again, because the levels may have changed since the connection's handshake.
             let (request, _) = Negotiation::new().next_request();
             let response = self.client.send_to_any(&request).await?;
             ApiError::check(response.error_code, None)
                 .map_err(|error| Error::api("describe the features", error))?;
+
             let finalized = response.finalized_features;
             let features = response.supported_features.into_iter().map(|feature| FeatureDescription {
                 level: finalized
                     .iter()
-                    .find(|it| it.name == feature.name)
-                    .map_or(0, |it| it.max_version_level),
+                    .find(|enabled| enabled.name == feature.name)
+                    .map_or(0, |enabled| enabled.max_version_level),
                 supported: feature.min_version..=feature.max_version,
                 name: feature.name,
             });
+
             let mut features: Vec<_> = features.collect();
             features.sort_by(|a, b| a.name.cmp(&b.name));
             Ok(features)
@@ -91,12 +93,15 @@ impl Admin {
             validate_only,
             ..Default::default()
         };
+
         let what = "update the features";
         self.client
             .retry(what, || async {
                 let response = self.client.send_to_any(&request).await?;
+
                 // Before version 2, each feature has its own result.
-                let results = response.results.into_iter().map(|it| (it.error_code, it.error_message));
+                let results =
+                    response.results.into_iter().map(|result| (result.error_code, result.error_message));
                 std::iter::once((response.error_code, response.error_message))
                     .chain(results)
                     .try_for_each(|(code, message)| ApiError::check(code, message))

@@ -50,12 +50,13 @@ impl Admin {
     ) -> BoxFuture<'a, Result<EachResult<TopicPartition, ()>, Error>> {
         Box::pin(async move {
             let group = member.group_id.as_str();
-            let partition = |(partition_index, it): (i32, &CommittedOffset)| OffsetCommitRequestPartition {
-                partition_index,
-                committed_offset: it.offset.0,
-                committed_leader_epoch: it.leader_epoch.0,
-                committed_metadata: Some(it.metadata.clone().unwrap_or_default()),
-            };
+            let partition =
+                |(partition_index, committed): (i32, &CommittedOffset)| OffsetCommitRequestPartition {
+                    partition_index,
+                    committed_offset: committed.offset.0,
+                    committed_leader_epoch: committed.leader_epoch.0,
+                    committed_metadata: Some(committed.metadata.clone().unwrap_or_default()),
+                };
             let topic = |(name, partitions): (&str, Vec<(i32, &CommittedOffset)>)| OffsetCommitRequestTopic {
                 name: name.to_owned(),
                 partitions: partitions.into_iter().map(partition).collect(),
@@ -68,25 +69,31 @@ impl Admin {
                 topics: by_topic(offsets).into_iter().map(topic).collect(),
                 ..Default::default()
             };
+
             let what = || format!("set the offsets of group `{group}`");
             let response = self
                 .client
                 .retry(&what(), || async {
                     let coordinator = self.client.group_coordinator(group).await?;
                     let connection = self.client.connection(coordinator).await?;
+
                     // Version 10 identifies topics only by id.
                     let version = connection.versions().pick_within::<OffsetCommitRequest>(2, 9)?;
                     let timeout = connection.options().request_timeout;
                     let response = connection.enqueue(&request, version, timeout).await?.response().await?;
-                    // Group-level errors are reported on each partition.
-                    let code =
-                        response.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code);
-                    if let Some(code) = code.into_iter().find(|&code| is_coordinator_error(code)) {
+
+                    // The response has no error code for the group, so such an error is reported on each
+                    // partition. It fails the whole attempt, so that the next one looks up the coordinator
+                    // again.
+                    let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+                    let mut codes = partitions.map(|partition| partition.error_code);
+                    if let Some(code) = codes.find(|&code| is_coordinator_error(code)) {
                         ApiError::check(code, None).map_err(|error| Error::api(what(), error))?;
                     }
                     Ok(response)
                 })
                 .await?;
+
             let mut codes = BTreeMap::new();
             for topic in response.topics {
                 for partition in topic.partitions {
@@ -119,6 +126,7 @@ impl Admin {
                 group_id: group.to_owned(),
                 topics: by_topic(&items).into_iter().map(topic).collect(),
             };
+
             let what = || format!("delete offsets of group `{group}`");
             let response = self
                 .client
@@ -129,6 +137,7 @@ impl Admin {
                     Ok(response)
                 })
                 .await?;
+
             let mut codes = BTreeMap::new();
             for topic in response.topics {
                 for partition in topic.partitions {

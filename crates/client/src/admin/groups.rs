@@ -81,7 +81,7 @@ pub struct CommittedOffset {
     pub metadata: Option<String>,
 }
 
-/// Whether to wait for pending transactional offset commits (`require_stable`).
+/// Policy for offsets that an open transaction has committed: `Stable` waits for its end (`require_stable`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stability {
     Any,
@@ -111,6 +111,7 @@ impl Admin {
                 ApiError::check(response.error_code, None).map_err(|error| Error::api(&what, error))?;
                 Ok(response)
             });
+
             let groups = response.await?.groups.into_iter().map(|group| GroupListing {
                 id: group.group_id,
                 protocol_type: group.protocol_type,
@@ -130,18 +131,23 @@ impl Admin {
                 .retry(&format!("describe group `{group}`"), || async {
                     let coordinator = self.client.group_coordinator(group).await?;
                     let connection = self.client.connection(coordinator).await?;
-                    // Each group type has its own describe API, which does not find groups of other types.
+
+                    // Each group type has its own describe API, which does not find groups of other types. So
+                    // try each API that the broker supports, until one finds the group or fails for another
+                    // reason.
                     let versions = connection.versions();
                     let is_other_type = |result: &Result<GroupDescription, Error>| {
                         let code = result.as_ref().err().and_then(Error::code);
                         matches!(code, Some(ErrorCode::GROUP_ID_NOT_FOUND | ErrorCode::UNSUPPORTED_VERSION))
                     };
+
                     if versions.pick::<ConsumerGroupDescribeRequest>().is_ok() {
                         let result = self.describe_consumer_group(group, coordinator).await;
                         if !is_other_type(&result) {
                             return result;
                         }
                     }
+
                     let classic = self.describe_classic_group(group, coordinator).await;
                     if is_other_type(&classic) && versions.pick::<ShareGroupDescribeRequest>().is_ok() {
                         let result = self.describe_share_group(group, coordinator).await;
@@ -149,12 +155,15 @@ impl Admin {
                             return result;
                         }
                     }
+
                     if is_other_type(&classic) && versions.pick::<StreamsGroupDescribeRequest>().is_ok() {
                         let result = self.describe_streams_group(group, coordinator).await;
                         if !is_other_type(&result) {
                             return result;
                         }
                     }
+
+                    // No other API has found the group, so the result for a classic group is final.
                     classic
                 })
                 .await
@@ -173,6 +182,7 @@ impl Admin {
         let what = || format!("describe group `{group}`");
         ApiError::check(described.error_code, described.error_message)
             .map_err(|error| Error::api(what(), error))?;
+
         let mut budget = ASSIGNED_MAX;
         Ok(GroupDescription {
             id: described.group_id,
@@ -181,7 +191,11 @@ impl Admin {
             group_type: "consumer".to_owned(),
             assignor: described.assignor_name,
             coordinator,
-            members: described.members.into_iter().map(|it| consumer_member(it, &mut budget)).collect(),
+            members: described
+                .members
+                .into_iter()
+                .map(|member| consumer_member(member, &mut budget))
+                .collect(),
         })
     }
 
@@ -193,6 +207,7 @@ impl Admin {
         let request = DescribeGroupsRequest { groups: vec![group.to_owned()], ..Default::default() };
         let response = self.client.send_to(coordinator, &request).await?;
         let described = response.groups.into_iter().next().ok_or(Error::MissingResult)?;
+
         // Before version 6, a missing group is reported with state Dead.
         let code = if described.group_state == "Dead" && described.error_code == 0 {
             ErrorCode::GROUP_ID_NOT_FOUND.into()
@@ -201,6 +216,7 @@ impl Admin {
         };
         let what = || format!("describe group `{group}`");
         ApiError::check(code, described.error_message).map_err(|error| Error::api(what(), error))?;
+
         let mut budget = ASSIGNED_MAX;
         Ok(GroupDescription {
             id: described.group_id,
@@ -209,7 +225,11 @@ impl Admin {
             group_type: "classic".to_owned(),
             assignor: described.protocol_data,
             coordinator,
-            members: described.members.into_iter().map(|it| classic_member(it, &mut budget)).collect(),
+            members: described
+                .members
+                .into_iter()
+                .map(|member| classic_member(member, &mut budget))
+                .collect(),
         })
     }
 
@@ -247,11 +267,13 @@ impl Admin {
             // Versions before 7 do not have this field.
             require_stable: stability == Stability::Stable,
         };
+
         let what = || format!("list the offsets of group `{group}`");
         self.client
             .retry(&what(), || async {
                 let coordinator = self.client.group_coordinator(group).await?;
                 let connection = self.client.connection(coordinator).await?;
+
                 // Version 10 identifies topics only by id.
                 let version = connection.versions().pick_within::<OffsetFetchRequest>(2, 9)?;
                 let timeout = connection.options().request_timeout;
@@ -287,11 +309,14 @@ impl Admin {
     }
 }
 
+/// Returns the offsets in an OffsetFetch response of any version. Errors: the first error in the response.
 fn committed_offsets(
     response: ottla_protocol::messages::offset_fetch_response::OffsetFetchResponse,
 ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, ApiError> {
     ApiError::check(response.error_code, None)?;
     let mut offsets = BTreeMap::new();
+
+    // A partition without a committed offset is reported with the offset -1, and is omitted.
     let mut add = |topic: &str, partition: i32, error_code: i16, committed: CommittedOffset| {
         ApiError::check(error_code, None)?;
         if committed.offset >= Offset::ZERO {
@@ -299,6 +324,8 @@ fn committed_offsets(
         }
         Ok(())
     };
+
+    // Before version 8, the response has the topics of one group at its top level.
     for topic in response.topics {
         for partition in topic.partitions {
             let committed = CommittedOffset {
@@ -309,6 +336,8 @@ fn committed_offsets(
             add(&topic.name, partition.partition_index, partition.error_code, committed)?;
         }
     }
+
+    // From version 8 on, it has a list of groups.
     for group in response.groups {
         ApiError::check(group.error_code, None)?;
         for topic in group.topics {
@@ -322,6 +351,7 @@ fn committed_offsets(
             }
         }
     }
+
     Ok(offsets)
 }
 
@@ -330,7 +360,7 @@ fn consumer_member(member: consumer_group_describe_response::Member, budget: &mu
     GroupMember {
         assignment: collect_within(
             budget,
-            topics.flat_map(|it| partitions_of(&it.topic_name, &it.partitions)),
+            topics.flat_map(|topic| partitions_of(&topic.topic_name, &topic.partitions)),
         ),
         id: member.member_id,
         instance_id: member.instance_id,
@@ -357,13 +387,16 @@ pub(crate) fn decode_assignment(bytes: &Bytes) -> Option<Vec<TopicPartition>> {
     decode_within(&mut budget, bytes)
 }
 
+/// Like [`decode_assignment`], but returns at most `budget` partitions, and subtracts their number from it.
 fn decode_within(budget: &mut usize, bytes: &Bytes) -> Option<Vec<TopicPartition>> {
     if bytes.is_empty() {
         return Some(Vec::new());
     }
+
     let mut reader = Reader::new(bytes);
     let version = reader.i16().ok()?.min(*ConsumerProtocolAssignment::VERSIONS.end());
     let assignment = ConsumerProtocolAssignment::decode(&mut reader, version).ok()?;
+
     let topics = assignment.assigned_partitions.iter();
-    Some(collect_within(budget, topics.flat_map(|it| partitions_of(&it.topic, &it.partitions))))
+    Some(collect_within(budget, topics.flat_map(|topic| partitions_of(&topic.topic, &topic.partitions))))
 }

@@ -131,11 +131,14 @@ impl Admin {
             topics: by_topic(&group).into_iter().map(topic).collect(),
             timeout_ms: self.timeout_ms(),
         };
+
+        // An older version does not know the special timestamp that stands for a newer spec.
         let version_min = group.iter().map(|(_, spec)| spec.version_min()).max().unwrap_or(1);
         let connection = self.client.connection(leader).await?;
         let version = connection.versions().pick_within::<ListOffsetsRequest>(version_min, i16::MAX)?;
         let timeout = connection.options().request_timeout;
         let response = connection.enqueue(&request, version, timeout).await?.response().await?;
+
         let mut results = PartitionResults::new();
         for topic in response.topics {
             for partition in topic.partitions {
@@ -184,11 +187,13 @@ impl Admin {
             topics: by_topic(&group).into_iter().map(topic).collect(),
             timeout_ms: self.timeout_ms(),
         };
+
         let response = self.client.send_to(leader, &request).await?;
+
         let mut results = PartitionResults::new();
         for topic in response.topics {
             for partition in topic.partitions {
-                // The response has no field for a message.
+                // The response has no field for a message, so the client supplies the reason.
                 let is_forbidden = ErrorCode(partition.error_code) == ErrorCode::POLICY_VIOLATION;
                 let reason = is_forbidden
                     .then(|| "The topic is compacted, or is a read-only mirror topic.".to_owned());

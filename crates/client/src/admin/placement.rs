@@ -58,6 +58,8 @@ impl Admin {
         self.reassign(moves, true, allow_replication_factor_change)
     }
 
+    /// Sends one AlterPartitionReassignments request. `ottla_is_planned` is Ottla's own field: if it is
+    /// `false`, the partitions become pinned, so that the balancer leaves them alone.
     fn reassign<'a>(
         &'a self,
         moves: &'a [(TopicPartition, Option<Vec<BrokerId>>)],
@@ -76,6 +78,7 @@ impl Admin {
                     ..Default::default()
                 });
             }
+
             let topic =
                 |(name, partitions): (&str, _)| ReassignableTopic { name: name.to_owned(), partitions };
             let request = AlterPartitionReassignmentsRequest {
@@ -84,9 +87,11 @@ impl Admin {
                 ottla_is_planned,
                 topics: topics.into_iter().map(topic).collect(),
             };
+
             let response = self.client.send_to_any(&request).await?;
             ApiError::check(response.error_code, response.error_message)
                 .map_err(|error| Error::api("reassign partitions", error))?;
+
             let results = response.responses.into_iter().flat_map(|topic| {
                 let name = topic.name;
                 topic.partitions.into_iter().map(move |result| {
@@ -107,6 +112,7 @@ impl Admin {
             let response = self.client.send_to_any(&request).await?;
             ApiError::check(response.error_code, response.error_message)
                 .map_err(|error| Error::api("list reassignments", error))?;
+
             let ids = |ids: Vec<i32>| ids.into_iter().map(BrokerId).collect();
             let mut ongoing: Vec<_> = response
                 .topics
@@ -121,6 +127,7 @@ impl Admin {
                     })
                 })
                 .collect();
+
             ongoing.sort_by(|a, b| a.partition.cmp(&b.partition));
             Ok(ongoing)
         })
@@ -137,6 +144,7 @@ impl Admin {
             for partition in partitions {
                 topics.entry(&partition.topic).or_default().push(partition.partition);
             }
+
             let topic =
                 |(name, partitions): (&str, _)| TopicPartitions { topic: name.to_owned(), partitions };
             let request = ElectLeadersRequest {
@@ -144,8 +152,10 @@ impl Admin {
                 topic_partitions: Some(topics.into_iter().map(topic).collect()),
                 timeout_ms: self.timeout_ms(),
             };
+
             let response = self.client.send_to_any(&request).await?;
             ApiError::check(response.error_code, None).map_err(|error| Error::api("elect leaders", error))?;
+
             let results = response.replica_election_results.into_iter().flat_map(|topic| {
                 let name = topic.topic;
                 topic.partition_result.into_iter().map(move |result| {

@@ -72,11 +72,13 @@ impl Admin {
             const CONTROLLER_ENDPOINTS: i8 = 2;
             let address = self.describe_quorum().await?.leader_address.ok_or(Error::MissingResult)?;
             let connection = Connection::connect(&address, self.client.options().connection.clone()).await?;
+
             let request =
                 DescribeClusterRequest { endpoint_type: CONTROLLER_ENDPOINTS, ..Default::default() };
             let response = connection.send(&request).await?;
             ApiError::check(response.error_code, response.error_message)
                 .map_err(|error| Error::api("describe the controllers", error))?;
+
             let controllers = response.brokers.into_iter().filter_map(|node| {
                 Some((BrokerId(node.broker_id), Address::new(node.host, u16::try_from(node.port).ok()?)))
             });
@@ -104,6 +106,7 @@ impl Admin {
                 listeners: vec![listener],
                 ack_when_committed: true,
             };
+
             self.call(&format!("add voter {id}"), &request, |response| {
                 match ApiError::check(response.error_code, response.error_message) {
                     Err(error) if error.code != ErrorCode::DUPLICATE_VOTER => Err(error),
@@ -122,6 +125,7 @@ impl Admin {
                 voter_id: id.0,
                 voter_directory_id: directory_id.0,
             };
+
             let what = format!("remove voter {id}");
             self.client
                 .retry(&what, || async {
@@ -153,10 +157,14 @@ impl QuorumDescription {
     pub fn from_response(response: DescribeQuorumResponse) -> Result<Self, Error> {
         let failed = |error| Error::api("describe the quorum", error);
         ApiError::check(response.error_code, response.error_message).map_err(failed)?;
+
         let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
         let partition = partition.ok_or(Error::MissingResult)?;
         ApiError::check(partition.error_code, partition.error_message).map_err(failed)?;
-        // Use the leader's own last fetch timestamp as the current time, because the local clock may differ.
+
+        // The ages are measured against the latest fetch timestamp, which is the leader's own, because the
+        // local clock may differ from the leader's. A negative timestamp means that the event has never
+        // happened.
         let replicas = partition.current_voters.iter().chain(&partition.observers);
         let now_ms = replicas.map(|state| state.last_fetch_timestamp).max().unwrap_or(0);
         let since = |then_ms: i64| (then_ms >= 0).then(|| Duration::from_millis(now_ms.abs_diff(then_ms)));
@@ -167,6 +175,7 @@ impl QuorumDescription {
             id: BrokerId(state.replica_id),
             log_end_offset: Some(Offset(state.log_end_offset)).filter(|offset| offset.0 >= 0),
         };
+
         let leader = response.nodes.iter().find(|node| node.node_id == partition.leader_id);
         let listener = leader.and_then(|node| node.listeners.first());
         Ok(Self {

@@ -26,11 +26,12 @@ impl Admin {
             let request = DescribeClientQuotasRequest { components: Vec::new(), strict: false };
             self.call("describe the quotas", &request, |response| {
                 ApiError::check(response.error_code, response.error_message)?;
+
                 let entries = response.entries.into_iter().flatten().map(|entry| {
                     let entity = entry.entity.into_iter().map(|part| (part.entity_type, part.entity_name));
                     (
                         entity.collect_map(),
-                        entry.values.into_iter().map(|it| (it.key, it.value)).collect_map(),
+                        entry.values.into_iter().map(|quota| (quota.key, quota.value)).collect_map(),
                     )
                 });
                 Ok(entries.collect_map())
@@ -76,8 +77,12 @@ impl Admin {
             ops: ops.collect(),
         };
         let request = AlterClientQuotasRequest { entries: vec![entry], validate_only };
+
         self.call("alter the quotas", &request, |response| {
-            response.entries.into_iter().try_for_each(|it| ApiError::check(it.error_code, it.error_message))
+            response
+                .entries
+                .into_iter()
+                .try_for_each(|result| ApiError::check(result.error_code, result.error_message))
         })
         .await
     }

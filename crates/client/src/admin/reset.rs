@@ -99,6 +99,7 @@ impl Admin {
                 Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => false,
                 Err(error) => return Err(error.into()),
             };
+
             let committed = if is_share_group {
                 let offsets = self.list_share_group_offsets(group).await?;
                 offsets.into_iter().map(|(partition, offset)| (partition, offset.start)).collect_map()
@@ -106,6 +107,7 @@ impl Admin {
                 let offsets = self.list_group_offsets(group).await?;
                 offsets.into_iter().map(|(partition, committed)| (partition, committed.offset)).collect_map()
             };
+
             Ok(GroupReset { admin: self.clone(), group: group.into(), is_share_group, committed })
         })
     }
@@ -141,11 +143,13 @@ impl GroupReset {
         Box::pin(async move {
             let topic = self.admin.describe_topics(&[topic]).await?;
             let topic = super::topics::only(topic)?;
+
             let named = |index| TopicPartition::new(Arc::clone(&topic.name), index);
             if let Some(&missing) = indexes.iter().find(|&&index| topic.partition(index).is_none()) {
                 let last = topic.partition_count() - 1;
                 return Err(ResetError::UnknownPartition { partition: named(missing), last });
             }
+
             let all = topic.partitions.iter().map(|partition| partition.index);
             Ok(all.filter(|index| indexes.is_empty() || indexes.contains(index)).map(named).collect())
         })
@@ -164,6 +168,9 @@ impl GroupReset {
             let by_time =
                 |to| if let ResetTo::Time(time) = to { Some(OffsetSpec::AtTimestamp(time)) } else { None };
             let at_time = self.look_up(targets, by_time).await?;
+
+            // A reset is limited to the range of the log. For example, if the log has the offsets 10 to 20, a
+            // shift from 12 by -5 requests 7, and results in 10.
             let plan = |(partition, to): (&TopicPartition, &ResetTo)| {
                 let start = earliest.get(partition).copied().unwrap_or(Offset::ZERO);
                 let end = latest.get(partition).copied().unwrap_or(Offset::ZERO);
@@ -182,6 +189,7 @@ impl GroupReset {
                 let new = requested.max(start).min(end);
                 Ok(PlannedOffset { partition: partition.clone(), old, requested, new, end })
             };
+
             targets.iter().map(plan).collect()
         })
     }
@@ -212,6 +220,7 @@ impl GroupReset {
         if queries.is_empty() {
             return Ok(offsets);
         }
+
         for (partition, result) in self.admin.list_offsets(&queries, IsolationLevel::ReadUncommitted).await {
             offsets.extend(result?.offset.map(|offset| (partition, offset)));
         }

@@ -41,6 +41,7 @@ impl Admin {
         let described = response.groups.into_iter().next().ok_or(Error::MissingResult)?;
         ApiError::check(described.error_code, described.error_message)
             .map_err(|error| Error::api(format!("describe group `{group}`"), error))?;
+
         Ok(GroupDescription {
             id: described.group_id,
             state: described.group_state,
@@ -87,6 +88,7 @@ impl Admin {
             let request_group =
                 DescribeShareGroupOffsetsRequestGroup { group_id: group.to_owned(), topics: None };
             let request = DescribeShareGroupOffsetsRequest { groups: vec![request_group] };
+
             let what = || format!("list the offsets of group `{group}`");
             self.client
                 .retry(&what(), || async {
@@ -95,6 +97,7 @@ impl Admin {
                     let described = response.groups.into_iter().next().ok_or(Error::MissingResult)?;
                     ApiError::check(described.error_code, described.error_message)
                         .map_err(|error| Error::api(what(), error))?;
+
                     let mut offsets = BTreeMap::new();
                     for topic in described.topics {
                         for partition in &topic.partitions {
@@ -104,7 +107,9 @@ impl Admin {
                             }
                         }
 
-                        let valid = topic.partitions.into_iter().filter(|it| it.error_code == 0);
+                        // A negative start offset or lag means that the partition has none.
+                        let valid =
+                            topic.partitions.into_iter().filter(|partition| partition.error_code == 0);
                         for partition in valid.filter(|partition| partition.start_offset >= 0) {
                             let key =
                                 TopicPartition::new(topic.topic_name.as_str(), partition.partition_index);
@@ -137,6 +142,7 @@ impl Admin {
                 };
             let topics = by_topic(offsets).into_iter().map(topic).collect();
             let request = AlterShareGroupOffsetsRequest { group_id: group.to_owned(), topics };
+
             let what = || format!("set the offsets of group `{group}`");
             let response = self
                 .client
@@ -148,6 +154,7 @@ impl Admin {
                     Ok(response)
                 })
                 .await?;
+
             let mut codes = BTreeMap::new();
             for topic in response.responses {
                 for partition in topic.partitions {
@@ -163,7 +170,7 @@ impl Admin {
 fn member(member: Member) -> GroupMember {
     let topics = member.assignment.topic_partitions.iter();
     GroupMember {
-        assignment: topics.flat_map(|it| partitions_of(&it.topic_name, &it.partitions)).collect(),
+        assignment: topics.flat_map(|topic| partitions_of(&topic.topic_name, &topic.partitions)).collect(),
         id: member.member_id,
         instance_id: None,
         client_id: member.client_id,

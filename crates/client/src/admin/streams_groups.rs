@@ -23,10 +23,15 @@ impl Admin {
         let described = response.groups.into_iter().next().ok_or(Error::MissingResult)?;
         ApiError::check(described.error_code, described.error_message)
             .map_err(|error| Error::api(format!("describe group `{group}`"), error))?;
+
+        // An assignment lists tasks, not partitions. The topology tells which topics each task reads.
         let subtopologies =
             described.topology.and_then(|topology| topology.subtopologies).unwrap_or_default();
-        let sources =
-            subtopologies.into_iter().map(|it| (it.subtopology_id.clone(), sources(it))).collect_map();
+        let sources = subtopologies
+            .into_iter()
+            .map(|subtopology| (subtopology.subtopology_id.clone(), sources(subtopology)))
+            .collect_map();
+
         let mut budget = ASSIGNED_MAX;
         Ok(GroupDescription {
             id: described.group_id,
@@ -35,7 +40,11 @@ impl Admin {
             group_type: "streams".to_owned(),
             assignor: described.assignor_name.unwrap_or_default(),
             coordinator,
-            members: described.members.into_iter().map(|it| member(it, &sources, &mut budget)).collect(),
+            members: described
+                .members
+                .into_iter()
+                .map(|streams_member| member(streams_member, &sources, &mut budget))
+                .collect(),
         })
     }
 }

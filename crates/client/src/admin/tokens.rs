@@ -88,6 +88,7 @@ impl Admin {
                 renewers: new.renewers.iter().map(renewer).collect(),
                 max_lifetime_ms: period_ms(new.lifetime_max),
             };
+
             self.call("create a delegation token", &request, |response| {
                 ApiError::check(response.error_code, None)?;
                 Ok(DelegationToken {
@@ -161,6 +162,7 @@ impl Admin {
     }
 }
 
+/// Returns `period` in milliseconds, or -1 for `None`. The meaning of -1 depends on the request.
 fn period_ms(period: Option<Duration>) -> i64 {
     period.map_or(-1, |period| i64::try_from(period.as_millis()).unwrap_or(i64::MAX))
 }

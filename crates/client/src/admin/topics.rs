@@ -127,7 +127,7 @@ impl Admin {
         validate_only: bool,
     ) -> Result<EachResult<String, CreatedTopic>, Error> {
         let mut all = Vec::new();
-        // Ottla creates no more in one request for a restricted user.
+        // Ottla creates at most 1,000 topics in one request of a restricted user.
         for topics in topics.chunks(1_000) {
             let topics = topics.iter().map(NewTopic::to_request).collect();
             let request = CreateTopicsRequest { topics, timeout_ms: self.timeout_ms(), validate_only };
@@ -196,6 +196,7 @@ impl Admin {
             timeout_ms: self.timeout_ms(),
             validate_only,
         };
+
         self.client
             .retry("create partitions", || async {
                 let response = self.client.send_to_any(&request).await?;
@@ -221,6 +222,7 @@ impl Admin {
                 topic_names: names.iter().map(|&name| name.to_owned()).collect(),
                 timeout_ms: self.timeout_ms(),
             };
+
             self.client
                 .retry("delete topics", || async {
                     let response = self.client.send_to_any(&request).await?;
@@ -249,7 +251,7 @@ fn created(topic: CreatableTopicResult) -> Result<CreatedTopic, Error> {
 }
 
 /// Returns the first error if every item failed with a retriable error, so that the call is retried.
-/// Otherwise returns `results`.
+/// Otherwise returns `results`. An unknown topic counts as a final result, although its code is retriable.
 fn fail_if_all_retriable<V>(results: EachResult<String, V>) -> Result<EachResult<String, V>, Error> {
     let is_retriable = |result: &Result<V, Error>| {
         result.as_ref().is_err_and(|error| {
@@ -257,6 +259,7 @@ fn fail_if_all_retriable<V>(results: EachResult<String, V>) -> Result<EachResult
                 && error.is_retriable()
         })
     };
+
     if results.is_empty() || !results.iter().all(|(_, result)| is_retriable(result)) {
         return Ok(results);
     }

@@ -126,8 +126,10 @@ impl Admin {
                 duration_filter: filter.longer_than.map_or(-1, |age| millis(age).0),
                 transactional_id_pattern: filter.pattern.clone(),
             };
-            // Older versions would silently drop the filter.
+            // Older versions would silently drop a filter: the duration needs version 1, and the pattern
+            // version 2.
             let min = if filter.pattern.is_some() { 2 } else { i16::from(filter.longer_than.is_some()) };
+
             let what = format!("list the transactions of broker {broker}");
             let response = self.client.retry(&what, || async {
                 let connection = self.client.connection(broker).await?;
@@ -137,6 +139,7 @@ impl Admin {
                 ApiError::check(response.error_code, None).map_err(|error| Error::api(&what, error))?;
                 Ok(response)
             });
+
             let listed = response.await?.transaction_states.into_iter().map(|state| TransactionListing {
                 transactional_id: state.transactional_id,
                 coordinator: broker,
@@ -167,6 +170,7 @@ impl Admin {
                 Ok((coordinator, state))
             });
             let (coordinator, state) = described.await?;
+
             let partitions = state.topics.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|&index| TopicPartition::new(topic.topic.as_str(), index))
             });
@@ -208,6 +212,7 @@ impl Admin {
         });
         let request = DescribeProducersRequest { topics: topics.collect() };
         let response = self.client.send_to(leader, &request).await?;
+
         let mut results = PartitionResults::new();
         for topic in response.topics {
             for partition in topic.partitions {
@@ -241,6 +246,8 @@ impl Admin {
         Box::pin(async move {
             let now = millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
             let limit = Timestamp(now.0.saturating_sub(millis(older_than).0));
+
+            // The candidates are the open transactions whose producer has not written since `limit`.
             let mut open = Vec::new();
             for (partition, producers) in self.describe_producers(partitions).await {
                 for producer in producers? {
@@ -258,8 +265,14 @@ impl Admin {
             if open.is_empty() {
                 return Ok(open);
             }
-            let known =
-                self.known_partitions(open.iter().map(|it| it.producer.producer_id).collect_set()).await?;
+
+            // A transaction that its coordinator knows in this partition will get its marker, so it does not
+            // hang.
+            let known = self
+                .known_partitions(
+                    open.iter().map(|transaction| transaction.producer.producer_id).collect_set(),
+                )
+                .await?;
             open.retain(|transaction| {
                 let partitions = known.get(&transaction.producer.producer_id);
                 !partitions.is_some_and(|partitions| partitions.contains(&transaction.partition))
@@ -315,7 +328,8 @@ impl Admin {
         Box::pin(async move {
             let mut described = self.describe_producers(std::slice::from_ref(partition)).await;
             let (_, producers) = described.pop().ok_or(Error::MissingResult)?;
-            let producer = producers?.into_iter().find(|it| it.transaction_start == Some(start_offset));
+            let producer =
+                producers?.into_iter().find(|producer| producer.transaction_start == Some(start_offset));
             producer.ok_or_else(|| {
                 let what = format!("find the transaction on {partition} since offset {start_offset}");
                 let message = Some("no open transaction starts at this offset".to_owned());
@@ -333,13 +347,15 @@ impl Admin {
         transactional_id: &'a str,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            // InitProducerId would create an unknown id.
+            // Describe the id first, because InitProducerId would create one that is unknown. The request
+            // then repeats the id's transaction timeout.
             let timeout = self.describe_transaction(transactional_id).await?.timeout;
             let request = InitProducerIdRequest {
                 transactional_id: Some(transactional_id.to_owned()),
                 transaction_timeout_ms: i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX),
                 ..Default::default()
             };
+
             let what = format!("terminate the transaction of `{transactional_id}`");
             let fenced = self.client.retry(&what, || async {
                 let coordinator = self.client.transaction_coordinator(transactional_id).await?;
@@ -361,6 +377,9 @@ impl Admin {
     ) -> BoxFuture<'a, Result<ProducerState, Error>> {
         Box::pin(async move {
             let producer = self.find_open_transaction(partition, start_offset).await?;
+
+            // The client writes the abort marker itself, in place of the coordinator. It uses the epochs that
+            // the partition has stored for the producer.
             let marker = WritableTxnMarker {
                 producer_id: producer.producer_id.0,
                 producer_epoch: producer.producer_epoch.0,
@@ -373,6 +392,7 @@ impl Admin {
                 transaction_version: 0,
             };
             let request = WriteTxnMarkersRequest { markers: vec![marker] };
+
             let items = [(partition.clone(), ())];
             let aborted = send_to_leaders(&self.client, "abort a transaction", &items, |leader, items| {
                 let request = &request;

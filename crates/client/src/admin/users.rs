@@ -15,7 +15,7 @@ use crate::error::{ApiError, Error};
 pub struct ScramCredential {
     /// The user name, without `User:`.
     pub user: String,
-    /// The mechanism.
+    /// The hash function: `SCRAM-SHA-256` or `SCRAM-SHA-512`.
     pub mechanism: ScramMechanism,
     /// Number of iterations of the password's hash, from 4096 to 16384.
     pub iterations: u32,
@@ -28,16 +28,20 @@ impl Admin {
             let request = DescribeUserScramCredentialsRequest { users: None };
             self.call("describe the users", &request, |response| {
                 ApiError::check(response.error_code, response.error_message)?;
+
                 let mut credentials = Vec::new();
                 for result in response.results {
                     ApiError::check(result.error_code, result.error_message)?;
+
+                    // A credential of a mechanism that this client does not know is skipped.
                     credentials.extend(result.credential_infos.iter().filter_map(|info| {
                         let known = [ScramMechanism::Sha256, ScramMechanism::Sha512];
-                        let mechanism = known.into_iter().find(|it| it.wire_id() == info.mechanism)?;
+                        let mechanism = known.into_iter().find(|known| known.wire_id() == info.mechanism)?;
                         let iterations = info.iterations.unsigned_abs();
                         Some(ScramCredential { user: result.user.clone(), mechanism, iterations })
                     }));
                 }
+
                 credentials.sort();
                 Ok(credentials)
             })
@@ -57,14 +61,18 @@ impl Admin {
             let &ScramCredential { ref user, mechanism, iterations } = credential;
             let mut salt = vec![0; 32];
             getrandom::fill(&mut salt).expect("the operating system provides random numbers");
-            // The broker rejects a count above the maximum, so the work for it is skipped.
+
+            // The broker rejects a count above the maximum anyway, so no time is spent on hashing beyond it.
+            // The request still has the caller's count.
             let password = password.to_owned();
             let count = iterations.min(ScramMechanism::ITERATIONS_MAX);
+
             // Hashing takes milliseconds, which would delay the other tasks of this thread.
             let hashing = tokio::task::spawn_blocking(move || {
                 (mechanism.salted_password(&password, &salt, count), salt)
             });
             let (salted, salt) = hashing.await.map_err(|_| Error::Closed)?;
+
             let upsertion = ScramCredentialUpsertion {
                 name: user.clone(),
                 mechanism: mechanism.wire_id(),
@@ -93,7 +101,10 @@ impl Admin {
         request: &AlterUserScramCredentialsRequest,
     ) -> Result<(), Error> {
         self.call(what, request, |response| {
-            response.results.into_iter().try_for_each(|it| ApiError::check(it.error_code, it.error_message))
+            response
+                .results
+                .into_iter()
+                .try_for_each(|result| ApiError::check(result.error_code, result.error_message))
         })
         .await
     }
