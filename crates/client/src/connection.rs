@@ -137,8 +137,10 @@ pub struct Connection {
 /// State shared between the connection's callers and its I/O task.
 #[derive(Debug)]
 struct Shared {
+    /// The first reason for which the connection has closed. It is unset while the connection is open.
     closed: OnceLock<CloseReason>,
     next_correlation_id: AtomicI32,
+    /// One permit for each further request that may be queued or in flight.
     in_flight: Arc<Semaphore>,
     /// Signals the I/O task to exit immediately. The reason is in `closed`.
     fail: Notify,
@@ -210,6 +212,7 @@ impl Connection {
         let opening = Stream::open(reader, writer, host, &options);
         let opened = tokio::time::timeout(options.request_timeout, opening).await;
         let (stream, versions) = opened.unwrap_or(Err(ConnectFailure::Silent(options.request_timeout)))?;
+
         let shared = Arc::new(Shared {
             closed: OnceLock::new(),
             next_correlation_id: AtomicI32::new(stream.correlation_id),
@@ -218,6 +221,7 @@ impl Connection {
             finish: Notify::new(),
             throttle: Throttle::default(),
         });
+
         // The semaphore bounds the queue, so the channel needs no more capacity than that.
         let (outgoing, frames) = mpsc::channel(options.in_flight_max.max(1));
         let task = Task::spawn(io::run(stream, frames, Arc::clone(&shared)));
@@ -264,7 +268,7 @@ impl Connection {
         let write = |writer: &mut Writer| request.encode(writer, version);
         self.enqueue_body(R::API_KEY, version, write, timeout)
             .await
-            .map(|it| InFlight::new(it, self.options.is_broker_trusted))
+            .map(|frame| InFlight::new(frame, self.options.is_broker_trusted))
     }
 
     /// Like [`enqueue`](Self::enqueue), but untyped: `write` encodes the body after the header.
@@ -278,9 +282,12 @@ impl Connection {
         let deadline = Instant::now() + timeout;
         let correlation_id = self.next_correlation_id();
         let frame = self.encode(api, version, correlation_id, write)?;
+
         let (reply, response) = oneshot::channel();
         let in_flight =
             InFlightFrame { response, api, version, timeout, deadline, shared: Arc::clone(&self.shared) };
+
+        // The wait for an in-flight permit counts toward the request's timeout.
         let queued = self.queue(frame, Expects::Response { api, version, correlation_id, reply });
         match self.shared.throttle.timeout_at(deadline, timeout, queued).await {
             Ok(result) => result.map(|()| in_flight),
@@ -300,6 +307,7 @@ impl Connection {
         let deadline = Instant::now() + timeout;
         let write = |writer: &mut Writer| request.encode(writer, version);
         let frame = self.encode(api, version, self.next_correlation_id(), write)?;
+
         let (done, written) = oneshot::channel();
         let queued = self.queue(frame, Expects::Nothing { written: done });
         match self.shared.throttle.timeout_at(deadline, timeout, queued).await {
@@ -323,6 +331,7 @@ impl Connection {
         self.shared.closed_error()
     }
 
+    /// Returns a new correlation id. After `i32::MAX` it wraps to 0, so that it is never negative.
     fn next_correlation_id(&self) -> i32 {
         self.shared.next_correlation_id.fetch_add(1, Ordering::Relaxed) & i32::MAX
     }
@@ -363,6 +372,9 @@ async fn establish<T, F: Future<Output = Result<T, ConnectFailure>>>(
     negotiate: impl Fn(BoxReader, BoxWriter) -> F,
 ) -> Result<T, ConnectError> {
     let negotiate = &negotiate;
+
+    // `is_accepted` tells the two kinds of timeout apart: the peer has not accepted the connection, or it has
+    // accepted it and then stayed silent.
     let is_accepted = &AtomicBool::new(false);
     let start = |reader: BoxReader, writer: BoxWriter| async move {
         is_accepted.store(true, Ordering::Relaxed);
@@ -372,6 +384,7 @@ async fn establish<T, F: Future<Output = Result<T, ConnectFailure>>>(
         };
         negotiate(reader, writer).await.map_err(tls::recognize_alert)
     };
+
     let connecting = async {
         let Some(transport) = &options.transport else {
             let handshake = |stream: TcpStream| {
@@ -380,15 +393,16 @@ async fn establish<T, F: Future<Output = Result<T, ConnectFailure>>>(
             };
             return dial(address, options, handshake).await;
         };
+
         let opened = transport.open(address).await;
         let (reader, writer) = opened.map_err(|error| ConnectFailure::Socket(Arc::new(error)))?;
         start(reader, writer).await
     };
-    tokio::time::timeout(options.connect_timeout, connecting)
-        .await
-        .unwrap_or_else(|_| match is_accepted.load(Ordering::Relaxed) {
-            true => Err(ConnectFailure::Silent(options.connect_timeout)),
-            false => Err(ConnectFailure::TimedOut(options.connect_timeout)),
-        })
-        .map_err(|failure| ConnectError { address: address.clone(), failure })
+
+    let result = match tokio::time::timeout(options.connect_timeout, connecting).await {
+        Ok(result) => result,
+        Err(_) if is_accepted.load(Ordering::Relaxed) => Err(ConnectFailure::Silent(options.connect_timeout)),
+        Err(_) => Err(ConnectFailure::TimedOut(options.connect_timeout)),
+    };
+    result.map_err(|failure| ConnectError { address: address.clone(), failure })
 }

@@ -43,8 +43,12 @@ pub(crate) async fn dial<T, F: Future<Output = Result<T, ConnectFailure>>>(
         let stream = open(to, options).await.map_err(|error| ConnectFailure::Socket(Arc::new(error)))?;
         handshake(stream).await
     };
+
     let known = options.resolver.resolve(address).await.map_err(ConnectFailure::Socket)?;
-    // `known` may be the result of an earlier lookup, and the host may have moved since.
+
+    // `known` may be the result of an earlier lookup, and the host may have moved since. So also try the new
+    // addresses of the current lookup. If those fail, `moved` never completes, and `known` decides the
+    // result.
     let moved = async {
         let mut current = options.resolver.resolve_current(address).await.unwrap_or_default();
         current.retain(|to| !known.contains(to));
@@ -53,6 +57,7 @@ pub(crate) async fn dial<T, F: Future<Output = Result<T, ConnectFailure>>>(
             Err(_) => pending().await,
         }
     };
+
     tokio::select! {
         result = first_success(known.clone(), attempt) => {
             // An address without a listener must not hide a rejected login at another one.
@@ -77,13 +82,17 @@ pub(crate) async fn first_success<C, T, E, F: Future<Output = Result<T, E>>>(
     let mut running = Vec::new();
     let mut failures = Vec::new();
     let mut delay = pin!(sleep(ATTEMPT_DELAY));
+
     loop {
         running.extend(candidates.next().map(|candidate| Box::pin(attempt(candidate))));
         if running.is_empty() {
             return Err(failures);
         }
+
         delay.as_mut().reset(Instant::now() + ATTEMPT_DELAY);
         let has_more = candidates.len() > 0;
+
+        // Wait for an attempt to complete, or for the end of the head start, which gives `None`.
         let completed = poll_fn(|cx| {
             for (index, future) in running.iter_mut().enumerate() {
                 if let Poll::Ready(result) = future.as_mut().poll(cx) {
@@ -92,6 +101,7 @@ pub(crate) async fn first_success<C, T, E, F: Future<Output = Result<T, E>>>(
             }
             if has_more { delay.as_mut().poll(cx).map(|()| None) } else { Poll::Pending }
         });
+
         match completed.await {
             Some((_, Ok(value))) => return Ok(value),
             Some((index, Err(failure))) => {
@@ -103,6 +113,7 @@ pub(crate) async fn first_success<C, T, E, F: Future<Output = Result<T, E>>>(
     }
 }
 
+/// Opens a TCP connection to `to`, with the socket options of `options`.
 async fn open(to: SocketAddr, options: &ConnectionOptions) -> io::Result<TcpStream> {
     let connect = || async {
         let socket = if to.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
@@ -112,6 +123,9 @@ async fn open(to: SocketAddr, options: &ConnectionOptions) -> io::Result<TcpStre
         }
         socket.connect(to).await
     };
+
+    // The first attempt keeps running, for a peer that is merely slow. Beside it, a new one starts at every
+    // `SYN_INTERVAL`.
     let repeated = async {
         sleep(SYN_INTERVAL).await;
         loop {
@@ -120,10 +134,12 @@ async fn open(to: SocketAddr, options: &ConnectionOptions) -> io::Result<TcpStre
             }
         }
     };
+
     let stream = tokio::select! {
         result = connect() => result,
         result = repeated => result,
     }?;
+
     // Requests are written whole; waiting for more bytes would only add latency.
     stream.set_nodelay(true)?;
     options.configure_socket.map_or(Ok(()), |configure| configure(&stream))?;

@@ -70,6 +70,7 @@ impl Resolver {
         if let Ok(result) = tokio::time::timeout(REFRESH_WAIT, &mut current).await {
             return result;
         }
+
         match self.previous(&address.host) {
             Some(found) => Ok(with_port(found, address.port)),
             None => current.await,
@@ -81,6 +82,7 @@ impl Resolver {
         if let Ok(ip) = address.host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(ip, address.port)]);
         }
+
         let mut receiver = self.refresh(&address.host)?;
         let state = receiver.wait_for(|state| !state.is_in_progress).await.map_err(io::Error::other)?;
         let (result, _) = state.latest.clone().expect("a lookup has completed");
@@ -99,8 +101,11 @@ impl Resolver {
         if hosts.len() >= HOSTS_MAX {
             hosts.retain(|_, state| state.borrow().is_in_progress);
         }
+
         let sender = hosts.entry(host.to_owned()).or_default();
         let mut started = Ok(());
+
+        // The closure returns `false`, because the receivers need no wakeup until the lookup completes.
         sender.send_if_modified(|state| {
             let is_recent = state.latest.as_ref().is_some_and(|(_, at)| at.elapsed() < REUSE_TIME);
             if !state.is_in_progress && !is_recent {
@@ -109,6 +114,7 @@ impl Resolver {
             }
             false
         });
+
         started.map(|()| sender.subscribe())
     }
 
@@ -122,6 +128,7 @@ impl Resolver {
             let latest = Some((result.map_err(Arc::new), Instant::now()));
             sender.send_replace(HostState { latest, is_in_progress: false });
         };
+
         // `getaddrinfo` cannot be canceled, so the thread is not joined.
         thread::Builder::new().name("name lookup".to_owned()).spawn(run).map(drop)
     }

@@ -147,6 +147,7 @@ pub(crate) enum Login<'a> {
     Plain,
     Scram(ScramLogin<'a>),
     Bearer {
+        /// The broker's error report, once it has sent one.
         rejection: Option<String>,
     },
     #[cfg(feature = "gssapi")]
@@ -166,7 +167,8 @@ impl Login<'_> {
             Self::Scram(login) => Ok(login.on_challenge(challenge).await?.map(String::into_bytes)),
             Self::Bearer { rejection: Some(reason) } => Err(AuthenticationError::Rejected(reason.clone())),
             Self::Bearer { .. } if challenge.is_empty() => Ok(None),
-            // The challenge is an error report. The broker fails the login after it is acknowledged.
+            // The challenge is an error report, which the client acknowledges with the byte 1. The broker
+            // then fails the login.
             Self::Bearer { rejection } => {
                 *rejection = Some(String::from_utf8_lossy(challenge).into_owned());
                 Ok(Some(vec![1]))

@@ -77,11 +77,14 @@ impl ApiVersions {
     pub fn pick_of(&self, api: ApiKey, needed: RangeInclusive<i16>) -> Result<i16, RequestError> {
         let (needed_min, needed_max) = needed.into_inner();
         let broker = self.range(api);
+
+        // If the broker lacks the API, the two bounds form an empty range.
         let version = broker.as_ref().map_or(i16::MIN, |range| needed_max.min(*range.end()));
         let lowest = broker.as_ref().map_or(i16::MAX, |range| needed_min.max(*range.start()));
         if version >= lowest {
             return Ok(version);
         }
+
         let broker =
             broker.map_or_else(|| "none".to_owned(), |range| format!("{} to {}", range.start(), range.end()));
         Err(RequestError::UnsupportedVersion { api: api.name(), needed_min, needed_max, broker })
@@ -140,6 +143,7 @@ impl Negotiation {
     ) -> Result<Option<ApiVersions>, ConnectFailure> {
         let response = body.and_then(|body| decode(&body, self.version()));
         let response = response.map_err(|error| ConnectFailure::Handshake(Box::new(error)))?;
+
         let versions = ApiVersions::from(&response);
         match ErrorCode(response.error_code) {
             ErrorCode::NONE => Ok(Some(versions)),

@@ -85,6 +85,7 @@ impl FrameDecoder {
         loop {
             let arrived = self.buffer.len();
             let read_size = self.wanted_size.min(READ_SIZE_MAX);
+
             // Grow the buffer in proportion to the bytes received, because the length prefix is untrusted.
             let reserve_size = match self.frame_end()? {
                 Some(end) if end <= arrived => return Poll::Ready(Ok(self.take(end))),
@@ -94,14 +95,18 @@ impl FrameDecoder {
                 }
                 None => read_size,
             };
+
             if arrived == 0 {
                 // Rewind to the start of the allocation, which is in the CPU cache. This fails if a response
                 // still references it.
                 let _ = self.buffer.try_reclaim(self.buffer.capacity() + 1);
+
+                // Do not keep a large buffer forever because of one large frame.
                 if self.buffer.capacity() / EXCESS_FACTOR_MAX > self.wanted_size {
                     self.buffer = BytesMut::new();
                 }
             }
+
             self.buffer.reserve(reserve_size);
             match ready!(pin!(reader.read_buf(&mut self.buffer)).poll(cx)) {
                 Ok(0) => return Poll::Ready(Err(CloseReason::Peer)),
@@ -116,6 +121,8 @@ impl FrameDecoder {
         let Some(length) = self.buffer.first_chunk().copied().map(i32::from_be_bytes) else {
             return Ok(None);
         };
+
+        // A frame has at least the four bytes of its correlation id.
         match usize::try_from(length) {
             Ok(size) if (4..=self.size_max).contains(&size) => Ok(Some(FRAME_LENGTH_SIZE + size)),
             _ if self.buffer.starts_with(TLS_ALERT) => {
@@ -139,10 +146,13 @@ impl FrameDecoder {
         Ok(())
     }
 
+    /// Removes the complete frame that ends at `end` from the buffer, and returns it without its length
+    /// prefix.
     fn take(&mut self, end: usize) -> Bytes {
         // Reserve twice the recent frame size, because a frame that outgrows the buffer is copied. Decay
         // slowly after smaller frames.
         self.wanted_size = (2 * end).max(self.wanted_size - self.wanted_size / 8).max(READ_SIZE_MIN);
+
         self.buffer.advance(FRAME_LENGTH_SIZE);
         let bytes = self.buffer.split_to(end - FRAME_LENGTH_SIZE).freeze();
         let Some(reservation) = self.reservation.take() else { return bytes };
@@ -162,6 +172,7 @@ pub(super) fn match_request<T>(
 ) -> Result<T, CloseReason> {
     let oldest =
         oldest.ok_or_else(|| CloseReason::BadResponse("a response without a pending request".to_owned()))?;
+
     let id = frame.first_chunk().copied().map(i32::from_be_bytes);
     let expected = id_of(&oldest);
     if id != Some(expected) {

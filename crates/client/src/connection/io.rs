@@ -57,6 +57,10 @@ impl PendingRequests {
 pub(super) async fn run(mut stream: Stream, mut frames: mpsc::Receiver<Outgoing>, shared: Arc<Shared>) {
     let pending = PendingRequests::default();
     let mut held = None;
+
+    // `write` returns `Ok` when the SASL session must be renewed and no request is in flight. The login needs
+    // both halves of the stream, so reading stops too. Afterwards the loop continues with the frame in
+    // `held`.
     let serve = async {
         loop {
             let Stream { reader, writer, responses, renew_at, .. } = &mut stream;
@@ -72,10 +76,12 @@ pub(super) async fn run(mut stream: Stream, mut frames: mpsc::Receiver<Outgoing>
             }
         }
     };
+
     let reason = tokio::select! {
         reason = serve => reason,
         () = shared.fail.notified() => CloseReason::Local,
     };
+
     // Set the reason before `pending` is dropped, because the callers woken by the drop read it.
     let _ = shared.closed.set(reason);
     shared.in_flight.close();
@@ -97,6 +103,7 @@ async fn write(
     let mut buffer = WriteBuffer::default();
     loop {
         if let Some(first) = held.take() {
+            // Frames that are already queued share one write with the first.
             buffer.add(first, pending);
             while buffer.bytes.len() < COALESCE_SIZE {
                 let Ok(next) = frames.try_recv() else { break };
@@ -104,6 +111,9 @@ async fn write(
             }
             buffer.write_to(writer).await.map_err(|error| CloseReason::Socket(Arc::new(error)))?;
         }
+
+        // Wait for the next frame. After `finish`, the closed channel still returns its queued frames, and
+        // then `None`.
         *held = tokio::select! {
             biased;
             frame = frames.recv() => frame,
@@ -112,20 +122,25 @@ async fn write(
                 continue;
             }
         };
+
         if held.is_none() {
             break;
         }
+
         shared.throttle.wait().await;
         if renew_at.is_some_and(|at| at <= Instant::now()) {
             break;
         }
     }
+
+    // Both a renewal and a graceful close wait for the outstanding responses. A held frame means a renewal.
     while !pending.is_empty() {
         pending.drained.notified().await;
     }
     if held.is_some() {
         return Ok(());
     }
+
     // An error here is harmless: the peer may have closed already.
     let _ = writer.shutdown().await;
     Err(CloseReason::Local)
@@ -135,6 +150,7 @@ async fn write(
 #[derive(Default)]
 struct WriteBuffer {
     bytes: Vec<u8>,
+    /// Senders that notify the callers of one-way requests once `bytes` is written.
     written: Vec<oneshot::Sender<()>>,
 }
 
@@ -145,6 +161,7 @@ impl WriteBuffer {
         } else {
             self.bytes.extend_from_slice(&outgoing.frame);
         }
+
         match outgoing.expects {
             Expects::Response { api, version, correlation_id, reply } => {
                 pending.push(PendingRequest {

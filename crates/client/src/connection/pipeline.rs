@@ -17,6 +17,13 @@ use crate::address::Address;
 use crate::error::{CloseReason, ConnectError, RequestError};
 use crate::versions::ApiVersions;
 
+/// A request that has no response yet.
+struct PendingRequest {
+    correlation_id: i32,
+    api: ApiKey,
+    version: i16,
+}
+
 /// A re-authentication in progress, which owns the stream.
 type Renewal = Pin<Box<dyn Future<Output = Result<Stream, CloseReason>> + Send>>;
 
@@ -32,9 +39,8 @@ pub struct Pipeline {
     /// Frames that are not completely written. `sent` counts the written bytes of the first.
     unsent: VecDeque<Vec<u8>>,
     sent: usize,
-    /// Correlation id, API and version of the requests without a response, oldest first. It includes the
-    /// unsent ones.
-    in_flight: VecDeque<(i32, ApiKey, i16)>,
+    /// The requests without a response, oldest first. It includes the unsent ones.
+    in_flight: VecDeque<PendingRequest>,
     correlation_id: i32,
 }
 
@@ -73,7 +79,7 @@ impl Pipeline {
         write: impl FnOnce(&mut Writer),
     ) -> Result<(), RequestError> {
         self.unsent.push_back(frame::encode((api, version), self.correlation_id, &self.client_id, write)?);
-        self.in_flight.push_back((self.correlation_id, api, version));
+        self.in_flight.push_back(PendingRequest { correlation_id: self.correlation_id, api, version });
         self.correlation_id = self.correlation_id.wrapping_add(1) & i32::MAX;
         Ok(())
     }
@@ -84,44 +90,56 @@ impl Pipeline {
     /// Errors: the connection closed, or the broker violated the protocol. The pipeline is then unusable.
     pub fn poll_response(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, RequestError>> {
         loop {
+            // A re-authentication owns the stream, so nothing else happens until it is complete.
             if let Some(renewal) = &mut self.renewal {
                 let renewed = ready!(renewal.as_mut().poll(cx));
                 self.renewal = None;
                 self.stream = Some(renewed.map_err(RequestError::Closed)?);
             }
+
             // Read even if the write is pending: a broker may stop reading until its responses are consumed.
             if let Poll::Ready(Err(error)) = self.poll_send(cx) {
                 return Poll::Ready(Err(RequestError::Closed(CloseReason::Socket(Arc::new(error)))));
             }
+
+            // A renewal that has just been started must be polled, so that it makes progress and wakes the
+            // owner.
             if !self.maybe_start_renewal() {
                 break;
             }
         }
+
         let stream = self.stream.as_mut().ok_or(RequestError::Closed(CloseReason::Local))?;
         let frame =
             ready!(stream.responses.poll_next(&mut stream.reader, cx)).map_err(RequestError::Closed)?;
-        let oldest = frame::match_request(&frame, self.in_flight.pop_front(), |request| request.0);
-        let (_, api, version) = oldest.map_err(RequestError::Closed)?;
+        let oldest =
+            frame::match_request(&frame, self.in_flight.pop_front(), |request| request.correlation_id);
+        let PendingRequest { api, version, .. } = oldest.map_err(RequestError::Closed)?;
         Poll::Ready(frame::response_body(frame, api, version))
     }
 
-    /// Starts a re-authentication if a request waits for it, and every written request has its response.
+    /// Starts a re-authentication if it is due, a request waits for it, and every written request has its
+    /// response. Returns `true` if it has started one.
     fn maybe_start_renewal(&mut self) -> bool {
         let is_drained =
             !self.unsent.is_empty() && self.sent == 0 && self.unsent.len() == self.in_flight.len();
         let Some(mut stream) = self.stream.take_if(|stream| is_drained && stream.is_renewal_due()) else {
             return false;
         };
+
         self.renewal = Some(Box::pin(async move { stream.reauthenticate().await.map(|()| stream) }));
         true
     }
 
+    /// Writes the unsent frames, until the session must be renewed.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let stream = self.stream.as_mut().ok_or(io::ErrorKind::NotConnected)?;
         while let Some(frame) = self.unsent.front() {
+            // A frame that is partly written must be completed first, because the login uses the same stream.
             if self.sent == 0 && stream.is_renewal_due() {
                 break;
             }
+
             match ready!(Pin::new(&mut stream.writer).poll_write(cx, &frame[self.sent..]))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 count => self.sent += count,
@@ -131,6 +149,7 @@ impl Pipeline {
                 self.sent = 0;
             }
         }
+
         Pin::new(&mut stream.writer).poll_flush(cx)
     }
 }

@@ -64,12 +64,14 @@ impl Stream {
             host: host.to_owned(),
             sasl: None,
         };
+
         let versions = stream.negotiate().await?;
         if let Some(sasl) = &options.sasl {
             let version = versions.pick::<SaslAuthenticateRequest>().map_err(AuthenticationError::from)?;
             stream.sasl = Some((sasl.clone(), version));
             stream.authenticate().await?;
         }
+
         if let Some(impersonation) = &options.impersonate {
             stream.impersonate(impersonation, &versions).await?;
         }
@@ -102,6 +104,7 @@ impl Stream {
     async fn authenticate(&mut self) -> Result<(), AuthenticationError> {
         let Some((sasl, version)) = self.sasl.clone() else { return Ok(()) };
         let (mut login, mut message) = sasl.start(&self.host).await?;
+
         let mechanism = sasl.mechanism();
         let request = SaslHandshakeRequest { mechanism: mechanism.to_owned() };
         let response = self.send(&request, HANDSHAKE_VERSION).await?;
@@ -113,18 +116,24 @@ impl Stream {
                     enabled: response.mechanisms,
                 });
             }
+
+            // At the first login, this error means that the listener does not use SASL.
             ErrorCode::ILLEGAL_SASL_STATE if self.renew_at.is_none() => {
                 return Err(AuthenticationError::NotEnabled);
             }
             code => return Err(AuthenticationError::Rejected(code.message().to_owned())),
         }
+
+        // Exchange messages until the mechanism has none left to send.
         loop {
-            // The session starts on the broker after this instant, so the client's estimate errs early.
+            // The broker starts the session after this instant, so a lifetime that is counted from here ends
+            // early, not late.
             let sent_at = Instant::now();
             let response =
                 self.send(&SaslAuthenticateRequest { auth_bytes: message.into() }, version).await?;
             ApiError::check(response.error_code, response.error_message)
                 .map_err(|error| AuthenticationError::Rejected(error.to_string()))?;
+
             match login.on_challenge(&response.auth_bytes).await? {
                 Some(next) => message = next,
                 None => {
@@ -146,9 +155,11 @@ impl Stream {
         let Ok(version) = versions.pick::<OttlaImpersonateRequest>() else {
             return Err(AuthenticationError::Impersonation("the broker runs Apache Kafka".to_owned()));
         };
+
         let user = user.to_string();
         let address = address.to_string();
         let request = OttlaImpersonateRequest { user, address };
+
         let reason = match ErrorCode(self.send(&request, version).await?.error_code) {
             ErrorCode::NONE => return Ok(()),
             ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
@@ -179,9 +190,11 @@ impl Stream {
         let id = self.correlation_id;
         self.correlation_id = id.wrapping_add(1) & i32::MAX;
         let request = frame::encode((api, version), id, &self.client_id, write)?;
+
         let broken = |error| RequestError::Closed(CloseReason::Socket(Arc::new(error)));
         self.writer.write_all(&request).await.map_err(broken)?;
         self.writer.flush().await.map_err(broken)?;
+
         let response = poll_fn(|cx| self.responses.poll_next(&mut self.reader, cx)).await;
         let response = response.map_err(RequestError::Closed)?;
         frame::match_request(&response, Some(id), |id| *id).map_err(RequestError::Closed)?;

@@ -45,6 +45,8 @@ impl Throttle {
                 Ok(output) => return Ok(output),
                 Err(elapsed) => elapsed,
             };
+
+            // The broker may have throttled the connection in the meantime, and that time does not count.
             let extended = self.until().and_then(|until| until.checked_add(timeout));
             deadline = extended.filter(|extended| *extended > deadline).ok_or(elapsed)?;
         }

@@ -26,6 +26,7 @@ pub(super) async fn handshake(
     let stream = tokio::io::join(BufReader::with_capacity(BUFFER_SIZE, reader), writer);
     let connecting = TlsConnector::from(config)
         .connect_with(name, stream, |connection| connection.set_buffer_limit(Some(BUFFER_SIZE)));
+
     let stream = connecting.await.map_err(|error| match explain(&error) {
         Some(reason) => ConnectFailure::Tls(reason),
         // A broker that shuts down also closes the connection, so the failure stays retriable.
@@ -34,6 +35,7 @@ pub(super) async fn handshake(
             format!("disconnected during the TLS handshake ({error}); check that the port uses TLS"),
         ))),
     })?;
+
     let (reader, writer) = tokio::io::split(stream);
     Ok((Box::new(reader), Box::new(writer)))
 }

@@ -58,9 +58,13 @@ impl ConnectionOptions {
                 return Err(invalid("security.protocol", reason));
             }
         };
-        let tls = has_tls.then(|| ClientTls::from_configs(configs)).transpose();
-        self.tls = tls.map_err(|error| SecurityConfigError(error.to_string()))?;
-        self.sasl = has_sasl.then(|| Sasl::from_configs(configs)).transpose()?;
+
+        self.tls = if has_tls {
+            Some(ClientTls::from_configs(configs).map_err(|error| SecurityConfigError(error.to_string()))?)
+        } else {
+            None
+        };
+        self.sasl = if has_sasl { Some(Sasl::from_configs(configs)?) } else { None };
         Ok(())
     }
 }
@@ -73,6 +77,7 @@ impl Sasl {
         let mechanism = configs.get("sasl.mechanism");
         let mechanism = mechanism.as_ref().map_or("GSSAPI", |config| config.value.trim());
         Self::login_module_class(mechanism).map_err(|error| invalid("sasl.mechanism", error))?;
+
         let entry = configs.get(JAAS_CONFIG).ok_or_else(|| invalid(JAAS_CONFIG, "must be set for SASL"))?;
         let module = jaas::parse_entry(&entry.value).map_err(|error| invalid(&entry.key, error))?;
         Self::from_login_module(mechanism, &module, &entry.key, configs)
@@ -114,6 +119,9 @@ impl Sasl {
         if module.class != class && !(is_password_module(class) && is_password_module(&module.class)) {
             return Err(invalid(origin, format!("{mechanism} needs the login module {class}")));
         }
+
+        // A Java class cannot run here. The only one that is accepted is Kafka's handler for a token
+        // endpoint, whose behavior is built in.
         let get = |key| configs.get(key).filter(|config| !config.value.trim().is_empty());
         let is_known = |handler: &Config| {
             class == jaas::OAUTHBEARER_MODULE && ENDPOINT_HANDLERS.contains(&handler.value.trim())
@@ -126,6 +134,7 @@ impl Sasl {
                 format!("cannot run the Java class {}; remove the key", config.value),
             ));
         }
+
         if class == jaas::OAUTHBEARER_MODULE {
             return bearer(module, origin, handler.is_some(), configs).map(Self::bearer);
         }
@@ -133,6 +142,7 @@ impl Sasl {
         if class == jaas::KERBEROS_MODULE {
             return kerberos(module, origin, configs);
         }
+
         let username = required(module, origin, "username")?;
         let password = required(module, origin, "password")?;
         let is_token = module.option("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
@@ -155,7 +165,8 @@ fn prefixed<'a>(module: &'a LoginModule, prefix: &'a str) -> impl Iterator<Item 
     options.filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value.as_str())))
 }
 
-/// Source: Java `Krb5LoginModule`; Kafka `KerberosLogin.getServiceName`.
+/// Returns the Kerberos credentials of `module`. Source: Java `Krb5LoginModule`; Kafka
+/// `KerberosLogin.getServiceName`.
 #[cfg(feature = "gssapi")]
 fn kerberos(module: &LoginModule, origin: &str, configs: &dyn Configs) -> Result<Sasl, SecurityConfigError> {
     const SERVICE_NAME: &str = "sasl.kerberos.service.name";
@@ -168,44 +179,53 @@ fn kerberos(module: &LoginModule, origin: &str, configs: &dyn Configs) -> Result
         (None, Some(option)) => option.to_owned(),
         (None, None) => return Err(invalid(SERVICE_NAME, "must be set for GSSAPI, usually to `kafka`")),
     };
+
     if module.option("ticketCache").is_some() {
         return Err(invalid(origin, "remove the option `ticketCache`, and set the variable KRB5CCNAME"));
     }
+
     let uses_keytab = module.option("useKeyTab").is_some_and(|value| value.eq_ignore_ascii_case("true"));
-    let keytab = uses_keytab.then(|| required(module, origin, "keyTab")).transpose()?.map(str::to_owned);
+    let keytab = if uses_keytab { Some(required(module, origin, "keyTab")?.to_owned()) } else { None };
     if let Some(path) = &keytab {
         std::fs::File::open(path.trim_start_matches("FILE:"))
             .map_err(|error| invalid(origin, format!("cannot read the key table {path}: {error}")))?;
     }
+
     let principal = module.option("principal").map(str::to_owned);
     let kerberos = super::gssapi::Kerberos { service_name, principal, keytab };
     Ok(Sasl(super::Credentials::Kerberos(kerberos.into()).into()))
 }
 
+/// Returns the OAUTHBEARER credentials of `module`. With the login handler, the tokens come from the token
+/// endpoint. Without it, the client creates unsigned ones.
 fn bearer(
     module: &LoginModule,
     origin: &str,
     has_handler: bool,
     configs: &dyn Configs,
 ) -> Result<Bearer, SecurityConfigError> {
-    let (source, prefix) = match configs.get(TOKEN_ENDPOINT).filter(|_| has_handler) {
-        Some(url) => (endpoint(&url, module, origin, configs)?, "extension_"),
-        None if has_handler => {
+    let (source, prefix) = if has_handler {
+        let Some(url) = configs.get(TOKEN_ENDPOINT) else {
             return Err(invalid(TOKEN_ENDPOINT, format!("must be set with {LOGIN_HANDLER}")));
-        }
-        None => (unsecured(module, origin)?, "unsecuredLoginExtension_"),
+        };
+        (endpoint(&url, module, origin, configs)?, "extension_")
+    } else {
+        (unsecured(module, origin)?, "unsecuredLoginExtension_")
     };
+
     let extensions = prefixed(module, prefix).map(|(name, value)| (name, value.to_owned())).collect_map();
     Ok(Bearer { source, extensions })
 }
 
-/// Source: Kafka `DefaultJwtRetriever`.
+/// Returns the source of tokens that `url` names: a file, or an identity provider that exchanges a client id
+/// and secret for them. Source: Kafka `DefaultJwtRetriever`.
 fn endpoint(
     url: &Config,
     module: &LoginModule,
     origin: &str,
     configs: &dyn Configs,
 ) -> Result<TokenSource, SecurityConfigError> {
+    // Reject the configs of other ways to get a token: a custom retriever, or a signed assertion.
     let retriever = configs.get("sasl.oauthbearer.jwt.retriever.class").filter(|config| {
         !config.value.trim().strip_prefix(OAUTH_PACKAGE).is_some_and(|class| RETRIEVERS.contains(&class))
     });
@@ -215,10 +235,12 @@ fn endpoint(
             "only a client secret or a token file is supported; remove the key",
         ));
     }
+
     if let Some(path) = url.value.trim().strip_prefix("file:") {
         return Ok(TokenSource::File(path.strip_prefix("//").unwrap_or(path).into()));
     }
-    // The JAAS options are the form before KIP-1139.
+
+    // A config takes precedence over the JAAS option, which is the form from before KIP-1139.
     let get = |key: &str, option: &str| {
         let config = configs.get(key).map(|config| config.value.trim().to_owned());
         config.or_else(|| module.option(option).map(str::to_owned))
@@ -226,6 +248,7 @@ fn endpoint(
     let required = |key: &str, option: &str| {
         get(key, option).ok_or_else(|| invalid(key, format!("must be set, or `{option}` in {origin}")))
     };
+
     let client_id = required("sasl.oauthbearer.client.credentials.client.id", "clientId")?;
     let secret = required("sasl.oauthbearer.client.credentials.client.secret", "clientSecret")?;
     let endpoint =
@@ -234,9 +257,11 @@ fn endpoint(
     Ok(TokenSource::Endpoint(TokenEndpoint::new(endpoint, &client_id, &secret, scope)))
 }
 
-/// Source: Kafka `OAuthBearerUnsecuredLoginCallbackHandler`.
+/// Returns a source of unsigned tokens, with the claims that the options of `module` list. Source: Kafka
+/// `OAuthBearerUnsecuredLoginCallbackHandler`.
 fn unsecured(module: &LoginModule, origin: &str) -> Result<TokenSource, SecurityConfigError> {
     let not_a_number = |name: &str| invalid(origin, format!("the option for `{name}` is not a number"));
+
     let mut claims = Map::new();
     claims.extend(prefixed(module, "unsecuredLoginStringClaim_").map(|(name, text)| (name, text.into())));
     for (name, text) in prefixed(module, "unsecuredLoginNumberClaim_") {
@@ -244,15 +269,17 @@ fn unsecured(module: &LoginModule, origin: &str) -> Result<TokenSource, Security
         claims.insert(name, number.into());
     }
     for (name, text) in prefixed(module, "unsecuredLoginListClaim_") {
-        // The first character is the separator.
+        // The first character is the separator. For example, `,a,b` is the list of `a` and `b`.
         let mut chars = text.chars();
         let items = chars.next().map(|separator| chars.as_str().split(separator).collect::<Value>());
         claims.insert(name, items.unwrap_or(Value::Array(Vec::new())));
     }
+
     if claims.is_empty() {
         let reason = format!("OAUTHBEARER has no token; set {LOGIN_HANDLER} and {TOKEN_ENDPOINT}");
         return Err(invalid(origin, reason));
     }
+
     let seconds = module.option("unsecuredLoginLifetimeSeconds").map_or(Ok(3600), str::parse);
     let lifetime = Duration::from_secs(seconds.map_err(|_| not_a_number("unsecuredLoginLifetimeSeconds"))?);
     Ok(TokenSource::Unsecured { claims, lifetime })

@@ -47,6 +47,7 @@ impl Kerberos {
         host: &str,
     ) -> Result<(KerberosLogin, Vec<u8>), AuthenticationError> {
         self.check_environment().map_err(|error| AuthenticationError::Credentials(error.to_string()))?;
+
         let client = Arc::clone(self);
         let service = format!("{}@{host}", self.service_name);
         let guard = TICKET_CACHE.lock().await;
@@ -63,6 +64,7 @@ impl Kerberos {
         let mechanisms = OidSet::singleton(GSS_MECH_KRB5)?;
         let credential =
             Cred::acquire(name.transpose()?.as_ref(), None, CredUsage::Initiate, Some(&mechanisms))?;
+
         let target = Name::new(service.as_bytes(), Some(GSS_NT_HOSTBASED_SERVICE))?;
         let flags = CtxFlags::GSS_C_MUTUAL_FLAG | CtxFlags::GSS_C_INTEG_FLAG;
         let mut context = ClientCtx::new(Some(credential), target, flags, Some(GSS_MECH_KRB5));
@@ -75,10 +77,15 @@ impl KerberosLogin {
     /// Handles the broker's message. Returns the next message, or `None` if the login has succeeded.
     pub(super) fn on_challenge(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, AuthenticationError> {
         let untrusted = |error: GssError| AuthenticationError::UntrustedBroker(error.to_string());
+
+        // First exchange tokens until the security context is established.
         if !self.context.is_complete() {
             let token = self.context.step(Some(challenge), None).map_err(untrusted)?;
             return Ok(Some(token.map(|token| token.to_vec()).unwrap_or_default()));
         }
+
+        // Then the broker offers its security layers, and the client chooses none. The broker's next message
+        // completes the login.
         if self.has_chosen_layer {
             return Ok(None);
         }

@@ -49,6 +49,7 @@ impl Bearer {
             let reason = "the bearer token is empty, or contains spaces or control characters";
             return Err(AuthenticationError::Credentials(reason.to_owned()));
         }
+
         let mut message = format!("n,,\x01auth=Bearer {token}\x01");
         for (name, value) in &self.extensions {
             message.extend([name.as_str(), "=", value.as_str(), "\x01"]);

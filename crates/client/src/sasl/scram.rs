@@ -55,10 +55,14 @@ impl Scram {
 
     async fn salted_password(&self, salt: Vec<u8>, iterations: u32) -> Result<Vec<u8>, AuthenticationError> {
         let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(cached) = cache().as_ref().filter(|it| it.salt == salt && it.iterations == iterations) {
+        if let Some(cached) =
+            cache().as_ref().filter(|cached| cached.salt == salt && cached.iterations == iterations)
+        {
             return Ok(cached.value.clone());
         }
-        // The caller may be a shard of a broker, which must not stall.
+
+        // Derive the key on the blocking pool, because the caller may be a shard of a broker, which must not
+        // stall.
         let mechanism = self.mechanism;
         let password = Arc::clone(&self.password);
         let derived = tokio::task::spawn_blocking(move || {
@@ -93,25 +97,32 @@ impl ScramLogin<'_> {
         }
     }
 
+    /// Checks the server-first message, and returns the client-final message with the client's proof.
     async fn final_message(&mut self, server_first: &str) -> Result<String, AuthenticationError> {
         let (nonce, salt, iterations) = parse_server_first(server_first)
             .ok_or_else(|| invalid("its first SCRAM message is malformed"))?;
         if nonce.strip_prefix(&self.nonce).is_none_or(str::is_empty) {
             return Err(invalid("its SCRAM nonce does not extend the client's"));
         }
+
         // Too few iterations make the proof cheap to crack, and too many exhaust the client's CPU.
         let min = ScramMechanism::ITERATIONS_MIN;
         let max = ScramMechanism::ITERATIONS_MAX;
         if !(min..=max).contains(&iterations) {
             return Err(invalid(&format!("it requires {iterations} SCRAM iterations, not {min} to {max}")));
         }
+
         let mechanism = self.scram.mechanism;
         let salted = self.scram.salted_password(salt, iterations).await?;
         let without_proof = format!("c={CHANNEL_BINDING},r={nonce}");
         let signed = format!("{},{server_first},{without_proof}", self.first_bare);
+
+        // The proof is the client key, masked with a signature of all messages so far.
         let client_key = mechanism.hmac(&salted, b"Client Key");
         let signature = mechanism.hmac(&mechanism.hash(&client_key), signed.as_bytes());
         let proof: Vec<u8> = client_key.iter().zip(signature).map(|(key, mask)| key ^ mask).collect();
+
+        // Only a broker that has the user's credential can return this signature.
         let server_key = mechanism.hmac(&salted, b"Server Key");
         self.server_signature = Some(mechanism.hmac(&server_key, signed.as_bytes()));
         Ok(format!("{without_proof},p={}", STANDARD.encode(proof)))
@@ -130,6 +141,7 @@ fn verify(server_final: &str, expected: &[u8]) -> Result<(), AuthenticationError
     if let Some(error) = first.strip_prefix("e=") {
         return Err(AuthenticationError::Rejected(error.to_owned()));
     }
+
     let signature = first.strip_prefix("v=").and_then(|text| STANDARD.decode(text).ok());
     match signature {
         Some(signature) if bool::from(signature.ct_eq(expected)) => Ok(()),

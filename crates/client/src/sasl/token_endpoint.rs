@@ -45,6 +45,7 @@ impl TokenEndpoint {
         if let Some((token, _)) = state.cached.as_ref().filter(|(_, until)| Instant::now() < *until) {
             return Ok(token.clone());
         }
+
         // If the login times out first, the request still completes and its token serves the next login.
         let request = tokio::task::spawn_blocking(move || state.request_token());
         request.await.map_err(|error| AuthenticationError::Unavailable(error.to_string()))?
@@ -63,10 +64,12 @@ impl State {
                 _ => AuthenticationError::Unavailable(reason),
             }
         })?;
+
         let response = json::parse(&body, VALUE_COUNT_MAX).unwrap_or_default();
         let token = response["access_token"].as_str().or(response["id_token"].as_str()).ok_or_else(|| {
             AuthenticationError::Credentials("the token endpoint's response has no access_token".to_owned())
         })?;
+
         let lifetime = Duration::from_secs(response["expires_in"].as_u64().unwrap_or(0));
         self.cached = Some((token.to_owned(), sent_at + REUSE_MAX.min(lifetime / 2)));
         Ok(token.to_owned())
