@@ -11,6 +11,7 @@ use crate::random::Random;
 pub(crate) struct StickyPartitioner {
     batch_size: usize,
     current: Option<i32>,
+    /// Bytes that were assigned to `current` since it was chosen.
     bytes: usize,
     random: Random,
 }
@@ -32,6 +33,7 @@ impl StickyPartitioner {
                 partition
             }
         };
+
         self.current = Some(partition);
         self.bytes = self.bytes.saturating_add(size);
         Some(partition)
@@ -43,6 +45,7 @@ impl StickyPartitioner {
         if other_count == 0 {
             return available.first().copied();
         }
+
         let chosen = self.random.below(other_count);
         available.iter().copied().filter(|&partition| Some(partition) != previous).nth(chosen)
     }

@@ -75,6 +75,7 @@ struct Shared {
     progress: Notify,
     /// Set if the producer is transactional.
     transactions: Option<TransactionState>,
+    /// See [`Producer::last_error`].
     last_error: Mutex<Option<Error>>,
 }
 
@@ -103,6 +104,7 @@ impl Producer {
             transactions,
             last_error: Mutex::default(),
         });
+
         let sender = Arc::new(Task::spawn(sender::run(Arc::clone(&shared))));
         Self { shared, sender }
     }
@@ -119,15 +121,18 @@ impl Producer {
         if size > size_max {
             return Err(ProduceError::TooLarge { size, size_max });
         }
+
         let topic = self
             .shared
             .client
             .find_topic(&record.topic, AutoCreate::Allowed)
             .await
             .map_err(|error| ProduceError::Metadata(Box::new(error)))?;
+
         let permit = self.reserve(size).await?;
         let (delivery, appended) =
             self.shared.accumulator.append(AppendArgs { record, size, topic: &topic, permit })?;
+
         if appended.wakes_sender() {
             self.shared.wake.notify_one();
         }
@@ -139,6 +144,7 @@ impl Producer {
     pub async fn flush(&self) {
         let (up_to, _flush_guard) = self.shared.accumulator.begin_flush();
         self.shared.wake.notify_one();
+
         loop {
             let progress = self.shared.progress.notified();
             tokio::pin!(progress);
@@ -171,6 +177,7 @@ impl Producer {
         self.sender.join().await;
     }
 
+    /// Reserves `size` bytes of buffer memory. Errors: they do not become free within `max_block`.
     async fn reserve(&self, size: usize) -> Result<tokio::sync::OwnedSemaphorePermit, ProduceError> {
         let memory = Arc::clone(&self.shared.memory);
         let permits =
@@ -178,9 +185,11 @@ impl Producer {
         if let Ok(permit) = Arc::clone(&memory).try_acquire_many_owned(permits) {
             return Ok(permit);
         }
+
         // Send open batches without lingering, because only finished batches free memory.
         let _flush_guard = self.shared.accumulator.flush_guard();
         self.shared.wake.notify_one();
+
         let wait = self.shared.options.max_block;
         let permit = timeout(wait, memory.acquire_many_owned(permits)).await;
         permit.map_err(|_| ProduceError::BufferFull { after: wait })?.map_err(|_| ProduceError::Closed)

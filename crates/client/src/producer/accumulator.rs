@@ -49,7 +49,8 @@ pub(super) struct State {
     /// linger.
     flush_count: usize,
     pub(super) is_closed: bool,
-    /// Set if no producer id can be obtained, so that no record can ever be delivered.
+    /// Set after a failure that no retry resolves, such as a rejected login or a refused producer id. Every
+    /// later append fails with it.
     pub(super) fatal: Option<ProduceError>,
     /// The id and epoch of a transactional producer. Other producers request an id on demand.
     identity: Option<ProducerIdentity>,
@@ -57,6 +58,7 @@ pub(super) struct State {
 
 #[derive(Debug)]
 struct TopicState {
+    /// The metadata from which `available` was computed.
     metadata: Arc<Topic>,
     /// Partitions that have a leader, ascending.
     available: Vec<i32>,
@@ -66,8 +68,10 @@ struct TopicState {
 /// The arguments of [`Accumulator::append`].
 pub(super) struct AppendArgs<'a> {
     pub(super) record: Record,
+    /// Upper bound of the record's encoded size, in bytes.
     pub(super) size: usize,
     pub(super) topic: &'a Arc<Topic>,
+    /// The buffer memory that is reserved for the record.
     pub(super) permit: OwnedSemaphorePermit,
 }
 
@@ -80,10 +84,12 @@ impl Accumulator {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Chooses the record's partition, and appends the record to that partition's open batch.
     pub(super) fn append(&self, args: AppendArgs<'_>) -> Result<(Delivery, Appended), ProduceError> {
         let AppendArgs { record, size, topic, permit } = args;
         let timestamp = record.timestamp.unwrap_or_else(wall_clock);
         let (sender, delivery) = Delivery::new();
+
         let mut state = self.lock();
         if state.is_closed {
             return Err(ProduceError::Closed);
@@ -91,9 +97,12 @@ impl Accumulator {
         if let Some(error) = &state.fatal {
             return Err(error.clone());
         }
+
         let partition = state.choose_partition(&record, size, topic, self.limits.batch_size)?;
         let key = TopicPartition { topic: Arc::clone(&topic.name), partition };
         let state = &mut *state;
+
+        // The id is used only if the record starts a new batch. Ids need not be consecutive.
         let id = state.new_batch_id();
         let queue = match state.queues.get_mut(&key) {
             Some(queue) => queue,
@@ -105,6 +114,7 @@ impl Accumulator {
                 queue
             }
         };
+
         let pending_record = PendingRecord { sender, timestamp, _permit: permit };
         let appended = queue.append(pending_record, size, id, Instant::now(), |builder| {
             let headers: Vec<RecordHeader<'_>> = record
@@ -114,6 +124,7 @@ impl Accumulator {
                 .collect();
             builder.append(timestamp, record.key.as_deref(), record.value.as_deref(), &headers).is_ok()
         });
+
         if appended == Appended::Invalid {
             return Err(ProduceError::InvalidTimestamp(timestamp));
         }
@@ -129,7 +140,8 @@ impl Accumulator {
         (self.lock().new_batch_id(), guard)
     }
 
-    /// Returns `true` if every batch created before `up_to` was allocated has finished.
+    /// Returns `true` if every batch that is older than `up_to`, an id from [`Self::begin_flush`], has
+    /// finished.
     pub(super) fn is_finished(&self, up_to: BatchId) -> bool {
         let state = self.lock();
         state.active.iter().all(|key| {
@@ -151,6 +163,7 @@ impl Accumulator {
         for queue in state.queues.values_mut() {
             queue.fail_all(error, now, &mut finished);
         }
+
         let state = &mut *state;
         let queues = &state.queues;
         state.active.retain(|key| queues.get(key).is_some_and(|queue| !queue.is_empty()));
@@ -205,6 +218,8 @@ impl State {
         self.flush_count > 0 || self.is_closed
     }
 
+    /// Returns the record's own partition, or else that of its key's hash, or else the topic's sticky
+    /// partition.
     fn choose_partition(
         &mut self,
         record: &Record,
@@ -219,12 +234,16 @@ impl State {
             }
             return Err(ProduceError::UnknownPartition { topic: topic.name.to_string(), partition, count });
         }
+
         if count == 0 {
             return Err(ProduceError::NoLeader(topic.name.to_string()));
         }
+
         if let Some(key) = &record.key {
             return Ok(partition_for_key(key, count));
         }
+
+        // The list of available partitions is computed again only for new metadata, not for each record.
         let state = self.topics.entry(Arc::clone(&topic.name)).or_insert_with(|| TopicState {
             available: available(topic),
             metadata: Arc::clone(topic),
@@ -234,6 +253,7 @@ impl State {
             state.available = available(topic);
             state.metadata = Arc::clone(topic);
         }
+
         // If no partition has a leader, pick any: it may get one before the delivery timeout.
         let all_partitions = || (0..count).collect::<Vec<_>>();
         let chosen = match state.available.as_slice() {

@@ -45,17 +45,21 @@ pub(crate) fn stamp(batch: &mut [u8], identity: Option<ProducerIdentity>, base_s
         is_transactional: false,
     });
     let base_sequence = if identity.id == ProducerId::NONE { NO_SEQUENCE } else { base_sequence };
+
+    // A retry usually has the header of the previous attempt, so the CRC need not be computed again.
     let is_same = (header.producer_id, header.producer_epoch, header.base_sequence)
         == (identity.id, identity.epoch, base_sequence);
     if is_same {
         return;
     }
+
     if identity.is_transactional {
         header.attributes = header.attributes.with_transactional();
     }
     header.producer_id = identity.id;
     header.producer_epoch = identity.epoch;
     header.base_sequence = base_sequence;
+
     let (head, records) = batch.split_at_mut(RECORD_BATCH_OVERHEAD);
     header.seal(records);
     head.copy_from_slice(&header.to_bytes());
@@ -70,9 +74,11 @@ pub(crate) fn split(batch: &[u8], codec: Codec) -> Option<(Vec<u8>, Vec<u8>, i32
     if first_count == 0 {
         return None;
     }
+
     let bytes = view.uncompressed_records(UNCOMPRESSED_MAX).ok()?;
     let mut first = codec.builder(bytes.len() / 2);
     let mut second = codec.builder(bytes.len() / 2);
+
     for (record, index) in records(&bytes, header.record_count).zip(0i32..) {
         let half = if index < first_count { &mut first } else { &mut second };
         copy_record(&record.ok()?, header, half)?;

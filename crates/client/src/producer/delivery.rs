@@ -31,7 +31,7 @@ pub enum ProduceError {
     /// The topic has no such partition.
     #[error("unknown partition {partition}: topic `{topic}` has {count} partitions")]
     UnknownPartition {
-        /// Topic.
+        /// The topic's name.
         topic: String,
         /// The requested partition.
         partition: i32,

@@ -90,6 +90,7 @@ pub(super) struct ReadyBatch {
     pub(super) id: BatchId,
     pub(super) payload: Payload,
     pub(super) identity: Option<ProducerIdentity>,
+    /// Sequence number of the first record, or -1 without idempotence.
     pub(super) base_sequence: i32,
 }
 
@@ -112,11 +113,13 @@ pub(super) enum Failure<E> {
     OutcomeUnknown(Option<E>),
 }
 
+/// An unfinished batch.
 #[derive(Debug)]
 struct Slot<T, E> {
     id: BatchId,
     /// Equal to `id`, or the id of the original batch if this one results from a split.
     origin: BatchId,
+    /// Time of the first record, from which the linger time and the delivery timeout count.
     created: Instant,
     record_count: i32,
     pending_records: Vec<T>,
@@ -128,6 +131,7 @@ struct Slot<T, E> {
     ordinal: u64,
     /// Whether an earlier attempt may have written the batch.
     maybe_written: bool,
+    /// The error of the latest attempt.
     error: Option<E>,
 }
 
@@ -150,12 +154,17 @@ enum Repair {
 #[derive(Debug)]
 pub(super) struct PartitionQueue<T, E> {
     limits: Limits,
-    /// Closed batches, oldest first. The first `in_flight` of them are in flight.
+    /// Closed batches, oldest first. Unless the queue is `recovering`, the first `in_flight` of them are in
+    /// flight.
     slots: VecDeque<Slot<T, E>>,
+    /// Number of `slots` that are in flight, which are those without a payload.
     in_flight: usize,
+    /// The batch that still accepts records. It is newer than all `slots`.
     open: Option<Slot<T, E>>,
     identity: Option<ProducerIdentity>,
+    /// Base sequence of the next batch that needs one.
     next_sequence: i32,
+    /// The [`Slot::ordinal`] of that batch.
     next_ordinal: u64,
     /// Whether the broker has written a batch with this id and epoch. Until then it accepts any sequence as
     /// the first, so only one batch may be in flight.
@@ -164,6 +173,7 @@ pub(super) struct PartitionQueue<T, E> {
     gap: Option<i32>,
     /// End of the backoff after a failure. Nothing is sent before it, or while any batch is in flight.
     recovering: Option<Instant>,
+    /// The repair to apply when `recovering` ends.
     repair: Option<Repair>,
 }
 
@@ -226,6 +236,7 @@ impl<T, E: Clone> PartitionQueue<T, E> {
         if is_full {
             self.slots.extend(self.open.take());
         }
+
         let is_new = self.open.is_none();
         let capacity = self.limits.batch_size.min(16 << 10).max(size_max);
         let open = self.open.get_or_insert_with(|| Slot {
@@ -240,19 +251,23 @@ impl<T, E: Clone> PartitionQueue<T, E> {
             maybe_written: false,
             error: None,
         });
+
         let Some(Payload::Builder(builder)) = &mut open.payload else { return Appended::Invalid };
         if !append(builder) {
+            // An open batch always has a record, so do not keep the one that was created for this record.
             if is_new {
                 self.open = None;
             }
             return Appended::Invalid;
         }
+
         open.record_count += 1;
         open.pending_records.push(pending_record);
         let is_full = open.size() >= self.limits.batch_size;
         if is_full {
             self.slots.extend(self.open.take());
         }
+
         if is_new {
             Appended::InNewBatch
         } else if is_full {
@@ -272,6 +287,8 @@ impl<T, E: Clone> PartitionQueue<T, E> {
         flush: bool,
         finished: &mut Vec<Finished<T, E>>,
     ) -> Option<ReadyBatch> {
+        // After a failure, wait for all outstanding results, so that the retries go out in their original
+        // order and a repair can renumber every batch.
         if let Some(retry_at) = self.recovering {
             if self.in_flight > 0 || now < retry_at {
                 return None;
@@ -279,16 +296,22 @@ impl<T, E: Clone> PartitionQueue<T, E> {
             self.recovering = None;
             self.repair_sequence(finished);
         }
+
         if self.needs_identity() || !self.has_in_flight_capacity() {
             return None;
         }
+
+        // Closed batches go first. If all are in flight, close the open batch once it has lingered.
         if self.in_flight == self.slots.len() {
             let is_ready = |open: &Slot<T, E>| flush || now >= open.created + self.limits.linger;
             self.slots.extend(self.open.take_if(|open| is_ready(open)));
         }
+
         let slot = self.slots.get_mut(self.in_flight)?;
         let payload = slot.payload.take()?;
         self.in_flight += 1;
+
+        // A retry keeps its sequence, by which the broker recognizes a duplicate.
         let mut base_sequence = -1;
         if self.limits.is_idempotent {
             if slot.base_sequence.is_none() {
@@ -313,6 +336,9 @@ impl<T, E: Clone> PartitionQueue<T, E> {
         if !self.is_established {
             return self.in_flight == 0;
         }
+
+        // Count from the oldest unfinished batch, and include the later ones that have finished. For example,
+        // with a limit of 5 and batch 0 unfinished, batch 5 must wait even if batches 1 to 4 are written.
         let ordinal = |slot: &Slot<T, E>| slot.base_sequence.map(|_| slot.ordinal);
         let oldest = self.slots.front().and_then(ordinal).unwrap_or(self.next_ordinal);
         let next = self.slots.get(self.in_flight).and_then(ordinal).unwrap_or(self.next_ordinal);
@@ -334,16 +360,24 @@ impl<T, E: Clone> PartitionQueue<T, E> {
         else {
             return;
         };
+
+        debug_assert!(self.in_flight > 0, "a batch without a payload is in flight");
         self.in_flight -= 1;
+
         let mut retry_at = now + backoff;
         match attempt.outcome {
             SendOutcome::Written => {
                 let sequence = self.slots[index].base_sequence;
                 self.finish(index, None, finished);
                 self.is_established = true;
-                // If a batch after the gap was accepted, the broker had no producer state to detect the gap,
-                // so it needs no repair.
-                self.gap = self.gap.filter(|&gap| sequence.is_none_or(|sequence| !is_after(sequence, gap)));
+
+                // If a batch after the gap was accepted, the broker had no producer state with which to
+                // detect the gap. The sequence continues from that batch, so the gap needs no repair.
+                if let (Some(gap), Some(sequence)) = (self.gap, sequence)
+                    && is_after(sequence, gap)
+                {
+                    self.gap = None;
+                }
                 return;
             }
             // Do not split a batch that may have been written: the broker would not recognize the halves as
@@ -363,6 +397,8 @@ impl<T, E: Clone> PartitionQueue<T, E> {
                 }
                 retry_at = now;
             }
+
+            // A transactional producer cannot bump its own epoch to repair the sequence.
             SendOutcome::SequenceGap | SendOutcome::Fenced if self.limits.is_transactional => {
                 self.fail_batch(index, Failure::Rejected(attempt.error.clone()), now, finished);
                 self.fail_all(&attempt.error, now, finished);
@@ -372,6 +408,8 @@ impl<T, E: Clone> PartitionQueue<T, E> {
             | SendOutcome::Unknown
             | SendOutcome::SequenceGap
             | SendOutcome::Fenced => {
+                // Queue the batch for a retry. After a sequence gap, no earlier attempt counts as written,
+                // because the broker would have reported a duplicate instead.
                 let slot = &mut self.slots[index];
                 slot.payload = Some(Payload::Bytes(attempt.bytes));
                 slot.error = Some(attempt.error);
@@ -383,6 +421,8 @@ impl<T, E: Clone> PartitionQueue<T, E> {
                 self.on_sequence_error(index, attempt.outcome);
             }
         }
+
+        // The remaining batches wait until nothing is in flight, and until the latest backoff has ended.
         if !self.slots.is_empty() {
             self.recovering = Some(self.recovering.map_or(retry_at, |at| at.max(retry_at)));
         }
@@ -397,6 +437,7 @@ impl<T, E: Clone> PartitionQueue<T, E> {
             let error = self.slots[index].error.take();
             self.fail_batch(index, Failure::Expired(error), now, finished);
         }
+
         if let Some(open) = self.open.take_if(|open| now >= open.created + timeout) {
             finished.push(Finished {
                 pending_records: open.pending_records,
@@ -410,6 +451,7 @@ impl<T, E: Clone> PartitionQueue<T, E> {
         while let Some(index) = self.slots.iter().position(|slot| slot.payload.is_some()) {
             self.fail_batch(index, Failure::Rejected(error.clone()), now, finished);
         }
+
         if let Some(open) = self.open.take() {
             finished.push(Finished {
                 pending_records: open.pending_records,
@@ -424,6 +466,7 @@ impl<T, E: Clone> PartitionQueue<T, E> {
         let oldest = self.slots.iter().find(|slot| slot.payload.is_some()).or(self.open.as_ref());
         let expiry = oldest.map(|slot| slot.created + self.limits.delivery_timeout);
         let linger = self.open.as_ref().map(|open| open.created + self.limits.linger);
+
         let sending = match self.recovering {
             Some(_) if self.in_flight > 0 => None,
             Some(retry_at) => Some(retry_at),
@@ -449,12 +492,19 @@ impl<T, E: Clone> PartitionQueue<T, E> {
         let sequence = self.slots[index].base_sequence;
         let maybe_written = self.slots[index].maybe_written;
         self.finish(index, Some(failure), finished);
+
         let Some(sequence) = sequence else { return };
+
+        // It is unknown which sequence the broker expects next, so only a new epoch can restore the order.
         if maybe_written {
             self.require(Repair::NewEpochAfterLoss);
             self.recovering.get_or_insert(now);
             return;
         }
+
+        // The batch was not written, so its sequence is free. An earlier gap takes precedence. If a later
+        // batch already has a sequence, the broker will reject it, and that triggers the renumbering.
+        // Otherwise the next batch just reuses the free sequence.
         let gap = self.gap.take().filter(|&gap| is_after(sequence, gap)).unwrap_or(sequence);
         if self.slots.iter().any(|slot| slot.base_sequence.is_some_and(|sequence| is_after(sequence, gap))) {
             self.gap = Some(gap);
@@ -469,8 +519,10 @@ impl<T, E: Clone> PartitionQueue<T, E> {
         let Some((first, second, first_count)) = split(&attempt.bytes, self.limits.codec) else {
             return false;
         };
+
         // Shrink future batches to a size that the topic may accept.
         self.limits.batch_size = (attempt.bytes.len() / 2).clamp(1, self.limits.batch_size);
+
         let slot = &mut self.slots[index];
         let second_records = slot.pending_records.split_off(usize::try_from(first_count).unwrap_or(0));
         let second_slot = Slot {
@@ -485,12 +537,15 @@ impl<T, E: Clone> PartitionQueue<T, E> {
             maybe_written: slot.maybe_written,
             error: Some(attempt.error.clone()),
         };
+
         if slot.base_sequence.is_some() {
             self.next_ordinal += 1;
         }
         slot.record_count = first_count;
         slot.payload = Some(Payload::Bytes(first));
         slot.error = Some(attempt.error.clone());
+
+        // The second half is one more batch, so it and all later ones move up by one ordinal.
         self.slots.insert(index + 1, second_slot);
         for later in self.slots.iter_mut().skip(index + 1) {
             later.ordinal += 1;
@@ -498,6 +553,7 @@ impl<T, E: Clone> PartitionQueue<T, E> {
         true
     }
 
+    /// Schedules the repair that `outcome` requires for the batch at `index`, if any.
     fn on_sequence_error(&mut self, index: usize, outcome: SendOutcome) {
         match outcome {
             // After an unfinished batch, a sequence error is only a consequence and disappears when that
@@ -511,13 +567,16 @@ impl<T, E: Clone> PartitionQueue<T, E> {
         }
     }
 
+    /// Schedules `repair`, unless one that takes precedence is already scheduled.
     fn require(&mut self, repair: Repair) {
         self.repair = self.repair.max(Some(repair));
     }
 
     /// Applies the pending sequence repair. No batch may be in flight.
     fn repair_sequence(&mut self, finished: &mut Vec<Finished<T, E>>) {
+        debug_assert_eq!(self.in_flight, 0, "a batch in flight cannot be renumbered");
         let Some(repair) = self.repair.take() else { return };
+
         if self.limits.is_transactional && repair > Repair::NewEpoch {
             // A transactional producer gets a new epoch only when the transaction ends.
             while let Some(mut slot) = self.slots.pop_front() {
@@ -526,18 +585,24 @@ impl<T, E: Clone> PartitionQueue<T, E> {
             }
             return;
         }
+
+        // With a new epoch or id, the broker would not recognize a retry as a duplicate. So a batch that may
+        // have been written is not sent again.
         if repair >= Repair::NewEpochAfterLoss {
             while let Some(index) = self.slots.iter().position(|slot| slot.maybe_written) {
                 let error = self.slots[index].error.take();
                 self.finish(index, Some(Failure::OutcomeUnknown(error)), finished);
             }
         }
+
+        // All remaining batches get new sequences when they are taken. Only a rewind keeps the epoch.
         for slot in &mut self.slots {
             slot.base_sequence = None;
         }
         self.gap = None;
         self.next_sequence = 0;
         self.is_established = matches!(repair, Repair::Rewind(_));
+
         match (repair, &mut self.identity) {
             (Repair::Rewind(sequence), _) => self.next_sequence = sequence,
             (Repair::NewEpoch | Repair::NewEpochAfterLoss, Some(identity))
@@ -545,6 +610,8 @@ impl<T, E: Clone> PartitionQueue<T, E> {
             {
                 identity.epoch = ProducerEpoch(identity.epoch.0 + 1);
             }
+
+            // The id is fenced, or its epochs are used up. The sender requests a new one.
             _ => self.identity = None,
         }
     }
@@ -573,7 +640,8 @@ pub(super) enum Appended {
     Invalid,
 }
 
-/// Returns `true` if `sequence` comes after `other`. Sequences wrap to 0 after 2147483647.
+/// Returns `true` if `sequence` comes after `other`. Sequences wrap to 0 after 2147483647, so it does if it
+/// is ahead by less than half of that range. For example, 3 comes after 2147483646.
 fn is_after(sequence: i32, other: i32) -> bool {
     (1..1 << 30).contains(&(sequence.wrapping_sub(other) & i32::MAX))
 }

@@ -54,6 +54,7 @@ pub(super) fn encode(
             records: Some(batch.bytes.clone()),
         });
     }
+
     let have_ids = topics.values().all(|topic| topic.topic_id != Uuid::ZERO);
     let request = ProduceRequest {
         transactional_id: transactions.map(|state| state.transactional_id.clone()),
@@ -61,8 +62,11 @@ pub(super) fn encode(
         timeout_ms: i32::try_from(options.request_timeout.as_millis()).unwrap_or(i32::MAX),
         topic_data: topics.into_values().collect(),
     };
-    let ids = if have_ids { i16::MAX } else { TOPIC_IDS_FROM - 1 };
-    (request, ids.min(transactions.map_or(i16::MAX, TransactionState::produce_version_max)))
+
+    // Without the id of every topic, the request needs a version that has topic names.
+    let version_max = if have_ids { i16::MAX } else { TOPIC_IDS_FROM - 1 };
+    let transaction_version_max = transactions.map_or(i16::MAX, TransactionState::produce_version_max);
+    (request, version_max.min(transaction_version_max))
 }
 
 /// Returns the result for each of `batches`, or `None` for a batch that the response omits.
@@ -76,6 +80,7 @@ pub(super) fn decode(
             results.insert((topic.name.clone(), topic.topic_id, partition.index), partition);
         }
     }
+
     batches
         .iter()
         .map(|batch| {
@@ -93,6 +98,7 @@ fn parse_partition(partition: PartitionProduceResponse) -> Result<BatchAck, ApiE
     let message = partition.error_message.or_else(|| {
         partition.record_errors.into_iter().next().and_then(|error| error.batch_index_error_message)
     });
+
     match ErrorCode(partition.error_code) {
         ErrorCode::NONE | ErrorCode::DUPLICATE_SEQUENCE_NUMBER => Ok(BatchAck {
             base_offset: Some(Offset(partition.base_offset)).filter(|&offset| offset >= Offset::ZERO),

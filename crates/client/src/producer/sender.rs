@@ -46,11 +46,13 @@ pub(super) async fn run(shared: Arc<Shared>) {
         metadata_due: Instant::now() + shared.options.metadata_age_max,
         cursor: None,
     };
+
     loop {
         let wake_at = sender.send_ready().await;
         if sender.is_done() {
             break;
         }
+
         tokio::select! {
             () = shared.wake.notified() => {}
             Some(event) = sender.events.join_next() => match event {
@@ -61,6 +63,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
             () = tokio::time::sleep_until(wake_at) => {}
         }
     }
+
     shared.progress.notify_waiters();
 }
 
@@ -70,7 +73,9 @@ struct Sender {
     /// Background requests in flight. They are aborted when the sender is dropped.
     events: JoinSet<Event>,
     brokers: BTreeMap<BrokerId, BrokerState>,
+    /// The InitProducerId request.
     identity: SingleFlight,
+    /// The metadata refresh.
     metadata: SingleFlight,
     /// The time at which the metadata must be refreshed.
     metadata_due: Instant,
@@ -83,6 +88,7 @@ struct Sender {
 struct BrokerState {
     connection: Option<Arc<Connection>>,
     connecting: SingleFlight,
+    /// Number of Produce requests that have no result yet.
     in_flight: usize,
 }
 
@@ -107,8 +113,10 @@ impl SingleFlight {
     }
 }
 
+/// The result of one of the sender's background tasks.
 enum Event {
     Connected(BrokerId, Result<Arc<Connection>, Error>),
+    /// The response is `None` with acks=0.
     Produced(BrokerId, Vec<SentBatch>, Result<Option<ProduceResponse>, RequestError>),
     ProducerIdReceived(Result<ProducerIdentity, Error>),
     Refreshed(Result<(), Error>),
@@ -118,6 +126,7 @@ enum Event {
 #[derive(Default)]
 struct RequestBatches {
     batches: Vec<(TopicPartition, TopicId, ReadyBatch)>,
+    /// Total size of the batches in bytes. A batch that was never sent counts without compression.
     size: usize,
 }
 
@@ -141,7 +150,9 @@ impl Sender {
         }
     }
 
-    /// Takes at most one batch from each partition whose leader can accept another request.
+    /// Takes at most one batch from each partition whose leader can accept another request, and starts the
+    /// requests for a producer id and for metadata if they are needed. Returns the batches by leader, and the
+    /// time of the next timer.
     fn collect(&mut self, now: Instant) -> (BTreeMap<BrokerId, RequestBatches>, Instant) {
         let mut round = Round {
             now,
@@ -153,6 +164,7 @@ impl Sender {
         let shared = Arc::clone(&self.shared);
         let mut finished = Vec::new();
         let mut topics = BTreeSet::new();
+
         {
             let mut state = shared.accumulator.lock();
             for key in state.active_from(self.cursor.as_ref()) {
@@ -162,19 +174,24 @@ impl Sender {
                 topics.extend(state.active.iter().map(|partition| partition.topic.clone()));
             }
         }
+
+        // The next round starts after a partition that was served in this one.
         self.cursor = round
             .requests
             .values()
             .flat_map(|drained| drained.batches.last())
             .map(|(key, ..)| key.clone())
             .next();
+
         complete_deliveries(finished, None, &shared);
+
         // A transactional producer gets its id from the transaction coordinator.
         let may_request_id = self.shared.transactions.is_none();
         if round.needs_identity && may_request_id && self.identity.begin(now) {
             let client = shared.client.clone();
             self.events.spawn(async move { Event::ProducerIdReceived(init_producer_id(&client).await) });
         }
+
         if round.needs_metadata && self.metadata.begin(now) {
             let client = shared.client.clone();
             // List the topics explicitly, because a lagging broker's response may have removed one from the
@@ -184,11 +201,14 @@ impl Sender {
                 Event::Refreshed(client.refresh(&topics, AutoCreate::Forbidden).await.map(|_| ()))
             });
         }
+
         let retries = [self.identity.not_before, self.metadata.not_before].into_iter().flatten();
         let wake_at = retries.chain([round.wake_at]).filter(|&at| at > now).min().unwrap_or(round.wake_at);
         (round.requests, wake_at)
     }
 
+    /// Expires the old batches of the partition `key`, and adds its next ready batch to the request for its
+    /// leader. Records in `round` what else the partition waits for.
     fn visit(
         &mut self,
         key: &TopicPartition,
@@ -203,6 +223,7 @@ impl Sender {
             state.active.remove(key);
             return;
         }
+
         round.needs_identity |= queue.needs_identity();
         let cluster = self.shared.client.cluster();
         let topic = cluster.topics.get(&*key.topic);
@@ -211,6 +232,8 @@ impl Sender {
             round.wake_by(queue.deadline(round.now));
             return;
         };
+
+        // The limit is checked before the batch is added, so the last batch may take a request beyond it.
         let request_size = round.requests.get(&leader.id).map_or(0, |drained| drained.size);
         let has_capacity = request_size < self.shared.options.request_size_max;
         if has_capacity
@@ -222,6 +245,7 @@ impl Sender {
             let topic_id = topic.map_or(TopicId::ZERO, |topic| topic.id);
             drained.batches.push((key.clone(), topic_id, ready));
         }
+
         round.needs_identity |= queue.needs_identity();
         round.wake_by(queue.deadline(round.now));
     }
@@ -248,17 +272,21 @@ impl Sender {
         }
     }
 
+    /// Sends one Produce request to the broker `id`. If it cannot be queued, its batches get that error at
+    /// once.
     async fn send(&mut self, id: BrokerId, drained: RequestBatches) {
         let options = self.shared.options.clone();
         let mut batches = Vec::with_capacity(drained.batches.len());
         for (partition, topic_id, ready) in drained.batches {
             batches.push(prepare(partition, topic_id, ready, options.compression).await);
         }
+
         let broker = self.brokers.entry(id).or_default();
         let Some(connection) = broker.connection.clone() else {
             let closed = RequestError::Closed(crate::error::CloseReason::Local);
             return self.on_produce_result(batches, Err(closed));
         };
+
         broker.in_flight += 1;
         let (request, version_max) = request::encode(&batches, &options, self.shared.transactions.as_ref());
         let version = match connection.versions().pick_within::<ProduceRequest>(i16::MIN, version_max) {
@@ -268,6 +296,7 @@ impl Sender {
                 return self.on_produce_result(batches, Err(error));
             }
         };
+
         if options.acks == Acks::None {
             match connection.enqueue_one_way(&request, version, options.request_timeout).await {
                 Ok(one_way) => {
@@ -281,7 +310,9 @@ impl Sender {
             }
             return;
         }
-        // Enqueue before building the next request to this broker, to keep the sequences in order.
+
+        // Only the response is awaited in the background. The request is enqueued here, before the next one
+        // to this broker is built, so that the sequences stay in order.
         match connection.enqueue(&request, version, options.request_timeout).await {
             Ok(in_flight) => {
                 self.await_result(
@@ -317,11 +348,13 @@ impl Sender {
     fn handle(&mut self, event: Event) {
         match event {
             Event::Connected(id, result) => {
-                let retry_at = result.as_ref().err().map(|_| Instant::now() + self.backoff.next_wait());
+                let retry_at =
+                    if result.is_err() { Some(Instant::now() + self.backoff.next_wait()) } else { None };
                 if let Err(error) = &result {
                     tracing::debug!(%error, broker = id.0, "failed to connect to a broker");
                     self.metadata_due = Instant::now();
                 }
+
                 let broker = self.brokers.entry(id).or_default();
                 broker.connecting.end(retry_at);
                 match result {
@@ -373,14 +406,17 @@ impl Sender {
     fn fail_permanently(&self, error: Error) {
         let mut state = self.shared.accumulator.lock();
         let fatal = ProduceError::Cluster(Box::new(error));
+
         let mut finished = Vec::new();
         for queue in state.queues.values_mut() {
             queue.fail_all(&fatal, Instant::now(), &mut finished);
         }
+
         state.fatal = Some(fatal);
         complete_deliveries(finished, None, &self.shared);
     }
 
+    /// Passes the result of each batch to its queue, and completes the deliveries that have a final result.
     fn on_produce_result(
         &mut self,
         batches: Vec<SentBatch>,
@@ -391,12 +427,16 @@ impl Sender {
         let shared = Arc::clone(&self.shared);
         let backoff = self.backoff.next_wait();
         let mut state = shared.accumulator.lock();
+
         for (batch, batch_result) in batches.into_iter().zip(batch_results) {
             let partition = batch.partition.partition;
+
+            // The queue ignores the error of a written batch, so `Closed` is only a placeholder.
             let (outcome, error, ack) = match batch_result {
                 Ok(ack) => (SendOutcome::Written, ProduceError::Closed, Some((partition, ack))),
                 Err((outcome, error)) => (outcome, error, None),
             };
+
             shared.set_last_error(match &error {
                 ProduceError::Rejected(error) => Some(Error::api(batch.partition.to_string(), error.clone())),
                 _ => None,
@@ -404,6 +444,8 @@ impl Sender {
             if ack.is_none() && needs_metadata(&error) {
                 self.metadata_due = Instant::now();
             }
+
+            // The queue needs a new id only if it splits the batch.
             let split_id = state.new_batch_id();
             let Some(queue) = state.queues.get_mut(&batch.partition) else { continue };
             let attempt = Attempt { id: batch.id, outcome, error, bytes: Vec::from(batch.bytes) };
@@ -414,6 +456,7 @@ impl Sender {
             }
             complete_deliveries(finished, ack.as_ref(), &shared);
         }
+
         if has_response {
             self.backoff = shared.client.backoff();
         }
@@ -472,7 +515,7 @@ async fn prepare(
             if compression != Compression::None
                 && builder.uncompressed_size() >= BLOCKING_COMPRESSION_SIZE =>
         {
-            // Lets the other tasks of this thread run in the meantime.
+            // Compress on the blocking pool, so that the other tasks of this thread run in the meantime.
             match tokio::task::spawn_blocking(|| builder.build()).await {
                 Ok(bytes) => bytes,
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
@@ -482,10 +525,12 @@ async fn prepare(
         }
         payload => payload.into_bytes(),
     };
+
     stamp(&mut bytes, ready.identity, ready.base_sequence);
     SentBatch { partition, topic_id, id: ready.id, bytes: Bytes::from(bytes) }
 }
 
+/// Returns `true` if `error` may be caused by a leader change, which a metadata refresh would show.
 fn needs_metadata(error: &ProduceError) -> bool {
     match error {
         ProduceError::Rejected(error) => error.code.retry() == Retry::AfterRefresh,
@@ -504,6 +549,7 @@ pub(super) fn complete_deliveries(
     if finished.is_empty() {
         return;
     }
+
     for batch in finished {
         let failure = batch.failure.map(|failure| match failure {
             Failure::Rejected(error) => error,
@@ -512,9 +558,12 @@ pub(super) fn complete_deliveries(
             }
             Failure::OutcomeUnknown(last) => ProduceError::OutcomeUnknown { last: last.map(Box::new) },
         });
+
+        // The failure is stored before any waiter is notified, so that a commit after a flush sees it.
         if let (Some(error), Some(transactions)) = (&failure, &shared.transactions) {
             transactions.fail(error);
         }
+
         for (pending_record, index) in batch.pending_records.into_iter().zip(0..) {
             let result = match (&failure, ack) {
                 (Some(error), _) => Err(error.clone()),

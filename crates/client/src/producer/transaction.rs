@@ -148,10 +148,12 @@ impl TransactionState {
 pub struct TransactionalProducer {
     producer: Producer,
     client: Client,
+    /// The transaction timeout (`transaction.timeout.ms`).
     timeout: Duration,
     /// `None` if InitProducerId is needed: at the start, and when the outcome of the last transaction is
     /// unknown.
     identity: Option<ProducerIdentity>,
+    /// The cached transaction coordinator. It is looked up again after any error.
     coordinator: Mutex<Option<BrokerId>>,
     /// Whether the coordinator reported `transaction.version` 2 or higher.
     supports_version_2: AtomicBool,
@@ -174,6 +176,7 @@ impl TransactionalProducer {
             is_version_2: AtomicBool::new(false),
             failure: Mutex::default(),
         };
+
         let mut producer = Self {
             producer: Producer::start(client.clone(), options, Some(state)),
             client,
@@ -184,6 +187,7 @@ impl TransactionalProducer {
             is_open: false,
             needs_end_txn: false,
         };
+
         producer.init(None).await?;
         Ok(producer)
     }
@@ -200,6 +204,9 @@ impl TransactionalProducer {
             if self.identity.is_none() {
                 self.init(None).await?;
             }
+
+            // The protocol is chosen once for each transaction, so that a change of the feature level does
+            // not mix the requests of both.
             let is_version_2 = self.supports_version_2.load(Ordering::Relaxed);
             self.state().is_version_2.store(is_version_2, Ordering::Relaxed);
             *self.state().failure() = None;
@@ -236,7 +243,10 @@ impl TransactionalProducer {
             producer_epoch: current.map_or(ProducerEpoch::NONE, |current| current.epoch).0,
             ..Default::default()
         };
+
+        // Versions before 3 have no fields for the current id and epoch.
         let min = if current.is_some() { 3 } else { 0 };
+
         let response = self
             .send_to_coordinator(
                 "get a producer id for transactional id",
@@ -249,6 +259,7 @@ impl TransactionalProducer {
         Ok(())
     }
 
+    /// Adopts the id and epoch that the coordinator has returned, for all later batches.
     fn restart(&mut self, producer_id: i64, producer_epoch: i16) {
         let id = ProducerId(producer_id);
         let epoch = ProducerEpoch(producer_epoch);
@@ -275,11 +286,14 @@ impl TransactionalProducer {
         self.end(false).await
     }
 
+    /// Commits or aborts the open transaction at its coordinator, and prepares the id and epoch for the next
+    /// one.
     async fn end(&mut self, committed: bool) -> Result<(), TransactionError> {
         if !self.needs_end_txn {
             self.is_open = false;
             return Ok(());
         }
+
         let is_version_2 = self.state().is_version_2();
         let identity = self.identity();
         let request = EndTxnRequest {
@@ -291,6 +305,7 @@ impl TransactionalProducer {
         let versions = if is_version_2 { (OTHERS_BEFORE_2 + 1, i16::MAX) } else { (0, OTHERS_BEFORE_2) };
         let what = if committed { "commit the transaction of" } else { "abort the transaction of" };
         let result = self.send_to_coordinator(what, &request, versions, |response| response.error_code).await;
+
         self.is_open = false;
         let had_failed = self.state().failure().is_some() || !committed;
         match result {
@@ -299,6 +314,8 @@ impl TransactionalProducer {
                 self.identity = None;
                 Err(error)
             }
+
+            // With version 2, every transaction bumps the epoch, and the response has the new one.
             Ok(response) if is_version_2 => {
                 self.restart(response.producer_id, response.producer_epoch);
                 Ok(())
@@ -319,13 +336,17 @@ impl TransactionalProducer {
     ) -> Result<R::Response, TransactionError> {
         let transactional_id = self.transactional_id();
         let what = format!("{what} `{transactional_id}`");
+
         let result = self.client.retry(&what, || async {
             let result = async {
                 let coordinator = self.coordinator(&transactional_id).await?;
                 let connection = self.client.connection(coordinator).await?;
                 let versions = connection.versions();
+
+                // `begin` uses this to choose the protocol of the next transaction.
                 let level = versions.feature("transaction.version").unwrap_or(0);
                 self.supports_version_2.store(level >= VERSION_2, Ordering::Relaxed);
+
                 let version = versions.pick_within::<R>(min, max)?;
                 let timeout = connection.options().request_timeout;
                 let response = connection.enqueue(request, version, timeout).await?.response().await?;
@@ -334,6 +355,8 @@ impl TransactionalProducer {
                 Ok(response)
             };
             let result: Result<R::Response, Error> = result.await;
+
+            // The coordinator may have moved, so the next attempt looks it up again.
             if result.is_err() {
                 *self.cached_coordinator() = None;
             }
@@ -375,21 +398,28 @@ impl Transaction<'_> {
     /// Errors: as for [`Producer::send`]. The transaction can then only be aborted, and a commit aborts it.
     pub fn send<'a>(&'a mut self, record: Record) -> BoxFuture<'a, Result<Delivery, ProduceError>> {
         Box::pin(async move {
-            let record = match self.producer.state().is_version_2() {
-                true => record,
-                false => self.add(record).await.inspect_err(|error| self.producer.state().fail(error))?,
+            // Before version 2, a partition must be added to the transaction before it is written.
+            let record = if self.producer.state().is_version_2() {
+                record
+            } else {
+                self.add(record).await.inspect_err(|error| self.producer.state().fail(error))?
             };
+
             self.producer.needs_end_txn = true;
             let sent = self.producer.producer.send(record).await;
             sent.inspect_err(|error| self.producer.state().fail(error))
         })
     }
 
-    /// Chooses the record's partition and adds it to the transaction.
+    /// Chooses the record's partition, and adds that to the transaction with AddPartitionsToTxn. Returns the
+    /// record with its partition set, so that the producer does not choose another one.
     async fn add(&mut self, mut record: Record) -> Result<Record, ProduceError> {
         let topic = self.producer.client.find_topic(&record.topic, AutoCreate::Allowed).await;
         let topic = topic.map_err(|error| ProduceError::Metadata(Box::new(error)))?;
         let count = topic.partition_count();
+
+        // Records without a key stay in one partition for the whole transaction. Each further partition would
+        // cost a request to the coordinator.
         let partition = match (record.partition, &record.key) {
             (Some(partition), _) => partition,
             (None, _) if count == 0 => return Err(ProduceError::NoLeader(topic.name.to_string())),
@@ -399,11 +429,13 @@ impl Transaction<'_> {
                 i32::try_from(random).unwrap_or(0)
             }),
         };
+
         record.partition = Some(partition);
         let key = TopicPartition { topic: topic.name.clone(), partition };
         if self.added.contains(&key) {
             return Ok(record);
         }
+
         let identity = self.producer.identity();
         let request = AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: self.producer.transactional_id(),
@@ -415,6 +447,7 @@ impl Transaction<'_> {
             }],
             ..Default::default()
         };
+
         let added = self.producer.send_to_coordinator(
             "add a partition to the transaction of",
             &request,
@@ -427,6 +460,7 @@ impl Transaction<'_> {
                     .map_or(ErrorCode::UNKNOWN_SERVER_ERROR.0, |partition| partition.partition_error_code)
             },
         );
+
         match added.await {
             Ok(_) => {
                 self.producer.needs_end_txn = true;
@@ -465,9 +499,13 @@ impl Transaction<'_> {
             if offsets.is_empty() {
                 return Ok(());
             }
+
             let is_version_2 = self.producer.state().is_version_2();
             let identity = self.producer.identity();
             let transactional_id = self.producer.transactional_id();
+
+            // Before version 2, the group must first be added to the transaction at the transaction
+            // coordinator.
             if !is_version_2 {
                 let request = AddOffsetsToTxnRequest {
                     transactional_id: transactional_id.clone(),
@@ -480,6 +518,7 @@ impl Transaction<'_> {
                     .send_to_coordinator(what, &request, (0, i16::MAX), |response| response.error_code)
                     .await?;
             }
+
             self.producer.needs_end_txn = true;
             let request = TxnOffsetCommitRequest {
                 transactional_id,
@@ -491,15 +530,20 @@ impl Transaction<'_> {
                 group_instance_id: group.instance_id.clone(),
                 topics: topics(offsets),
             };
-            let versions = match is_version_2 {
-                true => (OTHERS_BEFORE_2 + 1, TXN_OFFSET_COMMIT_MAX),
+
+            let versions = if is_version_2 {
+                (OTHERS_BEFORE_2 + 1, TXN_OFFSET_COMMIT_MAX)
+            } else if group.generation_id >= 0 {
                 // Versions before 3 have no member id and generation.
-                false => (if group.generation_id >= 0 { 3 } else { 0 }, OTHERS_BEFORE_2),
+                (3, OTHERS_BEFORE_2)
+            } else {
+                (0, OTHERS_BEFORE_2)
             };
             self.commit_offsets(&request, versions).await
         })
     }
 
+    /// Sends `request` to the group's coordinator in a version within `min..=max`, with retries.
     async fn commit_offsets(
         &self,
         request: &TxnOffsetCommitRequest,
@@ -508,6 +552,7 @@ impl Transaction<'_> {
         let client = &self.producer.client;
         let what = || format!("commit offsets of group `{}` in a transaction", request.group_id);
         let retried = what();
+
         let committed = client.retry(&retried, || async {
             let coordinator = client.group_coordinator(&request.group_id).await?;
             let connection = client.connection(coordinator).await?;
@@ -555,6 +600,7 @@ fn topics(offsets: &BTreeMap<TopicPartition, CommittedOffset>) -> Vec<TxnOffsetC
             committed_metadata: Some(offset.metadata.clone().unwrap_or_default()),
         });
     }
+
     let topics = topics.into_iter().map(|(name, partitions)| TxnOffsetCommitRequestTopic {
         name: name.to_owned(),
         partitions,
