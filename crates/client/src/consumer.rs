@@ -59,7 +59,7 @@ pub enum ConsumeError {
     /// The position is out of range, and the reset policy is [`OffsetReset::Fail`].
     #[error("offset {offset} of {partition} is out of range")]
     OffsetOutOfRange {
-        /// Partition.
+        /// The partition whose position is out of range.
         partition: TopicPartition,
         /// The consumer's position.
         offset: Offset,
@@ -68,7 +68,7 @@ pub enum ConsumeError {
     /// A share consumer releases the records instead.
     #[error("cannot read the batch in {partition} at offset {offset}: {fault}")]
     Batch {
-        /// Partition.
+        /// The partition that contains the batch.
         partition: TopicPartition,
         /// The consumer's position.
         offset: Offset,
@@ -78,7 +78,7 @@ pub enum ConsumeError {
     /// The broker returned an error for a partition. A poll returns only those that a retry cannot fix.
     #[error("failed to fetch {partition}: {error}")]
     Partition {
-        /// Partition.
+        /// The partition whose fetch has failed.
         partition: TopicPartition,
         /// The broker's error.
         error: ApiError,
@@ -159,12 +159,16 @@ pub struct Consumer {
     decoded: VecDeque<ConsumerRecord>,
     /// Background requests in flight. They are aborted when the consumer is dropped.
     events: JoinSet<Event>,
+    /// Errors that the next polls return, oldest first.
     errors: VecDeque<ConsumeError>,
     subscription: Option<Subscription>,
+    /// Whether a ListOffsets request for unresolved positions is in flight.
     is_resolving: bool,
+    /// Whether a metadata refresh is in flight.
     is_refreshing: bool,
     /// End of the backoff after a failure. No request is sent before it.
     not_before: Option<Instant>,
+    /// Time from which the next call of `fetch` refreshes the metadata.
     metadata_due: Instant,
     backoff: Backoff,
     /// Incremented on every assignment and seek, to detect stale responses.
@@ -233,6 +237,8 @@ impl Consumer {
         if !self.partitions.contains_key(partition) {
             return Err(ConsumeError::NotAssigned(partition.clone()));
         }
+
+        // `assign` replaces the partition's state, but a paused partition must stay paused.
         let is_paused = self.partitions.get(partition).is_some_and(|state| state.is_paused);
         self.assign(partition.clone(), start);
         if is_paused {
@@ -245,6 +251,7 @@ impl Consumer {
     pub fn pause(&mut self, partition: &TopicPartition) -> Result<(), ConsumeError> {
         let state = self.partitions.get_mut(partition);
         state.ok_or_else(|| ConsumeError::NotAssigned(partition.clone()))?.is_paused = true;
+
         // Discard buffered records and invalidate any in-flight fetch. Fetching again later is simpler than
         // keeping them.
         let position = self.position(partition);
@@ -267,6 +274,8 @@ impl Consumer {
     /// `None` while a [`StartOffset`] other than [`StartOffset::At`] is still unresolved.
     #[must_use]
     pub fn position(&self, partition: &TopicPartition) -> Option<Offset> {
+        // The partition's state counts records as consumed once they are decoded, but `poll` may not have
+        // returned them all.
         let pending = self
             .decoded
             .iter()
@@ -304,21 +313,26 @@ impl Consumer {
     pub async fn poll(&mut self, wait: Duration) -> Result<Vec<ConsumerRecord>, ConsumeError> {
         let deadline = Instant::now() + wait;
         self.begin_poll(Instant::now());
+
         // Handle group events before buffered records, because a rebalance waits for every member.
         while let Some(event) = self.subscription.as_mut().and_then(|group| group.events.try_recv().ok()) {
             self.group_event(event);
         }
+
         loop {
             self.fetch();
             if let Some(error) = self.errors.pop_front() {
                 return Err(error);
             }
+
             self.decode()?;
             if !self.decoded.is_empty() {
                 // Decoding freed buffer space, so another fetch may be possible.
                 self.fetch();
                 return Ok(self.take_decoded());
             }
+
+            // Nothing can be returned yet. Wait for an event, the end of a backoff, or the deadline.
             let wake_at = self.not_before.map_or(deadline, |at| at.min(deadline));
             tokio::select! {
                 event = next_event(self.subscription.as_mut()) => self.group_event(event),
@@ -329,6 +343,8 @@ impl Consumer {
                 },
                 () = tokio::time::sleep_until(wake_at) => {}
             }
+
+            // Past the deadline, the loop still runs again if the last event has brought records or an error.
             let now = Instant::now();
             self.not_before = self.not_before.filter(|&at| at > now);
             if now >= deadline && self.ready_partitions.is_empty() && self.errors.is_empty() {
@@ -360,6 +376,9 @@ impl Consumer {
                         self.ready_partitions.push_back(partition);
                     }
                 }
+
+                // The unreadable batch is not consumed. Its partition goes to the back, so that the others
+                // are still read.
                 Some(Err((offset, fault))) => {
                     self.ready_partitions.push_back(partition.clone());
                     return Err(ConsumeError::Batch { partition, offset, fault });
@@ -393,6 +412,7 @@ impl Consumer {
         if self.not_before.is_some_and(|at| now < at) {
             return;
         }
+
         self.resolve_positions();
         let is_stale = now >= self.metadata_due;
         let lacks_leader = self.fetcher.fetch(&self.partitions, &mut self.events);
@@ -413,6 +433,7 @@ impl Consumer {
         if self.is_resolving {
             return;
         }
+
         let mut specs = Vec::new();
         let mut generations = BTreeMap::new();
         for (partition, state) in &mut self.partitions {
@@ -426,9 +447,11 @@ impl Consumer {
                 generations.insert(partition.clone(), state.generation);
             }
         }
+
         if specs.is_empty() {
             return;
         }
+
         self.is_resolving = true;
         let admin = self.admin.clone();
         let isolation_level = self.options.isolation_level;
@@ -446,6 +469,7 @@ impl Consumer {
                     Ok(()) => self.metadata_due = Instant::now() + self.options.metadata_age_max,
                     Err(error) => self.fail_or_back_off(error),
                 }
+
                 if self.fetcher.lacks_leader(&self.partitions) {
                     self.back_off();
                 }
@@ -455,6 +479,8 @@ impl Consumer {
                 for (partition, listed_result) in results {
                     let generation = generations.get(&partition).copied();
                     let Some(state) = self.partitions.get_mut(&partition) else { continue };
+
+                    // The partition was assigned again, or moved by a seek, after the request was sent.
                     if Some(state.generation) != generation {
                         continue;
                     }
@@ -470,29 +496,38 @@ impl Consumer {
         }
     }
 
+    /// Buffers the fetched batches, and handles each partition's error. `generations` has the generation that
+    /// each requested partition had when the request was sent.
     fn on_fetch_response(
         &mut self,
         broker: BrokerId,
         generations: &BTreeMap<TopicPartition, u64>,
         result: fetch::FetchResult,
     ) {
+        // If the whole request has failed, the broker may no longer be the leader.
         let Some(results) = self.fetcher.on_response(broker, result) else {
             self.metadata_due = Instant::now();
             return self.back_off();
         };
-        // An incremental response may omit a partition, but not one that has failed.
+
+        // An incremental response omits a partition without news, but never one that has failed. So clear the
+        // errors of all requested partitions; the loop below sets those that persist.
         for partition in generations.keys() {
             if let Some(state) = self.partitions.get_mut(partition) {
                 state.retried_error = None;
             }
         }
+
         let mut needs_backoff = false;
         for (partition, data) in results {
             let generation = generations.get(&partition).copied();
             let Some(state) = self.partitions.get_mut(&partition) else { continue };
+
+            // The partition was assigned again, paused, or moved by a seek, after the request was sent.
             if Some(state.generation) != generation {
                 continue;
             }
+
             match state.on_partition_data(data, &self.options) {
                 Ok(true) => self.ready_partitions.push_back(partition),
                 Ok(false) => {}
@@ -518,6 +553,7 @@ impl Consumer {
                 }
             }
         }
+
         if needs_backoff {
             self.back_off();
         } else {

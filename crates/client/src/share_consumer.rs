@@ -92,8 +92,12 @@ pub struct ShareConsumer {
     acknowledgements: Acknowledgements,
     /// Partitions with failed acknowledgements that are not yet reported, and the first cause.
     unacknowledged: Option<(BTreeSet<TopicPartition>, Error)>,
+    /// Errors that the next polls return, oldest first.
     errors: VecDeque<ConsumeError>,
+    /// Whether a fetch command has no event yet. It may be that of an earlier poll, which timed out or was
+    /// canceled.
     is_fetching: bool,
+    /// Number of acknowledge commands that have no event yet.
     commits_in_flight: usize,
 }
 
@@ -110,6 +114,7 @@ impl ShareConsumer {
         let (event_sender, events) = mpsc::unbounded_channel();
         let (leave, leave_receiver) = oneshot::channel();
         let poll_records_max = options.poll_records_max;
+
         let membership = Membership::new(client.with_own_connections(), member.clone(), assign);
         let fetcher = Fetcher::new(client.clone(), member, options, assignment);
         Self {
@@ -155,13 +160,18 @@ impl ShareConsumer {
                 let count = self.acquired.len().min(self.poll_records_max);
                 return Ok(self.acquired.drain(..count).collect());
             }
+
             self.check_acknowledged()?;
             if let Some(error) = self.errors.pop_front() {
                 return Err(error);
             }
-            if !std::mem::take(&mut is_first_round) && Instant::now() >= deadline {
+
+            // The first round starts a fetch even if `wait` is zero, so that a later poll finds its records.
+            if !is_first_round && Instant::now() >= deadline {
                 return Ok(Vec::new());
             }
+            is_first_round = false;
+
             if !self.is_fetching {
                 self.is_fetching = true;
                 self.send(Command::Fetch { records_max: self.poll_records_max, deadline });
@@ -196,6 +206,9 @@ impl ShareConsumer {
     /// Errors: as for [`Self::commit`]. The consumer is closed in either case.
     pub async fn close(mut self) -> Result<(), ConsumeError> {
         let committed = self.commit().await;
+
+        // Closing its channel stops each task. The sessions close first, while the consumer is still a
+        // member.
         drop(self.commands);
         self.fetcher.join().await;
         drop(self.leave);
@@ -245,7 +258,7 @@ impl ShareConsumer {
                 }
             }
             None => {
-                // Propagates the task's panic.
+                // The task has ended. If it has panicked, joining it propagates the panic.
                 self.fetcher.join().await;
                 return Err(Error::Closed);
             }
@@ -253,6 +266,7 @@ impl ShareConsumer {
         Ok(())
     }
 
+    /// Returns the failed acknowledgements as an error, once.
     fn check_acknowledged(&mut self) -> Result<(), ConsumeError> {
         let Some((partitions, error)) = self.unacknowledged.take() else { return Ok(()) };
         let partitions = partitions.into_iter().collect();

@@ -26,15 +26,19 @@ pub(super) fn assign_ranges(
 ) -> BTreeMap<String, Vec<TopicPartition>> {
     let mut assignments: BTreeMap<String, Vec<TopicPartition>> =
         subscribers.iter().map(|member| (member.member_id.clone(), Vec::new())).collect_map();
+
     let mut ordered: Vec<&Subscriber> = subscribers.iter().collect();
     ordered
         .sort_by_key(|member| (member.instance_id.is_none(), member.instance_id.as_ref(), &member.member_id));
+
     for (topic, &count) in partition_counts {
         let members: Vec<&&Subscriber> =
             ordered.iter().filter(|member| member.topics.iter().any(|name| **name == **topic)).collect();
+
         let mut next = 0;
         for (member, members_left) in members.iter().zip((1..=members.len()).rev()) {
-            // Rounding up gives the remainder to the first members.
+            // Rounding up gives the remainder to the first members. For example, three members split 7
+            // partitions into 3, 2 and 2.
             let remaining = usize::try_from(count - next).unwrap_or(0);
             let size = i32::try_from(remaining.div_ceil(members_left)).unwrap_or(0);
             let range =

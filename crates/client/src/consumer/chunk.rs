@@ -73,10 +73,12 @@ struct PartialBatch {
     cursor: Option<RecordCursor>,
     /// Records before this offset are skipped.
     from: Offset,
+    /// The change to the aborted producers, which is applied once the whole batch is decoded.
     change: AbortedChange,
 }
 
 impl PartialBatch {
+    /// Returns the next visible records, at most [`DECODED_COUNT_MAX`], and advances the cursor.
     fn decode(&mut self, read_options: &ReadOptions) -> Result<Vec<ConsumerRecord>, RecordError> {
         let Some(cursor) = self.cursor else { return Ok(Vec::new()) };
         let mut rest = records(&self.bytes, self.header.record_count).resume_at(cursor);
@@ -118,6 +120,8 @@ impl Chunk {
             size = whole.position();
         }
         let Some(next_offset) = next_offset else { return Ok(None) };
+
+        // The transaction that starts first goes last, so that `update_aborted` can pop it.
         let mut aborted = aborted;
         aborted.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
         let chunk =
@@ -152,6 +156,7 @@ impl Chunk {
         Some(self.read(read_options))
     }
 
+    /// Decodes the next records of the first batch, and consumes that batch if none of its records remain.
     fn read(&mut self, read_options: &ReadOptions) -> Result<(Vec<ConsumerRecord>, Offset), BatchFault> {
         let mut batch = match self.open.take() {
             Some(batch) => batch,
@@ -173,11 +178,15 @@ impl Chunk {
         Ok((decoded, batch.header.next_offset()))
     }
 
+    /// Checks the first batch, and prepares it for decoding. The result has no cursor if the application sees
+    /// none of the records: those of a control batch, an aborted batch, or a batch that ends before
+    /// `read_options.from`.
     fn open_batch(&self, read_options: &ReadOptions) -> Result<PartialBatch, BatchFault> {
         let view = BatchView::first_of(&self.bytes)?;
         if read_options.checks_crcs {
             view.verify_crc().map_err(|e| BatchFault::Crc { stored: e.stored, computed: e.computed })?;
         }
+
         let uncompressed = || {
             let decompressed = read_options.reader.maybe_decompress(&view)?;
             Ok::<_, ReadError>(decompressed.unwrap_or_else(|| self.bytes.slice_ref(view.records_bytes())))
@@ -193,6 +202,8 @@ impl Chunk {
             change: AbortedChange::Begins(next_offset),
         };
 
+        // A control batch is read only to find out whether it is an abort marker, which ends its producer's
+        // aborted transaction.
         let is_hidden = read_options.is_read_committed && self.is_aborted(&header);
         if header.attributes.is_control() {
             let bytes = uncompressed()?;
@@ -211,6 +222,8 @@ impl Chunk {
     /// Returns `true` if the batch belongs to an aborted transaction. Source: Kafka
     /// `CompletedFetch.isBatchAborted`.
     fn is_aborted(&self, header: &BatchHeader) -> bool {
+        // `aborted_producers` is updated only after a batch is consumed, so a transaction that starts with
+        // this batch is still in `aborted`.
         let begins = |transaction: &&AbortedTransaction| transaction.first_offset <= header.last_offset().0;
         header.attributes.is_transactional()
             && (self.aborted_producers.contains(&header.producer_id)

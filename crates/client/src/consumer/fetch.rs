@@ -22,7 +22,8 @@ const TOPIC_IDS_FROM: i16 = 13;
 
 pub(super) type FetchResult = Result<FetchResponse, Error>;
 
-/// The result of one of the consumer's background requests.
+/// The result of one of the consumer's background requests. The maps have the generation of each partition at
+/// the time of the request, by which the consumer detects a stale result.
 #[derive(Debug)]
 pub(super) enum Event {
     Fetched(BrokerId, BTreeMap<TopicPartition, u64>, FetchResult),
@@ -45,6 +46,15 @@ struct BrokerFetch {
     is_in_flight: bool,
     /// Topic names by id, for the partitions of the latest request.
     names: BTreeMap<TopicId, Arc<str>>,
+}
+
+/// The assigned partitions of one leader.
+#[derive(Default)]
+struct LeaderPartitions {
+    /// Bytes that are fetched and not yet consumed, in all of these partitions.
+    buffered_size: usize,
+    /// The partitions to fetch: those that have a position and are not paused.
+    wanted: BTreeMap<TopicPartition, FetchParams>,
 }
 
 impl Fetcher {
@@ -71,8 +81,9 @@ impl Fetcher {
     ) -> bool {
         let cluster = self.client.cluster();
         let mut lacks_leader = false;
-        let mut brokers: BTreeMap<BrokerId, (usize, BTreeMap<TopicPartition, FetchParams>)> = BTreeMap::new();
+        let mut brokers: BTreeMap<BrokerId, LeaderPartitions> = BTreeMap::new();
         let mut generations: BTreeMap<TopicPartition, u64> = BTreeMap::new();
+
         for (key, state) in partitions {
             let topic = cluster.topics.get(&*key.topic);
             let known = topic.and_then(|topic| Some((topic.id, topic.partition(key.partition)?)));
@@ -84,9 +95,12 @@ impl Fetcher {
                 lacks_leader = true;
                 continue;
             };
-            let (buffered, wanted) = brokers.entry(leader).or_default();
-            *buffered += state.buffered_size();
-            if let (Position::At(offset), false) = (state.position, state.is_paused) {
+
+            let LeaderPartitions { buffered_size, wanted } = brokers.entry(leader).or_default();
+            *buffered_size += state.buffered_size();
+            if let Position::At(offset) = state.position
+                && !state.is_paused
+            {
                 let bytes_max = self.options.fetch_partition_bytes_max;
                 wanted.insert(
                     key.clone(),
@@ -95,14 +109,16 @@ impl Fetcher {
                 generations.insert(key.clone(), state.generation);
             }
         }
-        for (broker, (buffered, wanted)) in brokers {
-            if !wanted.is_empty() && buffered < self.options.buffer_bytes_max {
+
+        for (broker, LeaderPartitions { buffered_size, wanted }) in brokers {
+            if !wanted.is_empty() && buffered_size < self.options.buffer_bytes_max {
                 self.fetch_from(broker, wanted, &generations, events);
             }
         }
         lacks_leader
     }
 
+    /// Starts a fetch of `wanted` from the broker `id`, unless one is in flight.
     fn fetch_from(
         &mut self,
         id: BrokerId,
@@ -119,19 +135,25 @@ impl Fetcher {
             return;
         }
         broker.is_in_flight = true;
+
         let generations =
             wanted.keys().filter_map(|key| Some((key.clone(), *generations.get(key)?))).collect_map();
         broker.names =
             wanted.iter().map(|(key, params)| (params.topic_id, Arc::clone(&key.topic))).collect_map();
+
+        // If the metadata lacks the id of a topic, the request needs a version that has topic names.
         let have_ids = !broker.names.contains_key(&TopicId(Uuid::ZERO));
         let version_max = if have_ids { i16::MAX } else { TOPIC_IDS_FROM - 1 };
         let request = request(broker.session.next(wanted), &self.options);
+
         let client = self.client.clone();
         let wait = self.options.fetch_wait_max;
         events.spawn(async move {
             let fetching = async {
                 let connection = client.connection(id).await?;
                 let version = connection.versions().pick_within::<FetchRequest>(i16::MIN, version_max)?;
+
+                // The broker may hold the request for `wait` before it responds.
                 let timeout = connection.options().request_timeout + wait;
                 Ok(connection.enqueue(&request, version, timeout).await?.response().await?)
             };
@@ -148,6 +170,7 @@ impl Fetcher {
     ) -> Option<Vec<(TopicPartition, PartitionData)>> {
         let broker = self.brokers.get_mut(&id)?;
         broker.is_in_flight = false;
+
         let response = match result {
             Ok(response) => response,
             Err(error) => {
@@ -156,14 +179,17 @@ impl Fetcher {
                 return None;
             }
         };
+
         let code = ErrorCode(response.error_code);
         broker.session.on_response(response.session_id, code);
         if code.is_error() {
             tracing::debug!(%code, broker = id.0, "fetch request rejected");
             return None;
         }
+
         let mut partitions = Vec::new();
         for topic in response.responses {
+            // A response has either the id or the name of a topic, depending on its version.
             let name = match broker.names.get(&TopicId(topic.topic_id)) {
                 Some(name) if topic.topic_id != Uuid::ZERO => Arc::clone(name),
                 _ => topic.topic.into(),
@@ -176,6 +202,7 @@ impl Fetcher {
     }
 }
 
+/// Builds a Fetch request. Consecutive partitions of one topic share a topic entry.
 fn request(session: SessionRequest, options: &ConsumerOptions) -> FetchRequest {
     let mut topics: Vec<FetchTopic> = Vec::new();
     for (key, params) in session.send {
@@ -198,6 +225,7 @@ fn request(session: SessionRequest, options: &ConsumerOptions) -> FetchRequest {
             }),
         }
     }
+
     let mut forgotten: Vec<ForgottenTopic> = Vec::new();
     for (key, topic_id) in session.forget {
         match forgotten.last_mut().filter(|topic| topic.topic == *key.topic && topic.topic_id == topic_id.0) {
@@ -209,6 +237,7 @@ fn request(session: SessionRequest, options: &ConsumerOptions) -> FetchRequest {
             }),
         }
     }
+
     FetchRequest {
         max_wait_ms: i32::try_from(options.fetch_wait_max.as_millis()).unwrap_or(i32::MAX),
         min_bytes: options.fetch_bytes_min,

@@ -25,7 +25,7 @@ use crate::task::Task;
 
 /// Time for which a holder that was killed keeps the lock.
 const SESSION_TIMEOUT_MS: i32 = 10_000;
-/// The same, if the broker does not allow that. It is the default of Kafka's clients.
+/// The session timeout if the broker rejects [`SESSION_TIMEOUT_MS`]. It is the default of Kafka's clients.
 const FALLBACK_SESSION_TIMEOUT_MS: i32 = 45_000;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -86,6 +86,7 @@ impl GroupLock {
     }
 }
 
+/// Joins `group` with a new random protocol name. Errors: `INCONSISTENT_GROUP_PROTOCOL` if it has a member.
 async fn join(client: &Client, group: &str, session_timeout_ms: i32) -> Result<GroupMetadata, Error> {
     let check = |code| {
         ApiError::check(code, None).map_err(|error| Error::api(format!("join group `{group}`"), error))
@@ -107,7 +108,7 @@ async fn join(client: &Client, group: &str, session_timeout_ms: i32) -> Result<G
     let joined = client.send_up_to_version(coordinator, &request, JOIN_VERSION_MAX).await?;
     check(joined.error_code)?;
 
-    // This stores the membership, so that the next coordinator knows it too.
+    // SyncGroup makes the coordinator store the membership, so that the next coordinator knows it too.
     let request = SyncGroupRequest {
         group_id: group.to_owned(),
         generation_id: joined.generation_id,

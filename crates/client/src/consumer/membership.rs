@@ -105,15 +105,20 @@ pub(super) enum GroupCommand {
     Leave { generation_id: i32, positions: Positions },
 }
 
+/// The state of the background task that keeps a consumer in its group.
 pub(super) struct Membership {
     client: Client,
     options: GroupOptions,
     topics: Vec<String>,
     commands: mpsc::Receiver<GroupCommand>,
     events: mpsc::Sender<GroupEvent>,
+    /// Time of the application's latest poll.
     last_poll: watch::Receiver<Instant>,
+    /// The cached coordinator, or `None` if it must be looked up again.
     coordinator: Option<BrokerId>,
+    /// The id that the coordinator has assigned. It is empty before the first join, and after a removal.
     member_id: String,
+    /// The generation of the latest join, or -1 while the member has none.
     generation_id: i32,
     /// The metadata that the assignment is based on, if this member is the group leader.
     snapshot: Option<AssignmentSnapshot>,
@@ -200,6 +205,7 @@ impl Membership {
                 Interruption::Rebalance => {
                     backoff = self.client.backoff();
                     let positions = self.revoke().await;
+
                     // If the commit fails, the records since the last commit are consumed again, as after a
                     // crash.
                     let _ = self.commit(&positions.clone().unwrap_or_default(), FINAL_COMMIT_TIMEOUT).await;
@@ -208,6 +214,9 @@ impl Membership {
                 Interruption::PollTimeout => {
                     self.leave(&Positions::new()).await;
                     self.reset_generation();
+
+                    // Join again only after the next poll. A stalled application would otherwise get
+                    // partitions again.
                     self.events.send(GroupEvent::Lost).await.is_ok() && self.last_poll.changed().await.is_ok()
                 }
                 Interruption::UnknownMember => {
@@ -226,6 +235,7 @@ impl Membership {
                     false
                 }
             };
+
             if !is_consumer_alive {
                 return Positions::new();
             }
@@ -249,6 +259,7 @@ impl Membership {
                 return Err(Interruption::Leave(Positions::new()));
             }
         };
+
         let metadata = GroupMetadata {
             group_id: self.options.group_id.clone(),
             generation_id: self.generation_id,
@@ -265,6 +276,7 @@ impl Membership {
     async fn join_and_sync(&mut self) -> Result<Vec<(TopicPartition, Option<Offset>)>, Error> {
         let joined = self.join().await?;
         let assigned = self.sync(&joined).await?;
+
         let committed = self.client.admin().list_stable_group_offsets(&self.options.group_id).await?;
         let at = |partition: TopicPartition| {
             let offset = committed.get(&partition).map(|committed| committed.offset);
@@ -278,16 +290,19 @@ impl Membership {
     async fn revoke(&mut self) -> Option<Positions> {
         let (reply, mut positions) = oneshot::channel();
         self.events.send(GroupEvent::Revoke(reply)).await.ok()?;
+
         let deadline = Instant::now() + self.options.rebalance_timeout;
         let mut heartbeats = tokio::time::interval(self.options.heartbeat_interval);
         while Instant::now() < deadline {
             tokio::select! {
                 // The consumer drops the sender without replying if, for example, it is leaving the group.
                 positions = &mut positions => return Some(positions.unwrap_or_default()),
-                // Ignore the result: it only reports the rebalance that is already known.
+                // Ignore the result, because it only reports the rebalance that is already known.
                 _ = heartbeats.tick() => drop(self.heartbeat().await),
             }
         }
+
+        // The application has not polled within the rebalance timeout, so there are no positions to commit.
         Some(Positions::new())
     }
 
@@ -297,6 +312,7 @@ impl Membership {
         let mut heartbeats = interval_at(Instant::now() + period, period);
         let mut last_heartbeat = Instant::now();
         let mut check_at = self.next_metadata_check();
+
         loop {
             tokio::select! {
                 () = sleep_until(check_at.unwrap_or_else(Instant::now)), if check_at.is_some() => {
@@ -330,6 +346,8 @@ impl Membership {
                                 continue;
                             }
                         };
+
+                        // A commit's error may also show that the generation has ended.
                         let interruption = result.as_ref().err().cloned().map(Interruption::from);
                         // Auto-commits drop the receiver.
                         let _ = reply.send(result);
@@ -350,6 +368,7 @@ impl Membership {
         }
     }
 
+    /// Joins the group, and stores the member id and the generation.
     async fn join(&mut self) -> Result<JoinGroupResponse, Error> {
         let subscription = ConsumerProtocolSubscription { topics: self.topics.clone(), ..Default::default() };
         let millis = |duration: Duration| i32::try_from(duration.as_millis()).unwrap_or(i32::MAX);
@@ -367,6 +386,7 @@ impl Membership {
                 }],
                 reason: None,
             };
+
             // The coordinator responds once every member has joined or the rebalance timeout expires.
             let response = self.send_to_coordinator(&request, self.options.rebalance_timeout).await?;
             match ErrorCode(response.error_code) {
@@ -375,15 +395,20 @@ impl Membership {
                     self.generation_id = response.generation_id;
                     return Ok(response);
                 }
+
+                // The coordinator rejects a new member's first request, and returns the id with which to
+                // repeat it.
                 ErrorCode::MEMBER_ID_REQUIRED => self.member_id = response.member_id,
                 code => return Err(self.error("join", code.0)),
             }
         }
     }
 
+    /// Sends the group's assignment if this member is the leader, and returns the member's own partitions.
     async fn sync(&mut self, joined: &JoinGroupResponse) -> Result<Vec<TopicPartition>, Error> {
         let is_leader = joined.leader == joined.member_id && !joined.skip_assignment;
         self.snapshot = None;
+
         let request = SyncGroupRequest {
             group_id: self.options.group_id.clone(),
             generation_id: self.generation_id,
@@ -393,6 +418,7 @@ impl Membership {
             protocol_name: Some(PROTOCOL.to_owned()),
             assignments: if is_leader { self.assign(joined).await? } else { Vec::new() },
         };
+
         let response = self.send_to_coordinator(&request, self.options.rebalance_timeout).await?;
         if response.error_code != 0 {
             return Err(self.error("sync", response.error_code));
@@ -410,10 +436,12 @@ impl Membership {
                 topics: subscribed_topics(&member.metadata).unwrap_or_default(),
             });
         }
+
         let topics: BTreeSet<&str> =
-            subscribers.iter().flat_map(|s| &s.topics).map(String::as_str).collect_set();
+            subscribers.iter().flat_map(|subscriber| &subscriber.topics).map(String::as_str).collect_set();
         let names: Vec<&str> = topics.into_iter().collect();
         let counts = self.partition_counts(&names, AutoCreate::Allowed).await?;
+
         let assignments = assign_ranges(&subscribers, &counts);
         self.snapshot =
             Some(AssignmentSnapshot { topics: names.into_iter().map(str::to_owned).collect(), counts });
@@ -468,6 +496,7 @@ impl Membership {
         }
     }
 
+    /// Checks that a command of the consumer is from the current generation. Errors: `ILLEGAL_GENERATION`.
     fn check_generation(&mut self, generation_id: i32) -> Result<(), Error> {
         if generation_id == self.generation_id {
             return Ok(());
@@ -503,6 +532,7 @@ impl Membership {
                 ..Default::default()
             });
         }
+
         let topic = |(name, partitions): (&str, Vec<OffsetCommitRequestPartition>)| {
             OffsetCommitRequestTopic { name: name.to_owned(), partitions, ..Default::default() }
         };
@@ -514,6 +544,7 @@ impl Membership {
             topics: topics.into_iter().map(topic).collect(),
             ..Default::default()
         };
+
         let response = self.send_to_coordinator(&request, Duration::ZERO).await?;
         let codes =
             response.topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.error_code);
@@ -526,10 +557,12 @@ impl Membership {
     async fn leave(&mut self, positions: &Positions) {
         // Errors are ignored: the coordinator removes the member when its session times out at the latest.
         let _ = self.commit(positions, FINAL_COMMIT_TIMEOUT).await;
+
         // Static members do not send LeaveGroup, so that they keep their partitions across a restart.
         if self.options.instance_id.is_some() || self.member_id.is_empty() {
             return;
         }
+
         let request = LeaveGroupRequest {
             group_id: self.options.group_id.clone(),
             member_id: self.member_id.clone(),
@@ -549,6 +582,7 @@ impl Membership {
             None => self.client.group_coordinator(&self.options.group_id).await?,
         };
         self.coordinator = Some(coordinator);
+
         let exchange = async {
             let connection = self.client.connection(coordinator).await?;
             // OffsetCommit version 10 identifies topics only by id.
@@ -556,13 +590,18 @@ impl Membership {
             let timeout = connection.options().request_timeout + extra_timeout;
             Ok(connection.enqueue(request, version, timeout).await?.response().await?)
         };
+
         let result = self.client.unless_fenced(coordinator, pin!(exchange)).await;
+
+        // The coordinator may have moved, so the next request looks it up again.
         if result.is_err() {
             self.coordinator = None;
         }
         result
     }
 
+    /// Returns the error for the coordinator's error `code`, and forgets the coordinator if `code` shows that
+    /// it has moved or is unavailable.
     fn error(&mut self, what: &str, code: i16) -> Error {
         let code = ErrorCode(code);
         if matches!(code, ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_NOT_AVAILABLE) {

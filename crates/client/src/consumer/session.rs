@@ -30,10 +30,13 @@ const EPOCH_INITIAL: i32 = 0;
 /// The epoch of a sessionless fetch.
 const EPOCH_NONE: i32 = -1;
 
+/// The client's view of its fetch session with one broker.
 #[derive(Debug)]
 pub(super) struct FetchSession {
     is_enabled: bool,
+    /// The session id that the broker has assigned, or 0 if there is no session.
     id: i32,
+    /// The epoch of the next request. [`EPOCH_INITIAL`] makes that request a full fetch.
     epoch: i32,
     /// The partitions in the broker's session, as of the last request.
     sent: BTreeMap<TopicPartition, FetchParams>,
@@ -51,7 +54,9 @@ impl FetchSession {
             let send = wanted.into_iter().collect();
             return SessionRequest { session_id: 0, session_epoch: EPOCH_NONE, send, forget: Vec::new() };
         }
+
         let is_full = self.epoch == EPOCH_INITIAL;
+
         // A recreated topic has a new id: forget the old id and send the new one.
         let is_known = |sent: Option<&FetchParams>, params: &FetchParams| {
             sent.is_some_and(|sent| sent.topic_id == params.topic_id)
@@ -62,21 +67,29 @@ impl FetchSession {
             let gone = self.sent.iter().filter(|(key, sent)| !is_known(wanted.get(key), sent));
             gone.map(|(key, sent)| (key.clone(), sent.topic_id)).collect()
         };
+
         let changed = wanted.iter().filter(|(key, params)| is_full || self.sent.get(key) != Some(params));
         let send = changed.map(|(key, params)| (key.clone(), params.clone())).collect();
+
         self.sent = wanted;
         SessionRequest { session_id: self.id, session_epoch: self.epoch, send, forget }
     }
 
     /// Handles the session id and top-level error code of a response.
     pub(super) fn on_response(&mut self, session_id: i32, code: ErrorCode) {
-        if code.is_error() {
-            let is_gone = code == ErrorCode::FETCH_SESSION_ID_NOT_FOUND;
-            return if is_gone { self.restart(0) } else { self.on_failure() };
+        if code == ErrorCode::FETCH_SESSION_ID_NOT_FOUND {
+            return self.restart(0);
         }
+        if code.is_error() {
+            return self.on_failure();
+        }
+
+        // The broker has not created a session, or has closed it.
         if session_id == 0 {
             return self.restart(0);
         }
+
+        // The epoch wraps to 1, because 0 would request a new session.
         self.id = session_id;
         self.epoch = if self.epoch == i32::MAX { 1 } else { self.epoch + 1 };
     }
@@ -86,6 +99,7 @@ impl FetchSession {
         self.restart(self.id);
     }
 
+    /// Makes the next request a full fetch, which closes the session `id` unless that is 0.
     fn restart(&mut self, id: i32) {
         self.id = id;
         self.epoch = EPOCH_INITIAL;

@@ -29,11 +29,13 @@ pub(super) struct PartitionState {
     /// Records before this offset were returned, or are decoded and buffered in the consumer.
     consumed: Option<Offset>,
     pub(super) is_paused: bool,
+    /// The high watermark of the latest response, or its last stable offset with `read_committed`.
     pub(super) end_offset: Option<Offset>,
     /// The retriable error of the latest fetch.
     pub(super) retried_error: Option<ApiError>,
     /// Responses to requests of a different generation are stale and ignored.
     pub(super) generation: u64,
+    /// The fetched batches that are not yet decoded, oldest first.
     chunks: VecDeque<Chunk>,
 }
 
@@ -108,6 +110,7 @@ impl PartitionState {
         options: &ConsumerOptions,
     ) -> Result<bool, FetchError> {
         let Position::At(offset) = self.position else { return Ok(false) };
+
         let at_offset =
             |code| ApiError { code, message: Some(format!("the leader cannot return offset {offset}")) };
         match ErrorCode(data.error_code) {
@@ -121,17 +124,22 @@ impl PartitionState {
             }
             code => return Err(FetchError::Fatal(ApiError { code, message: None })),
         }
+
         let end_offset = match options.isolation_level {
             IsolationLevel::ReadUncommitted => data.high_watermark,
             IsolationLevel::ReadCommitted => data.last_stable_offset,
         };
         self.end_offset = Some(Offset(end_offset));
+
         let Some(records) = data.records.filter(|records| !records.is_empty()) else { return Ok(false) };
         let chunk = Chunk::new(&records, data.aborted_transactions.unwrap_or_default());
         let Some((chunk, next_offset)) = chunk.map_err(|error| FetchError::Batch(offset, error.into()))?
         else {
             return Ok(false);
         };
+
+        // The next fetch starts after the buffered batches. The position never moves backward, even if the
+        // response ends before the requested offset.
         let is_first = self.chunks.is_empty();
         self.position = Position::At(next_offset.max(offset));
         self.chunks.push_back(chunk);
@@ -162,6 +170,7 @@ impl PartitionState {
             reader: options.reader.clone(),
             is_read_committed: options.isolation_level == IsolationLevel::ReadCommitted,
         };
+
         loop {
             match self.chunks.front_mut()?.next_records(&read_options) {
                 Some(Ok((records, next_offset))) => {
@@ -169,6 +178,8 @@ impl PartitionState {
                     return Some(Ok(records));
                 }
                 Some(Err(fault)) => return Some(Err((from, fault))),
+
+                // The first chunk is used up.
                 None => {
                     self.chunks.pop_front();
                 }

@@ -25,7 +25,9 @@ pub(super) struct Subscription {
     last_poll: watch::Sender<Instant>,
     /// The member id and generation of the current assignment, or `None` between generations.
     metadata: Option<GroupMetadata>,
+    /// The interval of automatic commits, or `None` if the application commits.
     auto_commit: Option<Duration>,
+    /// The time of the next automatic commit. `None` without an assignment or without `auto_commit`.
     commit_due: Option<Instant>,
 }
 
@@ -54,6 +56,7 @@ impl Consumer {
         topics: impl IntoIterator<Item = impl Into<String>>,
     ) {
         self.leave_group().await;
+
         let (commands, receive_commands) = mpsc::channel(COMMANDS_MAX);
         let (send_events, events) = mpsc::channel(1);
         let (last_poll, watch_polls) = watch::channel(Instant::now());
@@ -67,6 +70,7 @@ impl Consumer {
             send_events,
             watch_polls,
         );
+
         let task = Task::spawn(membership.run());
         self.subscription = Some(Subscription {
             commands,
@@ -96,9 +100,11 @@ impl Consumer {
         let Some(subscription) = &mut self.subscription else { return Err(ConsumeError::NotSubscribed) };
         let Some(metadata) = &subscription.metadata else { return Err(ConsumeError::Rebalancing) };
         let generation_id = metadata.generation_id;
+
         let (reply, result) = oneshot::channel();
         let positions = offsets.into_iter().collect_map();
         let command = GroupCommand::Commit { generation_id, positions, reply };
+
         // The task does not read commands during a rebalance, and the partitions may already belong to
         // another member.
         match subscription.commands.try_send(command) {
@@ -106,6 +112,9 @@ impl Consumer {
             Err(mpsc::error::TrySendError::Full(_)) => return Err(ConsumeError::Rebalancing),
             Err(mpsc::error::TrySendError::Closed(_)) => return Err(Error::Closed.into()),
         }
+
+        // A rebalance may begin before the task reads the command. The task then waits for the consumer to
+        // handle an event, so waiting only for the result would block both.
         tokio::select! {
             result = result => Ok(result.map_err(|_| Error::Closed)??),
             event = next_event(Some(subscription)) => {
@@ -127,8 +136,10 @@ impl Consumer {
         let positions = self.positions();
         let Some(subscription) = self.subscription.take() else { return };
         let positions = if subscription.auto_commit.is_some() { positions } else { Positions::new() };
+
         let Subscription { commands, mut events, task, metadata, .. } = subscription;
         let generation_id = metadata.map_or(-1, |metadata| metadata.generation_id);
+
         // Between generations the task does not read commands. It stops when it sees the closed event channel
         // instead.
         let _ = commands.try_send(GroupCommand::Leave { generation_id, positions });
@@ -136,10 +147,12 @@ impl Consumer {
         events.close();
         // Drop queued events, so that the task does not wait for a reply to `Revoke`.
         while events.recv().await.is_some() {}
+
         task.join().await;
         self.unassign_all();
     }
 
+    /// Applies an event of the membership task to the assignment.
     pub(super) fn group_event(&mut self, event: GroupEvent) {
         match event {
             GroupEvent::Assigned(metadata, partitions) => {
@@ -155,12 +168,14 @@ impl Consumer {
                     };
                     self.assign(partition, start);
                 }
+
                 if let Some(subscription) = &mut self.subscription {
                     subscription.metadata = Some(metadata);
                     subscription.commit_due = subscription.auto_commit.map(|period| Instant::now() + period);
                 }
             }
             GroupEvent::Revoke(reply) => {
+                // The positions must be read before the assignment is cleared.
                 let is_automatic =
                     self.subscription.as_ref().is_some_and(|group| group.auto_commit.is_some());
                 let positions = if is_automatic { self.positions() } else { Positions::new() };
@@ -182,14 +197,17 @@ impl Consumer {
         if let Some(subscription) = &self.subscription {
             let _ = subscription.last_poll.send(now);
         }
+
         let is_due =
             self.subscription.as_ref().is_some_and(|group| group.commit_due.is_some_and(|due| now >= due));
         if !is_due {
             return;
         }
+
         let positions = self.positions();
         if let Some(subscription) = &mut self.subscription {
             subscription.commit_due = subscription.auto_commit.map(|period| now + period);
+
             let Some(metadata) = &subscription.metadata else { return };
             let generation_id = metadata.generation_id;
             let (reply, _receiver) = oneshot::channel();

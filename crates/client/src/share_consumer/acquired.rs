@@ -88,7 +88,9 @@ impl Fetched {
                 None => return self.release(offsets, None),
             };
 
-            // A producer chooses the offset deltas, which must not turn later batches into gaps.
+            // An acquired offset without a record is a gap. A record beyond the end of its batch is ignored:
+            // a producer chooses the offset deltas, which must not turn the offsets of later batches into
+            // gaps.
             for record in records.into_iter().filter(|record| record.offset < end) {
                 self.acknowledge_before(offsets, record.offset, None);
                 self.maybe_add_record(offsets, record);

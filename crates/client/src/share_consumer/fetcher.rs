@@ -51,6 +51,7 @@ pub(super) struct Fetcher {
     options: ShareConsumerOptions,
     assignment: watch::Receiver<Assignment>,
     sessions: BTreeMap<BrokerId, Session>,
+    /// Number of sessions opened so far, from which each gets its id.
     session_count: u64,
     /// The brokers whose last fetch failed, with the end of their backoff.
     backoffs: BTreeMap<BrokerId, (Backoff, Instant)>,
@@ -103,6 +104,7 @@ impl Fetcher {
                 break;
             }
         }
+
         for session in self.sessions.into_values() {
             session.close(&self.member).await;
         }
@@ -112,8 +114,12 @@ impl Fetcher {
     async fn fetch(&mut self, records_max: usize, deadline: Instant) -> Result<Fetched, Error> {
         self.maybe_refresh_metadata().await?;
         let leaders = self.available_leaders()?;
+
+        // Take the next leader in id order, or start again at the first.
         let next = leaders.iter().find(|(leader, _)| **leader > self.last_leader);
         let Some((&leader, partitions)) = next.or(leaders.first_key_value()) else {
+            // No leader is available. Pause for one backoff, or until the assignment changes, so that the
+            // consumer's poll does not spin.
             let retry_at = Instant::now() + self.client.options().retry_backoff;
             if let Ok(Err(_)) = timeout_at(retry_at, self.assignment.changed()).await {
                 return Err(Error::Closed);
@@ -121,6 +127,7 @@ impl Fetcher {
             return Ok(Fetched::default());
         };
         self.last_leader = leader;
+
         // Waiting at one leader delays the others, so a fetch waits only after all others had no records.
         let wait = if self.empty_fetch_count >= leaders.len() - 1 {
             let share = self.options.fetch_wait_max / u32::try_from(leaders.len()).unwrap_or(u32::MAX);
@@ -129,6 +136,7 @@ impl Fetcher {
             Duration::ZERO
         };
         let limits = FetchLimits { records_max, bytes_max: self.options.fetch_bytes_max, wait };
+
         let client = self.client.clone();
         let result = client.unless_fenced(leader, pin!(self.send_fetch(leader, partitions, limits))).await;
         match result {
@@ -148,6 +156,7 @@ impl Fetcher {
         if !self.is_metadata_stale || Instant::now() < self.refresh_not_before {
             return Ok(());
         }
+
         let topics: Vec<&str> = self.member.topics.iter().map(String::as_str).collect();
         let result = self.client.refresh(&topics, AutoCreate::Forbidden).await;
         self.is_metadata_stale = result.is_err();
@@ -173,6 +182,7 @@ impl Fetcher {
                 None => self.is_metadata_stale = true,
             }
         }
+
         let now = Instant::now();
         leaders.retain(|leader, _| self.backoffs.get(leader).is_none_or(|(_, end)| *end <= now));
         Ok(leaders)
@@ -185,6 +195,8 @@ impl Fetcher {
         partitions: &BTreeSet<Origin>,
         limits: FetchLimits,
     ) -> Result<(SessionId, ShareFetchResponse), Error> {
+        // The session is out of the map during the request. It is put back only on success, so an error or a
+        // cancellation drops it.
         let mut session = match self.sessions.remove(&leader) {
             Some(session) => session,
             None => {
@@ -198,12 +210,14 @@ impl Fetcher {
                 )
             }
         };
+
         let response = session.fetch(&self.member, partitions, limits).await?;
         let id = session.id;
         self.sessions.insert(leader, session);
         Ok((id, response))
     }
 
+    /// Decodes the acquired records of `response`, and collects the errors that the application must see.
     fn on_fetch_response(
         &mut self,
         leader: BrokerId,
@@ -211,7 +225,10 @@ impl Fetcher {
         partitions: &BTreeSet<Origin>,
         response: ShareFetchResponse,
     ) -> Fetched {
-        let origins = partitions.iter().map(|it| ((it.topic_id.0, it.partition.partition), it)).collect_map();
+        let origins = partitions
+            .iter()
+            .map(|origin| ((origin.topic_id.0, origin.partition.partition), origin))
+            .collect_map();
         let mut fetched = Fetched::default();
         let mut has_failed = false;
         for topic in response.responses {
@@ -221,8 +238,11 @@ impl Fetcher {
                     fetched.add(session, origin, &data, &self.options);
                     continue;
                 };
+
                 has_failed = true;
-                // After `FENCED_STATE_EPOCH`, the leader loads the share partition again.
+                // A transient error is not reported, because a later fetch retries. After
+                // `FENCED_STATE_EPOCH`, the leader loads the share partition again. `CORRUPT_MESSAGE` has a
+                // retriable code, but a corrupt log stays corrupt.
                 let is_transient = error.code.is_retriable() || error.code == ErrorCode::FENCED_STATE_EPOCH;
                 if !is_transient || error.code == ErrorCode::CORRUPT_MESSAGE {
                     fetched
@@ -231,8 +251,12 @@ impl Fetcher {
                 }
             }
         }
+
         let is_empty = fetched.records.is_empty() && fetched.acknowledgements.is_empty();
         self.empty_fetch_count = if is_empty { self.empty_fetch_count.saturating_add(1) } else { 0 };
+
+        // Back off only if the fetch has made no progress, so that one failing partition does not slow the
+        // others.
         self.is_metadata_stale |= has_failed;
         if has_failed && is_empty {
             self.back_off(leader);
@@ -267,11 +291,18 @@ impl Fetcher {
                     Err(Error::api("share session", error))
                 }
             };
+
+            // After a failed request, the session's epoch on the broker is unknown, so the session is
+            // dropped.
             if result.is_err() {
                 self.sessions.retain(|_, session| session.id != id);
             }
+
             for origin in partitions.into_keys() {
-                let checked = result.as_ref().map_err(Error::clone).and_then(|it| check_result(it, &origin));
+                let checked = result
+                    .as_ref()
+                    .map_err(Error::clone)
+                    .and_then(|response| check_result(response, &origin));
                 failures.extend(checked.err().map(|error| (origin.partition, error)));
             }
         }

@@ -49,7 +49,9 @@ pub(super) struct Membership {
     client: Client,
     member: Member,
     assignment: watch::Sender<Assignment>,
+    /// The cached coordinator, or `None` if it must be looked up again.
     coordinator: Option<BrokerId>,
+    /// The member epoch of the latest response, or [`JOIN_EPOCH`] until the member has joined.
     epoch: i32,
     /// Whether the next heartbeat includes the subscription, which makes its response include the assignment.
     /// Set after every failure, because a lost response may have held a new assignment.
@@ -64,12 +66,14 @@ impl Membership {
     /// Sends heartbeats until the sender of `leave` is dropped, and then leaves the group.
     pub(super) async fn run(mut self, mut leave: oneshot::Receiver<()>) {
         tokio::select! {
+            // After a fatal error, the consumer reads that error as its assignment until it closes.
             error = self.send_heartbeats() => {
                 self.assignment.send_modify(|assignment| *assignment = Err(error));
                 let _ = leave.await;
             }
             _ = &mut leave => {}
         }
+
         let left = timeout(LEAVE_TIMEOUT, async {
             // With neither an epoch nor a coordinator, the member has not joined.
             let has_joined = self.epoch != JOIN_EPOCH || self.coordinator.is_some();
@@ -93,8 +97,9 @@ impl Membership {
                     let interval = u64::try_from(response.heartbeat_interval_ms).unwrap_or(0).max(1);
                     let interval = Duration::from_millis(interval);
                     self.on_response(response);
-                    // The first assignment of a new group is ready shortly after the join, and only a
-                    // heartbeat can deliver it.
+
+                    // A member without partitions sends its next heartbeat early. The first assignment of a
+                    // new group is ready shortly after the join, and only a heartbeat can deliver it.
                     let is_unassigned = self.assignment.borrow().as_ref().is_ok_and(BTreeSet::is_empty);
                     if is_unassigned { unassigned_backoff.next_wait().min(interval) } else { interval }
                 }
@@ -113,6 +118,7 @@ impl Membership {
     fn on_response(&mut self, response: ShareGroupHeartbeatResponse) {
         self.epoch = response.member_epoch;
         self.is_full_request_due = false;
+
         let Some(assignment) = response.assignment else { return };
         let partitions = assignment.topic_partitions.into_iter().flat_map(|topic| {
             let topic_id = TopicId(topic.topic_id);
@@ -130,15 +136,19 @@ impl Membership {
             Some(ErrorCode::GROUP_ID_NOT_FOUND) => self.epoch != JOIN_EPOCH,
             _ => false,
         };
+
+        // A fenced member gives up its partitions, and joins again with the same id.
         if is_fenced {
             self.epoch = JOIN_EPOCH;
             self.assignment.send_modify(|assignment| *assignment = Ok(BTreeSet::new()));
             return Ok(());
         }
+
         self.coordinator = None;
         if !error.is_transient() {
             return Err(error);
         }
+
         // The coordinator may have a new address. A failed refresh shows up in the next heartbeat.
         let _ = self.client.refresh(&[], AutoCreate::Forbidden).await;
         Ok(())
@@ -150,6 +160,7 @@ impl Membership {
             Some(coordinator) => coordinator,
             None => *self.coordinator.insert(self.client.group_coordinator(group_id).await?),
         };
+
         let request = ShareGroupHeartbeatRequest {
             group_id: group_id.clone(),
             member_id: id.clone(),
@@ -157,6 +168,7 @@ impl Membership {
             rack_id: None,
             subscribed_topic_names: self.is_full_request_due.then(|| topics.clone()),
         };
+
         let response = self.client.send_to(coordinator, &request).await?;
         ApiError::check(response.error_code, response.error_message.clone())
             .map_err(|error| Error::api(format!("join share group `{group_id}`"), error))?;

@@ -72,6 +72,7 @@ impl Session {
         });
         let forgotten = by_topic(self.partitions.difference(partitions))
             .map(|(topic_id, partitions)| ForgottenTopic { topic_id, partitions });
+
         let records_max = i32::try_from(limits.records_max).unwrap_or(i32::MAX);
         let request = ShareFetchRequest {
             group_id: Some(member.group_id.clone()),
@@ -87,8 +88,10 @@ impl Session {
             topics: added.collect(),
             forgotten_topics_data: forgotten.collect(),
         };
+
         self.advance_epoch();
         self.partitions.clone_from(partitions);
+
         let versions = self.connection.versions();
         let version = versions.pick_within::<ShareFetchRequest>(RECORD_LIMIT_VERSION, i16::MAX)?;
         let timeout = self.connection.options().request_timeout + limits.wait;
@@ -111,6 +114,7 @@ impl Session {
                 acknowledgement_batches: ranges.to_batches(),
             });
         }
+
         let topic = |(id, partitions): (TopicId, _)| AcknowledgeTopic { topic_id: id.0, partitions };
         let request = ShareAcknowledgeRequest {
             group_id: Some(member.group_id.clone()),
@@ -119,6 +123,7 @@ impl Session {
             is_renew_ack: false,
             topics: topics.into_iter().map(topic).collect(),
         };
+
         self.advance_epoch();
         let response = self.connection.send(&request).await?;
         ApiError::check(response.error_code, response.error_message.clone())
@@ -135,6 +140,7 @@ impl Session {
         self.connection.close().await;
     }
 
+    /// Increments the epoch. It wraps to 1, because 0 would open a new session.
     fn advance_epoch(&mut self) {
         self.epoch = self.epoch.checked_add(1).unwrap_or(INITIAL_EPOCH + 1);
     }
