@@ -63,6 +63,8 @@ impl FromStr for Address {
         let error = || ParseAddressError::new(text);
         let (host, port) = text.rsplit_once(':').ok_or_else(error)?;
         let port = port.parse().map_err(|_| error())?;
+
+        // Without brackets, the port could not be told from the last group of an IPv6 address.
         let host = match host.strip_prefix('[') {
             Some(rest) => rest.strip_suffix(']').ok_or_else(error)?,
             None if host.contains(':') => return Err(error()),
@@ -71,6 +73,7 @@ impl FromStr for Address {
         if host.is_empty() || host.chars().any(|c| c.is_whitespace() || c == '/') {
             return Err(error());
         }
+
         Ok(Self::new(host, port))
     }
 }

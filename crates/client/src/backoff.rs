@@ -28,6 +28,7 @@ impl Backoff {
     pub(crate) fn next_wait(&mut self) -> Duration {
         let delay = self.delays.delay(self.attempts);
         self.attempts = self.attempts.saturating_add(1);
+
         // 80% to 120%, in steps of 1%.
         let percent = 80 + u32::try_from(self.random.below(41)).unwrap_or(0);
         delay * percent / 100

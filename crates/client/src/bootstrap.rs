@@ -26,11 +26,16 @@ impl BootstrapList {
             let (name, address) = entry.split_once("://").unwrap_or(("", entry));
             let name = name.to_uppercase();
             list.requires_tls |= name.contains("SSL") || name.contains("TLS");
+
             let is_http = name == "HTTP" || name == "HTTPS";
+            if is_http {
+                return Err(ParseAddressError::new(entry));
+            }
+
             let address = Address::parse_with_default_port(address.trim_end_matches('/'), default_port);
-            list.addresses
-                .push(address.ok().filter(|_| !is_http).ok_or_else(|| ParseAddressError::new(entry))?);
+            list.addresses.push(address.map_err(|_| ParseAddressError::new(entry))?);
         }
+
         if list.addresses.is_empty() { Err(ParseAddressError::new(text)) } else { Ok(list) }
     }
 }
@@ -50,7 +55,9 @@ impl Address {
         if text.parse::<Ipv6Addr>().is_ok() {
             return Ok(Self::new(text, default_port));
         }
-        // A number is a port without a host, although resolvers accept it as an IPv4 address.
+
+        // A bare number, such as `9092`, counts as a port without a host, and so is rejected. A resolver
+        // would accept it as an IPv4 address.
         let has_port = text.contains(':') && !text.ends_with(']') || text.parse::<u32>().is_ok();
         let parsed = if has_port { text.parse() } else { format!("{text}:{default_port}").parse() };
         parsed.map_err(|_| ParseAddressError::new(text))

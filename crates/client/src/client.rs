@@ -102,6 +102,7 @@ impl Client {
             let shared =
                 Shared { bootstrap, options, metadata: Mutex::default(), refresh_lock: Semaphore::new(1) };
             let client = Self { shared: Arc::new(shared), connections: Arc::default() };
+
             match client.refresh(&[], AutoCreate::Forbidden).await {
                 Ok(_) => Ok(client),
                 Err(error) => Err(client.detect_missing_login(&error).await.map_or(error, Error::from)),
@@ -113,10 +114,16 @@ impl Client {
     /// closes the connection without a reason, but lists its mechanisms in response to a handshake.
     async fn detect_missing_login(&self, error: &Error) -> Option<ConnectError> {
         let options = &self.shared.options.connection;
+
+        // The probe is useful only if the client has no credentials, and a broker has accepted the connection
+        // and then closed it. `error` describes only one address, so with several addresses any of them may
+        // have done so.
         let is_closed = matches!(error, Error::NoBroker { last, .. } if !matches!(**last, Error::Connect(_)));
         if options.sasl.is_some() || !is_closed && self.shared.bootstrap.len() == 1 {
             return None;
         }
+
+        // A handshake without a mechanism is rejected, and the response lists the enabled mechanisms.
         let probe = |address: Address| async move {
             let connection = Connection::connect(&address, options.clone()).await.map_err(drop)?;
             let response = connection.send(&SaslHandshakeRequest::default()).await.map_err(drop)?;
@@ -172,6 +179,7 @@ impl Client {
             if let Some(topic) = self.cluster().topics.get(name) {
                 return Ok(Arc::clone(topic));
             }
+
             self.retry(&format!("find topic `{name}`"), || async {
                 let cluster = self.refresh(&[name], auto_create).await?;
                 if let Some(topic) = cluster.topics.get(name) {
@@ -198,6 +206,9 @@ impl Client {
         Box::pin(async move {
             let seen_generation = self.metadata().generation;
             let _permit = self.shared.refresh_lock.acquire().await.map_err(|_| Error::Closed)?;
+
+            // If another caller has refreshed the metadata while this one waited for the lock, and the new
+            // snapshot has all of `topics`, a second request is unnecessary.
             {
                 let cache = self.metadata();
                 let is_covered = topics.iter().all(|&topic| cache.cluster.topics.contains_key(topic));
@@ -205,6 +216,7 @@ impl Client {
                     return Ok(Arc::clone(&cache.cluster));
                 }
             }
+
             let mut names: Vec<String> = self.metadata().cluster.topics.keys().cloned().collect();
             names.extend(topics.iter().map(|&topic| topic.to_owned()));
             names.sort();
@@ -221,6 +233,8 @@ impl Client {
         })
     }
 
+    /// Fetches the metadata of the topics `names`, or of all topics for `None`, and merges it into the cache.
+    /// The caller holds `refresh_lock`.
     async fn fetch_metadata(
         &self,
         names: Option<Vec<String>>,
@@ -233,15 +247,21 @@ impl Client {
             allow_auto_topic_creation: auto_create == AutoCreate::Allowed,
             ..Default::default()
         };
+
         let (connection, response) = self.try_send_to_any(&request).await?;
         ApiError::check(response.error_code, None).map_err(|error| Error::api("fetch metadata", error))?;
+
         let mut cache = self.metadata();
         let (mut cluster, errors) = cache.cluster.updated(&response);
+
+        // The merge keeps the cached topics that the response omits. But a topic that is missing from a list
+        // of all topics must not stay cached.
         if is_all {
             let names: std::collections::BTreeSet<_> =
                 response.topics.iter().filter_map(|topic| topic.name.as_deref()).collect_set();
             cluster.topics.retain(|name, _| names.contains(name.as_str()));
         }
+
         *cache = MetadataCache { cluster: Arc::new(cluster), generation: cache.generation + 1, errors };
         drop(connection);
         Ok(Arc::clone(&cache.cluster))
@@ -249,7 +269,8 @@ impl Client {
 
     /// Sends `request` to any broker, preferring open connections, then other known brokers, then the
     /// bootstrap list. Each address receives the request at most once. An address that does not accept a
-    /// connection delays the next only briefly. So does one that does not respond to a lookup.
+    /// connection delays the next only briefly. So does one that does not respond to a *lookup*, which is a
+    /// Metadata, FindCoordinator or DescribeCluster request.
     async fn try_send_to_any<R: Request>(
         &self,
         request: &R,
@@ -263,8 +284,11 @@ impl Client {
                 .iter()
                 .filter(|&address| !cluster.brokers.values().any(|broker| broker.address == *address)),
         );
+
         let mut last = Error::Closed;
-        // A frozen broker keeps its connections open. These requests are safe to send to several brokers.
+        // A frozen broker keeps its connections open, so a successful connect does not show that it will
+        // respond. A lookup is safe to send to several brokers, so it is part of the race between the
+        // addresses. For any other request only the connects race, and the winner alone receives the request.
         let is_lookup =
             matches!(R::API_KEY, ApiKey::Metadata | ApiKey::FindCoordinator | ApiKey::DescribeCluster);
         let attempt = |address: Address| async move {
@@ -272,11 +296,14 @@ impl Client {
             let response = if is_lookup { Some(connection.send(request).await?) } else { None };
             Ok::<_, Error>((address, connection, response))
         };
+
         while !addresses.is_empty() {
             let candidates = addresses.iter().copied().cloned().collect();
             let (address, connection) = match first_success(candidates, attempt).await {
                 Ok((_, connection, Some(response))) => return Ok((connection, response)),
                 Ok((address, connection, None)) => (address, connection),
+
+                // Every address has failed. A final error, such as a rejected login, is the most useful one.
                 Err(mut failures) => {
                     if let Some(fatal) = failures.iter().position(|error| !error.is_retriable()) {
                         return Err(failures.swap_remove(fatal));
@@ -285,6 +312,7 @@ impl Client {
                     break;
                 }
             };
+
             match connection.send(request).await {
                 Ok(response) => return Ok((connection, response)),
                 Err(error) if error.is_retriable() => last = error.into(),
@@ -292,6 +320,7 @@ impl Client {
             }
             addresses.retain(|other| **other != address);
         }
+
         let bootstrap = self.shared.bootstrap.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
         Err(Error::NoBroker { bootstrap, last: Box::new(last) })
     }
@@ -337,12 +366,14 @@ impl Client {
         if let Some(broker) = self.cluster().leader(topic, partition) {
             return Ok(broker.clone());
         }
+
         let cluster = self.refresh(&[topic], AutoCreate::Forbidden).await?;
         let found = cluster.topics.get(topic);
         if found.is_none_or(|found| found.partition(partition).is_none()) {
             let what = format!("partition {partition} of topic `{topic}`");
             return Err(Error::api(what, self.topic_error(topic)));
         }
+
         let no_leader = || Error::NoLeader { topic: topic.to_owned(), partition };
         cluster.leader(topic, partition).cloned().ok_or_else(no_leader)
     }
@@ -371,6 +402,7 @@ impl Client {
                     coordinator_keys: vec![key.to_owned()],
                 };
                 let response = self.try_send_to_any(&request).await?.1;
+
                 // Version 4 and later return a list of coordinators.
                 let (code, message, id) = match response.coordinators.into_iter().next() {
                     Some(coordinator) => {
@@ -380,6 +412,9 @@ impl Client {
                 };
                 let what = || format!("find the coordinator of {kind} `{key}`");
                 ApiError::check(code, message).map_err(|error| Error::api(what(), error))?;
+
+                // The coordinator may be a broker that has joined since the last refresh. The caller needs
+                // its address.
                 let id = BrokerId(id);
                 if !self.cluster().brokers.contains_key(&id) {
                     self.refresh(&[], AutoCreate::Forbidden).await?;

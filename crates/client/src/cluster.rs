@@ -113,11 +113,13 @@ impl Cluster {
             let fresh = Arc::new(topic_of(topic, self.topics.get(&name)));
             topics.insert(name, fresh);
         }
+
         let brokers = response.brokers.iter().filter_map(|broker| {
             let id = BrokerId(broker.node_id);
             let address = Address::new(broker.host.clone(), u16::try_from(broker.port).ok()?);
             Some((id, Broker { id, address, rack: broker.rack.clone() }))
         });
+
         let cluster = Self {
             cluster_id: response.cluster_id.clone(),
             controller: some_broker(response.controller_id),
@@ -130,6 +132,8 @@ impl Cluster {
 
 fn topic_of(topic: &MetadataResponseTopic, cached: Option<&Arc<Topic>>) -> Topic {
     let id = TopicId(topic.topic_id);
+
+    // Leader epochs are comparable only within one topic id, because a recreated topic starts again at 0.
     let cached = cached.filter(|cached| cached.id == id && id != TopicId::ZERO);
     let mut partitions: Vec<Partition> = topic
         .partitions
@@ -139,6 +143,7 @@ fn topic_of(topic: &MetadataResponseTopic, cached: Option<&Arc<Topic>>) -> Topic
         })
         .collect();
     partitions.sort_by_key(|partition| partition.index);
+
     Topic {
         name: topic.name.as_deref().unwrap_or_default().into(),
         id,
@@ -152,12 +157,13 @@ fn partition_of(partition: &MetadataResponsePartition, cached: Option<&Partition
     if let Some(cached) = cached.filter(|cached| cached.leader_epoch > leader_epoch) {
         return cached.clone();
     }
+
     // An error does not imply a missing leader: LEADER_NOT_AVAILABLE does, but REPLICA_NOT_AVAILABLE is
     // harmless.
     let has_leader = ErrorCode(partition.error_code) != ErrorCode::LEADER_NOT_AVAILABLE;
     Partition {
         index: partition.partition_index,
-        leader: some_broker(partition.leader_id).filter(|_| has_leader),
+        leader: if has_leader { some_broker(partition.leader_id) } else { None },
         leader_epoch,
         replicas: partition.replica_nodes.iter().copied().map(BrokerId).collect(),
         isr: partition.isr_nodes.iter().copied().map(BrokerId).collect(),

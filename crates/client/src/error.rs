@@ -140,7 +140,7 @@ pub enum CloseReason {
     TooLarge {
         /// The size in its length prefix, in bytes.
         size: usize,
-        /// The limit.
+        /// The maximum size of a response, in bytes.
         size_max: usize,
     },
     /// A response of this size in bytes does not fit into

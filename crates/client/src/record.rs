@@ -13,7 +13,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 pub struct Header {
     /// Header name. Kafka's clients write UTF-8; invalid bytes are replaced with U+FFFD.
     pub name: Arc<str>,
-    /// Value.
+    /// Header value. `None` is a null value, which differs from an empty one.
     pub value: Option<Bytes>,
 }
 
@@ -103,10 +103,12 @@ impl Record {
 
     /// Returns an upper bound of the record's encoded size, in bytes.
     pub(crate) fn size_max(&self) -> usize {
-        // Length, attributes, two deltas, two lengths and a count are at most 5 + 1 + 10 + 5 + 5 + 5 + 5
-        // bytes.
+        // The 36 bytes are the maximum sizes of the record's length (5), attributes (1), timestamp delta
+        // (10), offset delta (5), key length (5), value length (5) and header count (5). Each header adds two
+        // lengths.
         let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
-        let headers: usize = self.headers.iter().map(|h| h.name.len() + length(&h.value) + 10).sum();
+        let headers: usize =
+            self.headers.iter().map(|header| header.name.len() + length(&header.value) + 10).sum();
         36 + length(&self.key) + length(&self.value) + headers
     }
 }
@@ -114,9 +116,9 @@ impl Record {
 /// A record returned by a consumer. It shares the buffer of its batch, and keeps all of that in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerRecord {
-    /// Topic.
+    /// The name of the topic from which the record was read.
     pub topic: Arc<str>,
-    /// Partition.
+    /// The index of its partition.
     pub partition: i32,
     /// Offset in the partition.
     pub offset: Offset,
@@ -126,9 +128,9 @@ pub struct ConsumerRecord {
     pub timestamp: Timestamp,
     /// Whether the producer or the broker set the timestamp.
     pub timestamp_type: TimestampType,
-    /// Key.
+    /// The key, or `None` if it is null.
     pub key: Option<Bytes>,
-    /// Value.
+    /// The value, or `None` if it is null, which is a tombstone in a compacted topic.
     pub value: Option<Bytes>,
     /// Headers, in order.
     pub headers: Headers,

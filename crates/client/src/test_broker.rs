@@ -114,6 +114,7 @@ async fn serve(
         let mut frame = vec![0; u32::from_be_bytes(length) as usize];
         stream.read_exact(&mut frame).await?;
         let head = decode_request_head(&frame).unwrap();
+
         let received =
             ReceivedRequest { key: head.api_key, version: head.api_version, body: &frame[head.body_start..] };
         let scripted = script.lock().unwrap()(&received);
@@ -130,6 +131,7 @@ async fn serve(
             }
             Reply::Body(body) => body,
         };
+
         let mut writer = Writer::new();
         let start = begin_response(&mut writer, head.api_key, head.api_version, head.correlation_id);
         writer.raw(&body);

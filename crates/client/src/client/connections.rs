@@ -41,6 +41,7 @@ impl Connections {
                 if !connection.is_closed() {
                     return Ok(Arc::clone(connection));
                 }
+
                 let mut slots = self.slots();
                 // Remove the closed connection, unless another caller has already replaced it.
                 if slots.get(address).is_some_and(|current| Arc::ptr_eq(current, &slot)) {

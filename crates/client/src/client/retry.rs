@@ -25,7 +25,8 @@ pub(crate) struct Deadline<'a> {
     options: &'a ClientOptions,
     what: &'a str,
     at: Instant,
-    /// The time at which the call is reported as slow, until it has been.
+    /// The time at which the call is reported as slow. `None` once it has been reported, or if the deadline
+    /// comes first.
     slow_at: Option<Instant>,
     /// The error of the latest attempt.
     pub(crate) last: Error,
@@ -43,6 +44,7 @@ impl<'a> Deadline<'a> {
     /// Waits for `step`, or returns `None` at the deadline. The step is pinned by the caller, so that nested
     /// calls do not multiply the size of their futures.
     pub(crate) async fn run<F: Future>(&mut self, mut step: Pin<&mut F>) -> Option<F::Output> {
+        // A slow call is reported once, and then continues to wait for the same step.
         if let (Some(slow_at), Some(report)) = (self.slow_at, self.options.on_slow_call) {
             if let Ok(output) = timeout_at(slow_at, step.as_mut()).await {
                 return Some(output);
@@ -50,6 +52,7 @@ impl<'a> Deadline<'a> {
             self.slow_at = None;
             report(self.what, &self.last);
         }
+
         timeout_at(self.at, step).await.ok()
     }
 
@@ -70,13 +73,18 @@ impl Client {
     ) -> Result<T, Error> {
         let fenced = async {
             sleep(FENCING_CHECK_DELAY).await;
+
             // On a shared connection, the check would queue after the request.
             let client = self.with_own_connections();
+
+            // A fenced broker is missing from the metadata. A refresh that fails proves nothing, so the wait
+            // goes on.
             let is_listed = |cluster: Arc<Cluster>| cluster.brokers.contains_key(&id);
             while Box::pin(client.refresh(&[], AutoCreate::Forbidden)).await.map_or(true, is_listed) {
                 sleep(FENCING_CHECK_INTERVAL).await;
             }
         };
+
         tokio::select! {
             biased;
             result = exchange => result,
@@ -99,6 +107,7 @@ impl Client {
         let after = self.options().api_timeout;
         let mut backoff = self.backoff();
         let mut deadline = Deadline::start(self.options(), what);
+
         loop {
             let error = match deadline.run(pin!(attempt())).await {
                 Some(Ok(value)) => return Ok(value),
@@ -106,22 +115,29 @@ impl Client {
                 Some(Err(error)) => return Err(error),
                 None => return Err(deadline.timed_out(deadline.last.clone())),
             };
+
+            // An unknown topic may have just been created, so it is retried, but not for the whole API
+            // timeout.
             let is_unknown_topic = error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
             if is_unknown_topic && started.elapsed() >= self.options().unknown_topic_wait {
                 return Err(error);
             }
+
             // No broker was ever reached. Fail fast, so that a command run against a stopped broker does not
             // hang.
             if matches!(error, Error::NoBroker { .. }) && self.cluster().brokers.is_empty() {
                 return Err(error);
             }
+
             let wait = backoff.next_wait();
             if started.elapsed() + wait >= after {
                 return Err(deadline.timed_out(error));
             }
+
             tracing::debug!(%error, ?wait, operation = what, "request failed; retrying");
             deadline.last = error;
             deadline.run(pin!(sleep(wait))).await;
+
             if needs_metadata_refresh(&deadline.last) {
                 // A failed refresh shows up as an error in the next attempt.
                 deadline.run(pin!(self.refresh(&[], AutoCreate::Forbidden))).await;
