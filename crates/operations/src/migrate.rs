@@ -10,6 +10,8 @@ use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
 
 /// Formats a level: by name for a known `metadata.version`, and otherwise as a number.
 pub fn level_name(feature: &str, level: i16) -> String {
-    let version = MetadataVersion::from_level(level).filter(|_| feature == METADATA_VERSION);
-    version.map_or_else(|| level.to_string(), |version| version.to_string())
+    match MetadataVersion::from_level(level) {
+        Some(version) if feature == METADATA_VERSION => version.to_string(),
+        _ => level.to_string(),
+    }
 }

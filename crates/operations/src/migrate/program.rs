@@ -54,6 +54,7 @@ impl Program {
     /// Returns the program behind a broker listener or a controller listener. Ottla's version is not known.
     pub fn infer(versions: &ApiVersions) -> Self {
         let has = |api| versions.range(api).is_some();
+
         // Older versions do not serve OttlaQuery on controller listeners. There, Ottla is the only program
         // that registers controllers (Kafka 3.7) but does not describe delegation tokens (Kafka 3.6).
         let is_ottla_controller =
@@ -61,11 +62,16 @@ impl Program {
         if has(ApiKey::OttlaQuery) || is_ottla_controller {
             return Self::Ottla(None);
         }
+
+        // A Kafka node in KRaft mode reveals its release by the highest `metadata.version` that it supports.
         if let Some(levels) = versions.supported_features().get(METADATA_VERSION) {
             return Self::Kafka(Release::of_metadata_version(*levels.end()));
         }
-        let supports = |key, version| versions.iter().any(|(it, range)| it == key && *range.end() >= version);
-        Self::Kafka(FIRST_VERSIONS.iter().find(|(_, key, version)| supports(*key, *version)).map(|it| it.0))
+
+        let supports =
+            |key, version| versions.iter().any(|(api, range)| api == key && *range.end() >= version);
+        let newest = FIRST_VERSIONS.iter().find(|(_, key, version)| supports(*key, *version));
+        Self::Kafka(newest.map(|(release, ..)| *release))
     }
 
     /// Returns `true` for Ottla.

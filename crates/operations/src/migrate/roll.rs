@@ -48,7 +48,7 @@ pub trait Operator {
     /// Receives a line about a step that begins or has ended.
     fn report(&self, line: &str);
 
-    /// Receives the reason that a wait for `condition` lasts.
+    /// Receives the reason why `condition` does not hold yet, periodically during a long wait.
     fn report_wait(&self, condition: &str, reason: &str);
 }
 

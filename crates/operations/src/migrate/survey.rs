@@ -92,11 +92,14 @@ impl Survey {
             (false, true) => (node.id, ReplicaState::Lagging),
             (false, false) => (node.id, ReplicaState::Away),
         };
+
         let status = match &self.quorum_error {
             Some(error) => QuorumStatus::NoLeader(error.clone()),
             None if self.is_zookeeper_mode => QuorumStatus::NotChecked,
             None => QuorumStatus::Described(self.nodes.values().map(replica).collect_map()),
         };
+
+        // The partitions are sorted by topic, so those of one topic are consecutive.
         let mut topics: Vec<Topic<'_>> = Vec::new();
         for (TopicPartition { topic: name, partition: index }, state) in &self.partitions {
             let partition = Partition {
@@ -114,6 +117,7 @@ impl Survey {
                 }
             }
         }
+
         Snapshot {
             brokers: self.nodes.values().filter(|node| node.is_broker).map(broker).collect_map(),
             quorum: Quorum { voters: self.ids(|node| node.is_voter), status },
@@ -148,17 +152,21 @@ impl Surveyor {
     pub async fn survey(&mut self) -> Survey {
         let cluster_id = self.client.cluster().cluster_id.clone();
         let mut responses = Responses::new();
+
+        // Probe the known brokers, and then those that only their responses have listed.
         self.probe_brokers(
-            self.nodes.values().filter_map(|it| it.address.clone()).collect_set(),
+            self.nodes.values().filter_map(|node| node.address.clone()).collect_set(),
             &mut responses,
         )
         .await;
         let views = responses.values().flatten().filter(|view| view.cluster_id == cluster_id);
         let listed = views.flat_map(|view| view.registered.values().cloned()).collect_set();
         self.probe_brokers(listed, &mut responses).await;
+
         let mut survey = merge::merge(&self.nodes, cluster_id.as_deref(), &responses);
         self.find_observers(&mut survey).await;
         self.probe_controllers(&mut survey).await;
+
         self.nodes.clone_from(&survey.nodes);
         survey
     }
@@ -181,6 +189,7 @@ impl Surveyor {
             let options = self.options.clone();
             probes.spawn(async move { (probe::broker(&address, open, options).await, address) });
         }
+
         for (result, address) in probes.join_all().await {
             let view = result.map(|(connection, view)| {
                 self.connections.insert(address.clone(), connection);
@@ -192,13 +201,16 @@ impl Surveyor {
 
     /// Adds the addresses of dedicated controllers that are not voters, which only the controllers know.
     async fn find_observers(&self, survey: &mut Survey) {
-        // The leader still lists an observer for some minutes after it was removed.
+        // The leader still lists an observer for some minutes after it was removed. So one that does not
+        // fetch is kept only if an earlier survey has seen it.
         let is_member = |node: &Node| node.is_broker || node.is_voter || node.is_fetching;
         survey.nodes.retain(|id, node| is_member(node) || self.nodes.contains_key(id));
+
         let is_unknown = |node: &Node| !node.is_broker && node.controller_address.is_none();
         if survey.active_controller.is_none() || !survey.nodes.values().any(is_unknown) {
             return;
         }
+
         let admin = self.client.admin();
         let described = tokio::time::timeout(PROBE_TIMEOUT, admin.describe_controllers()).await;
         for (id, address) in described.ok().and_then(Result::ok).unwrap_or_default() {
@@ -220,6 +232,7 @@ impl Surveyor {
                 probes.spawn(async move { (id, probe::controller(&address, options).await) });
             }
         }
+
         for (id, result) in probes.join_all().await {
             match (survey.nodes.get_mut(&id), result) {
                 (Some(node), Ok(versions)) => node.identify(&versions, None),

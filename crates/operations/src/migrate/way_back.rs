@@ -49,7 +49,8 @@ pub struct WayBack {
 }
 
 impl WayBack {
-    /// Reads the configs from the brokers of `survey` that run Ottla. Without one, there is nothing to read.
+    /// Reads the configs, the corrupt ranges and the mirrors from the brokers of `survey` that run Ottla.
+    /// Without such a broker, there is nothing to read.
     ///
     /// Errors: a broker does not respond, or the user may not describe the cluster's configs.
     pub async fn fetch(surveyor: &Surveyor, survey: &Survey) -> anyhow::Result<Self> {
@@ -58,6 +59,9 @@ impl WayBack {
             survey.nodes.values().filter(|node| node.program.as_ref().is_some_and(Program::is_ottla));
         for (index, broker) in brokers.filter(|node| node.is_serving).enumerate() {
             let id = broker.id;
+
+            // Each broker describes its own configs. Those of the cluster, its topics and its groups are the
+            // same everywhere, so only the first broker describes them.
             let mut resources = vec![resource(BROKER_RESOURCE, &id.to_string(), &[])];
             if index == 0 {
                 resources.push(resource(BROKER_RESOURCE, "", &[]));
@@ -68,18 +72,22 @@ impl WayBack {
                 ]
                 .concat();
                 let topic = |name| resource(TOPIC_RESOURCE, name, &keys);
+
                 let groups = ListConfigResourcesRequest { resource_types: vec![GROUP_RESOURCE] };
                 let groups =
                     surveyor.send(broker, &groups).await.context("cannot list the groups with configs")?;
                 let group_keys = [&queues::GROUP_KEYS[..], &[FLOW_USER, FOLLOWED, LINK_SCOPE]].concat();
                 let group = |name| resource(GROUP_RESOURCE, name, &group_keys);
-                resources.extend(groups.config_resources.iter().map(|it| group(&it.resource_name)));
+                resources.extend(groups.config_resources.iter().map(|listed| group(&listed.resource_name)));
                 resources.extend(survey.topics().into_iter().map(topic));
             }
+
             let response = surveyor.send(broker, &configs_request(resources)).await;
             let response = response.with_context(|| format!("cannot describe the configs of broker {id}"))?;
             for result in response.results {
                 let code = ErrorCode(result.error_code);
+
+                // An error is ignored for a topic or a group, but not for a broker.
                 ensure!(
                     code == ErrorCode::NONE || result.resource_type != BROKER_RESOURCE,
                     "cannot describe the configs of broker {id}: {}\n  The user needs the operation \
@@ -91,6 +99,7 @@ impl WayBack {
                     found.add(config.config_source.into(), &result.resource_name, &config.name, value);
                 }
             }
+
             let query = serde_json::to_vec(&AnyQuery::from(CorruptRangesQuery {}))?.into();
             let response = surveyor.send(broker, &OttlaQueryRequest { query }).await;
             let response = response.with_context(|| format!("cannot query the logs of broker {id}"))?;
@@ -98,6 +107,7 @@ impl WayBack {
             found
                 .corrupt_ranges
                 .extend(serde_json::from_slice::<Vec<_>>(&response.result).unwrap_or_default());
+
             let query = serde_json::to_vec(&AnyQuery::from(MirrorsQuery {}))?.into();
             let response = surveyor.send(broker, &OttlaQueryRequest { query }).await;
             let response = response.with_context(|| format!("cannot query the mirrors of broker {id}"))?;
@@ -138,6 +148,7 @@ impl WayBack {
             }
             _ => return,
         };
+
         if key == ZOOKEEPER_ROLLBACK_ENABLE {
             self.is_zookeeper_rollback_enabled = value.eq_ignore_ascii_case("true");
         } else if key == queues::DELAY_TARGET {
@@ -159,7 +170,9 @@ impl WayBack {
                 "{subject} has {key}={value}, which Kafka does not honor: remove it with `ottla {command} \
                  --delete {key}`"
             ));
-        } else if key == SEGMENT_BYTES && value.parse().is_ok_and(|it: i64| it < KAFKA_4_SEGMENT_BYTES_MIN) {
+        } else if key == SEGMENT_BYTES
+            && value.parse().is_ok_and(|size: i64| size < KAFKA_4_SEGMENT_BYTES_MIN)
+        {
             self.warnings.push(format!(
                 "{subject} has {key}={value}, which can keep Kafka 4 from starting: raise it with `ottla \
                  {command} --set {key}={KAFKA_4_SEGMENT_BYTES_MIN}`"

@@ -27,20 +27,25 @@ impl Limits {
         let topics = survey.topics();
         let request =
             configs_request(topics.iter().map(|topic| resource(TOPIC_RESOURCE, topic, &[MIN_ISR])).collect());
+
         for broker in survey.nodes.values().filter(|node| node.is_broker && node.is_up()) {
             let context = || format!("broker {} has not described its topics", broker.id);
             for result in surveyor.send(broker, &request).await.with_context(context)?.results {
-                if let Some(value) = result.configs.first().and_then(|it| it.value.as_ref()?.parse().ok()) {
+                if let Some(value) =
+                    result.configs.first().and_then(|config| config.value.as_ref()?.parse().ok())
+                {
                     let highest = limits.min_isrs.entry(result.resource_name).or_insert(value);
                     *highest = value.max(*highest);
                 }
             }
+
             // Metadata omits the topics that the user may not describe, but the log directories list them.
             let dirs = surveyor.send(broker, &DescribeLogDirsRequest { topics: None }).await;
             let stored = dirs.with_context(context)?.results.into_iter().flat_map(|dir| dir.topics);
             let stored = stored.filter(|topic| !topic.partitions.is_empty()).map(|topic| topic.name);
             limits.hidden_topics.extend(stored.filter(|topic| !topics.contains(topic.as_str())));
         }
+
         let without_config = topics.into_iter().filter(|topic| !limits.min_isrs.contains_key(*topic));
         limits.hidden_topics.extend(without_config.map(str::to_owned).collect::<Vec<_>>());
         Ok(limits)

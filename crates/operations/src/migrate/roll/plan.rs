@@ -19,9 +19,10 @@ use crate::migrate::way_back::WayBack;
 pub struct Plan {
     /// The program that the nodes will run.
     pub target: Target,
-    /// The nodes of `--node`. Empty selects all.
+    /// The nodes that `--node` has selected. An empty set selects all.
     pub selected: BTreeSet<BrokerId>,
-    /// Whether partitions and a quorum that cannot do without one of their nodes may be unavailable.
+    /// Whether the operator accepts that partitions, or the quorum, are unavailable while a node that they
+    /// need is stopped (`--accept-downtime`).
     pub accepts_downtime: bool,
     /// The nodes that this run has replaced, in their order.
     pub rolled: Vec<BrokerId>,
@@ -69,15 +70,20 @@ impl Plan {
     /// A node that is down or behind comes first, because no other node is safe to stop before it has
     /// recovered. Brokers precede controllers, and the active controller is last, so that it moves only once.
     pub fn remaining<'a>(&self, survey: &'a Survey) -> Vec<&'a Node> {
+        // A node whose program is unknown counts as done only if this run has replaced it.
         let is_done = |node: &Node| match &node.program {
             Some(program) => self.target.matches(program),
             None => self.rolled.contains(&node.id),
         };
+
         let partitions = survey.partitions.values();
-        let lagging =
-            partitions.flat_map(|it| it.replicas.iter().filter(|id| !it.isr.contains(id))).collect_set();
+        let lagging = partitions
+            .flat_map(|partition| partition.replicas.iter().filter(|id| !partition.isr.contains(id)))
+            .collect_set();
         let mut nodes: Vec<_> =
-            survey.nodes.values().filter(|it| self.includes(it.id) && !is_done(it)).collect();
+            survey.nodes.values().filter(|node| self.includes(node.id) && !is_done(node)).collect();
+
+        // `false` sorts first, and the sort is stable, so nodes that are alike stay in id order.
         nodes.sort_by_key(|node| {
             let is_healthy = node.is_ready() && !lagging.contains(&node.id);
             (node.is_running(), is_healthy, survey.active_controller == Some(node.id), node.is_controller)
@@ -85,13 +91,14 @@ impl Plan {
         nodes
     }
 
-    /// Checks what does not change by waiting: the kind of the cluster, and its feature levels.
+    /// Checks the conditions that no waiting would change: the kind of the cluster, and its feature levels.
     pub fn check_cluster(&self, survey: &Survey, way_back: &WayBack) -> anyhow::Result<()> {
         ensure!(
             !survey.is_zookeeper_mode,
             "this cluster uses ZooKeeper, so it cannot be rolled node by node\n  `ottla migrate check \
              --config FILE` prints the plan for it."
         );
+
         if self.target == Target::Ottla {
             let level = survey.features.get(METADATA_VERSION).copied().unwrap_or(0);
             let min = MetadataVersion::MINIMUM;
@@ -104,14 +111,19 @@ impl Plan {
             );
             return Ok(());
         }
+
+        // The remaining checks are for a return to Kafka.
         ensure!(
             !way_back.is_zookeeper_rollback_enabled,
             "this cluster was taken over from ZooKeeper, and is not finalized\n  `ottla migrate rollback` \
              returns it to Kafka with ZooKeeper. For Kafka with KRaft, run `ottla migrate finalize` first."
         );
+
         if let Some(reason) = way_back.obstacle() {
             bail!(reason);
         }
+
+        // The nodes that already run Kafka show which feature levels its release supports.
         for node in survey.nodes.values() {
             let Some(program @ Program::Kafka(_)) = &node.program else { continue };
             let is_supported = |name: &String, level: &i16| {
@@ -134,22 +146,30 @@ impl Plan {
     /// Checks that the state of every node and topic is known, and that the roll can start from it.
     pub fn check_start(&self, survey: &Survey, limits: &Limits) -> anyhow::Result<()> {
         let down = survey.ids(|node| self.includes(node.id) && !node.is_running());
-        // The interruption of a roll leaves at most one node down, which may be the only controller.
-        if let Some(error) = survey.quorum_error.as_ref().filter(|_| down.len() != 1) {
+
+        // An interrupted roll leaves at most one node down. That may be the only controller, so a quorum
+        // without a leader is accepted if exactly one node is down.
+        if let Some(error) = &survey.quorum_error
+            && down.len() != 1
+        {
             bail!(
                 "the active controller is unknown: {error}\n  Start a majority of the controllers. With \
                  ACLs, the user needs the operation describe on the cluster."
             );
         }
+
         if let Some(id) = self.selected.iter().find(|id| !survey.nodes.contains_key(id)) {
             bail!("node {id} does not exist\n  The nodes are {}.", ids(&survey.ids(|_| true)));
         }
+
         ensure!(
             down.len() <= 1,
             "the nodes {} are down\n  Start them, remove those that are gone with `ottla cluster remove`, or \
              select the others with --node.",
             ids(&down)
         );
+
+        // A node that fetches the metadata log but responds on no listener runs an unknown program.
         for node in survey.nodes.values().filter(|node| node.is_running() && node.program.is_none()) {
             let id = node.id;
             let reason = node.error.as_deref().unwrap_or("its address is unknown");
@@ -165,6 +185,7 @@ impl Plan {
                  then restarted whatever it runs."
             );
         }
+
         ensure!(
             limits.hidden_topics.is_empty(),
             "some topics cannot be described, so no broker is known to be safe to stop: {}\n  The user needs \
@@ -180,8 +201,11 @@ impl Plan {
         let to_stop = to_stop.map(|node| node.id).collect_set();
         let cluster = survey.snapshot(&|topic| limits.min_isr(topic));
         let is_stopped = |replicas: &[BrokerId]| replicas.iter().any(|id| to_stop.contains(id));
-        let offline = cluster.names(&|it| is_stopped(it.replicas) && it.has_single_replica());
-        let read_only = cluster.names(&|it| is_stopped(it.replicas) && it.needs_all_replicas());
+        let offline =
+            cluster.names(&|partition| is_stopped(partition.replicas) && partition.has_single_replica());
+        let read_only =
+            cluster.names(&|partition| is_stopped(partition.replicas) && partition.needs_all_replicas());
+
         let mut sentences = Vec::new();
         if !offline.is_empty() {
             sentences.push(format!("partitions with one replica go offline: {}", list_partitions(&offline)));
@@ -192,6 +216,7 @@ impl Plan {
                 list_partitions(&read_only)
             ));
         }
+
         let voters = &cluster.quorum.voters;
         if cluster.quorum.needs_all_voters() && is_stopped(voters) {
             sentences

@@ -50,11 +50,13 @@ enum Poll<T> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OnTrouble {
     Fail,
-    /// A stopped node must be started first, or the cluster would be left with two nodes down.
+    /// Ignores the trouble. A stopped node must be started first, or the cluster would be left with two nodes
+    /// down.
     Continue,
 }
 
 impl Poll<()> {
+    /// Returns `Pending` with `reason` if there is one, and otherwise `Ready`.
     fn unless(reason: Option<String>) -> Self {
         reason.map_or(Self::Ready(()), Self::Pending)
     }
@@ -70,22 +72,27 @@ impl Roll<'_> {
             let id = node.id;
             let target = self.plan.target.title();
             let started = Instant::now();
+
             self.baseline.release(id, &self.survey);
             if node.is_running() {
                 let program = node.program.as_ref().map_or("its program".to_owned(), ToString::to_string);
                 self.operator.report(&format!("{prefix}: safe to stop; stopping {program}"));
                 self.act(Action::Stop, &node, &program).await?;
             }
+
             self.wait_until_stopped(id).await?;
             self.operator.report(&format!("{prefix}: stopped; starting {target}"));
             self.act(Action::Start, &node, target).await?;
+
             let program = self.wait_until_back(id).await?;
             self.plan.rolled.push(id);
             self.operator.report(&format!("{prefix}: runs {program}; waiting for full ISRs"));
+
             self.wait_until_restored().await?;
             self.operator.report(&format!("{prefix}: in sync after {} s", started.elapsed().as_secs()));
             self.pause().await?;
         }
+
         // An earlier run may have been interrupted after its last start.
         self.wait_until_restored().await
     }
@@ -94,28 +101,40 @@ impl Roll<'_> {
     async fn wait_for_next(&mut self) -> anyhow::Result<Option<Node>> {
         self.wait("the next node is safe to stop", OnTrouble::Fail, async |roll| {
             let Self { plan, survey, surveyor, baseline, .. } = roll;
+
+            // A node that is down needs no check, because it is only started.
             let next = plan.remaining(survey).first().copied();
             let Some(node) = next.filter(|node| node.is_running()) else {
                 return Ok(Poll::Ready(next.cloned()));
             };
+
+            // A running node must have responded, unless it is a controller that was never reachable from
+            // here.
             if node.program.is_none() && (node.is_broker || node.was_reachable) {
                 return Ok(Poll::Pending(format!("node {} is starting or stopping", node.id)));
             }
+
             if let Some(lag) = baseline.lag(survey, Some(node.id)) {
                 return Ok(Poll::Pending(lag));
             }
+
             let limits = match Limits::fetch(surveyor, survey).await {
                 Ok(limits) => limits,
                 Err(error) => return Ok(Poll::Pending(format!("{error:#}"))),
             };
-            // The limits of a large cluster take long to read, and a replica may have failed meanwhile.
+
+            // The limits of a large cluster take long to read, and a replica may have failed meanwhile. So
+            // the decision is made on a new survey.
             let id = node.id;
             let program = node.program.clone();
             *survey = surveyor.survey().await;
             let next = plan.remaining(survey).first().copied();
-            let Some(node) = next.filter(|it| it.id == id && it.program == program && it.is_running()) else {
+            let Some(node) =
+                next.filter(|node| node.id == id && node.program == program && node.is_running())
+            else {
                 return Ok(Poll::Pending(format!("the state of node {id} has changed")));
             };
+
             plan.check_downtime(survey, &limits)?;
             let obstacle = baseline.obstacle(plan, survey, &limits, id);
             Ok(obstacle.map_or_else(|| Poll::Ready(Some(node.clone())), Poll::Pending))
@@ -136,15 +155,21 @@ impl Roll<'_> {
         let started = Instant::now();
         self.wait(&format!("node {id} has stopped"), OnTrouble::Continue, async |roll| {
             let node = roll.node(id)?;
+
             // If another voter has failed meanwhile, the quorum has no leader until this node is back.
             let is_needed =
                 roll.survey.active_controller.is_none() && started.elapsed() > TROUBLE_DURATION_MAX;
             if is_needed && !node.is_running() {
                 return Ok(Poll::Ready(()));
             }
+
             // A supervisor such as Kubernetes may have started the new program already.
             let is_replaced = node.program.as_ref().is_some_and(|program| roll.plan.target.matches(program));
-            Ok(Poll::unless(safety::sign_of_running(&roll.survey, node).filter(|_| !is_replaced)))
+            if is_replaced {
+                return Ok(Poll::Ready(()));
+            }
+
+            Ok(Poll::unless(safety::sign_of_running(&roll.survey, node)))
         })
         .await
     }
@@ -154,6 +179,7 @@ impl Roll<'_> {
         self.wait(&format!("node {id} is back"), OnTrouble::Fail, async |roll| {
             let node = roll.node(id)?;
             let target = roll.plan.target;
+
             if let Some(other) = &node.replaced_by {
                 bail!(
                     "{other} responds at the address of node {id}\n  Stop it, and start {} with the node's \
@@ -161,6 +187,7 @@ impl Roll<'_> {
                     target.title()
                 );
             }
+
             Ok(match &node.program {
                 Some(program) if !target.matches(program) => bail!(
                     "node {id} has come back as {program}, not as {}\n  Check the start command, and that no \
@@ -183,12 +210,17 @@ impl Roll<'_> {
             if lag.is_some() || partitions.is_empty() {
                 return Ok(Poll::unless(lag));
             }
+
+            // Even after a successful election, the wait goes on until a survey shows the new leaders.
             let election = async {
                 roll.client.refresh(&[], AutoCreate::Forbidden).await?;
                 roll.client.admin().elect_leaders(ElectionType::Preferred, &partitions).await
             };
-            let error =
-                election.await.map_or_else(Some, |results| results.into_iter().find_map(|it| it.1.err()));
+            let error = match election.await {
+                Ok(results) => results.into_iter().find_map(|(_, result)| result.err()),
+                Err(error) => Some(error),
+            };
+
             let names: Vec<String> = partitions.iter().map(ToString::to_string).collect();
             let reason = || format!("the preferred leaders are not elected yet: {}", list_partitions(&names));
             Ok(Poll::Pending(error.map_or_else(reason, |error| error.to_string())))
@@ -203,15 +235,18 @@ impl Roll<'_> {
         if pause.is_zero() || self.plan.remaining(&self.survey).is_empty() {
             return Ok(());
         }
+
         self.operator.report(&format!("pausing for {pause:?}"));
         while started.elapsed() < pause {
+            // The condition always holds, so this only takes a survey, and waits for any trouble to pass.
             self.wait("the pause has ended", OnTrouble::Fail, async |_| Ok(Poll::Ready(()))).await?;
             self.sleep(pause.saturating_sub(started.elapsed()).min(Duration::from_secs(1))).await?;
         }
         Ok(())
     }
 
-    /// Takes surveys until `check` accepts one. `condition` completes the phrase "waiting until".
+    /// Takes surveys until `check` accepts one. `condition` completes the phrase "waiting until". Errors:
+    /// trouble that is certain or has lasted, an error of `check`, the step timeout, or a signal.
     async fn wait<T>(
         &mut self,
         condition: &str,
@@ -221,14 +256,23 @@ impl Roll<'_> {
         let started = Instant::now();
         let timeout = self.step_timeout;
         let mut reported_at = started;
-        let mut trouble_since = None;
+        let mut trouble_since: Option<Instant> = None;
+
         loop {
             let polled_at = Instant::now();
             self.survey = self.surveyor.survey().await;
+
+            // A sign that may be transient only suspends `check`, until it has lasted for
+            // `TROUBLE_DURATION_MAX`.
             let trouble =
                 if on_trouble == OnTrouble::Fail { self.baseline.watch(&self.survey) } else { None };
-            trouble_since = trouble.as_ref().map(|_| trouble_since.unwrap_or(polled_at));
+            if trouble.is_some() {
+                trouble_since.get_or_insert(polled_at);
+            } else {
+                trouble_since = None;
+            }
             let has_lasted = trouble_since.is_some_and(|since| polled_at - since > TROUBLE_DURATION_MAX);
+
             let poll = match trouble {
                 Some(trouble) if trouble.is_certain || has_lasted => bail!(trouble.message),
                 Some(trouble) => Poll::Pending(trouble.message),
@@ -239,6 +283,7 @@ impl Roll<'_> {
                 Poll::Ready(value) => return self.sleep(Duration::ZERO).await.map(|()| value),
                 Poll::Pending(reason) => reason,
             };
+
             ensure!(
                 started.elapsed() < timeout,
                 "timed out after {timeout:?} (--step-timeout) while waiting until {condition}: {reason}"
@@ -247,6 +292,8 @@ impl Roll<'_> {
                 self.operator.report_wait(condition, &reason);
                 reported_at = Instant::now();
             }
+
+            // After a slow survey, pause for as long as it took, up to `REPORT_INTERVAL`.
             self.sleep(POLL_INTERVAL.max(polled_at.elapsed().min(REPORT_INTERVAL))).await?;
         }
     }

@@ -17,9 +17,11 @@ type Nodes = BTreeMap<BrokerId, Node>;
 pub fn merge(known: &Nodes, cluster_id: Option<&str>, responses: &Responses) -> Survey {
     let views = responses.iter().filter_map(|(address, view)| Some((address, view.as_ref().ok()?)));
     let views: Vec<_> = views.filter(|(_, view)| view.cluster_id.as_deref() == cluster_id).collect();
+
     let quorums = || views.iter().filter_map(|(_, view)| view.quorum.as_ref());
     // A leader that was deposed may still respond for a moment.
     let quorum = quorums().flatten().max_by_key(|quorum| (quorum.leader_epoch, quorum.high_watermark));
+
     let mut nodes: Nodes = known.iter().map(|(&id, node)| (id, lasting_part(node))).collect_map();
     for (_, view) in &views {
         add_listed_nodes(&mut nodes, view, quorum.is_some());
@@ -28,17 +30,24 @@ pub fn merge(known: &Nodes, cluster_id: Option<&str>, responses: &Responses) -> 
         add_quorum(&mut nodes, quorum);
     }
 
-    // A broker that does not follow the metadata log has outdated metadata, and is not ready itself.
+    // A broker that does not follow the metadata log has outdated metadata, so its view is ignored, unless no
+    // view is current. Such a broker does not count as ready, so its lag is still noticed.
     let is_current = |address: &Address| {
         nodes.values().any(|node| node.is_caught_up && node.address.as_ref() == Some(address))
     };
     let has_current = views.iter().any(|(address, _)| is_current(address));
-    let current: Vec<&BrokerView> =
-        views.iter().filter(|(address, _)| !has_current || is_current(address)).map(|it| it.1).collect();
+    let current: Vec<&BrokerView> = views
+        .iter()
+        .filter(|(address, _)| !has_current || is_current(address))
+        .map(|(_, view)| *view)
+        .collect();
     let partitions = merge_partitions(&current);
+
+    // A node with replicas is a broker, even if no view lists it. Kafka 3 omits a broker that has stopped.
     for id in partitions.values().flat_map(|partition| &partition.replicas) {
         node(&mut nodes, *id).is_broker = true;
     }
+
     for node in nodes.values_mut() {
         if let Some(address) = current.iter().find_map(|view| view.unfenced.get(&node.id)) {
             node.address = Some(address.clone());
@@ -53,6 +62,7 @@ pub fn merge(known: &Nodes, cluster_id: Option<&str>, responses: &Responses) -> 
         let error = quorums().find_map(|quorum| quorum.as_ref().err());
         error.cloned().unwrap_or_else(|| "no broker responds".to_owned())
     });
+
     let mut features = BTreeMap::new();
     for (name, &level) in current.iter().flat_map(|view| view.versions.features()) {
         let highest = features.entry(name.clone()).or_insert(level);
@@ -79,6 +89,8 @@ fn lasting_part(node: &Node) -> Node {
     }
 }
 
+/// Adds the brokers and the voters that `view` lists. `has_quorum` is `true` if any view describes the
+/// quorum.
 fn add_listed_nodes(nodes: &mut Nodes, view: &BrokerView, has_quorum: bool) {
     for (&id, address) in &view.registered {
         let node = node(nodes, id);
@@ -86,7 +98,9 @@ fn add_listed_nodes(nodes: &mut Nodes, view: &BrokerView, has_quorum: bool) {
         node.is_registered = true;
         node.address.get_or_insert_with(|| address.clone());
     }
-    // The static voters of a configuration are obsolete once the quorum is dynamic.
+
+    // The voters of `controller.quorum.voters` are obsolete once the quorum is dynamic. So a voter must be
+    // confirmed by this view's description of the quorum, unless no broker has one.
     let is_voter = |id| match &view.quorum {
         Some(Ok(quorum)) => quorum.voters.iter().any(|voter| voter.id == id),
         _ => !has_quorum,
@@ -99,19 +113,23 @@ fn add_listed_nodes(nodes: &mut Nodes, view: &BrokerView, has_quorum: bool) {
     }
 }
 
+/// Sets which nodes are voters, and which of them and of the observers follow the metadata log.
 fn add_quorum(nodes: &mut Nodes, quorum: &QuorumDescription) {
     nodes.values_mut().for_each(|node| node.is_voter = false);
-    // A node with a new disk is listed twice. As a voter it counts only with the disk that has the vote.
     for voter in &quorum.voters {
         let node = node(nodes, voter.id);
         node.is_controller = true;
         node.is_voter = true;
     }
+
+    // A voter with a new disk is listed twice: as a voter with its old disk, and as an observer with its new
+    // one. It counts as caught up only with the disk that has the vote.
     let voters = quorum.voters.iter().map(|voter| (voter, true));
     for (replica, is_voter) in voters.chain(quorum.observers.iter().map(|observer| (observer, false))) {
         if replica.id.0 < 0 {
             continue;
         }
+
         let node = node(nodes, replica.id);
         let state = ReplicaState::of(quorum, replica);
         node.is_fetching |= state != ReplicaState::Away;
@@ -129,7 +147,10 @@ fn add_response(node: &mut Node, cluster_id: Option<&str>, responses: &Responses
             let other = view.cluster_id.as_deref().unwrap_or_default().escape_debug();
             node.replaced_by = Some(format!("a node of the cluster {other}"));
         }
-        Some(Ok(view)) => match view.unfenced.iter().find(|(_, it)| *it == address) {
+
+        // The address belongs to another node if the response lists that one there, and does not list this
+        // one.
+        Some(Ok(view)) => match view.unfenced.iter().find(|(_, listed)| *listed == address) {
             Some((other, _)) if *other != node.id && !view.unfenced.contains_key(&node.id) => {
                 node.replaced_by = Some(format!("node {other}"));
             }
@@ -154,6 +175,8 @@ fn merge_partitions(views: &[&BrokerView]) -> BTreeMap<TopicPartition, Partition
                 merged.isr.retain(|id| state.isr.contains(id));
                 let added = state.replicas.iter().filter(|id| !merged.replicas.contains(id));
                 merged.replicas.extend(added.collect::<Vec<_>>());
+
+                // If any view has no leader, the partition counts as offline.
                 if state.leaders.is_empty() || merged.leaders.is_empty() {
                     merged.leaders.clear();
                 } else {

@@ -77,13 +77,13 @@ impl Node {
         self.program.is_some() || self.is_fetching
     }
 
-    /// Returns `true` if the node serves its roles, whether or not the quorum has a leader. For a controller
-    /// that cannot be reached from here, the active controller's report must do.
+    /// Returns `true` if the node serves its roles, whether or not the quorum has a leader. A controller that
+    /// was never reachable from here counts as up if it fetches from the active controller.
     pub fn is_up(&self) -> bool {
-        match self.is_broker {
-            true => self.is_serving && self.is_unfenced,
-            false => self.program.is_some() || !self.was_reachable && self.is_fetching,
+        if self.is_broker {
+            return self.is_serving && self.is_unfenced;
         }
+        self.program.is_some() || (!self.was_reachable && self.is_fetching)
     }
 
     /// Returns `true` if the node is up and has the current metadata.

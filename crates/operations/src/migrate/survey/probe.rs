@@ -20,7 +20,7 @@ use ottla_reports::report::{AnyQuery, NodeQuery, NodeReport};
 
 use super::PartitionState;
 
-/// `ResourceType` of DescribeConfigs.
+/// The resource type of a topic in DescribeConfigs.
 pub const TOPIC_RESOURCE: i8 = 2;
 /// The resource type of a broker in DescribeConfigs.
 pub const BROKER_RESOURCE: i8 = 4;
@@ -32,6 +32,7 @@ pub type Responses = BTreeMap<Address, Result<BrokerView, Failure>>;
 #[derive(Clone, Debug, Default)]
 pub struct BrokerView {
     pub versions: ApiVersions,
+    /// The version of Ottla, if the broker runs it and the user may query it.
     pub ottla_version: Option<String>,
     pub cluster_id: Option<String>,
     /// The brokers that are not fenced.
@@ -51,13 +52,16 @@ pub struct BrokerView {
 #[derive(Clone, Debug)]
 pub struct Failure {
     pub message: String,
+    /// Whether the host has refused the connection.
     pub is_refused: bool,
 }
 
 impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
-        let is_refused =
-            matches!(&error.failure, ConnectFailure::Socket(it) if it.kind() == ErrorKind::ConnectionRefused);
+        let is_refused = match &error.failure {
+            ConnectFailure::Socket(cause) => cause.kind() == ErrorKind::ConnectionRefused,
+            _ => false,
+        };
         Self { message: error.to_string(), is_refused }
     }
 }
@@ -75,18 +79,24 @@ pub async fn broker(
     options: ConnectionOptions,
 ) -> Result<(Arc<Connection>, BrokerView), Failure> {
     let connection = connect(address, open, &options).await?;
+
     let request = MetadataRequest { topics: None, ..Default::default() };
     let mut view = view_of(connection.send(&request).await?);
     view.versions = connection.versions().clone();
     view.ottla_version = ottla_version(&connection).await;
+
+    // Metadata omits fenced brokers. DescribeCluster lists them from version 2 on.
     let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
     if connection.versions().range(ApiKey::DescribeCluster).is_some_and(|versions| versions.contains(&2)) {
         let brokers = connection.send(&request).await?.brokers.into_iter();
-        view.registered.extend(brokers.filter_map(|it| endpoint(it.broker_id, it.host, it.port)));
+        view.registered
+            .extend(brokers.filter_map(|broker| endpoint(broker.broker_id, broker.host, broker.port)));
     }
+
+    // A broker without DescribeQuorum counts as one with ZooKeeper.
     if connection.versions().range(ApiKey::DescribeQuorum).is_some() {
         add_configs(&connection, address, &mut view).await?;
-        // Without an active controller this request times out, which closes the connection.
+        // Without an active controller this request times out, which closes the connection. So it comes last.
         view.quorum = Some(quorum(&connection, &mut view).await.map_err(|error| error.to_string()));
     }
     Ok((connection, view))
@@ -131,8 +141,10 @@ fn endpoint(id: i32, host: String, port: i32) -> Option<(BrokerId, Address)> {
 }
 
 fn view_of(metadata: MetadataResponse) -> BrokerView {
-    let brokers = metadata.brokers.into_iter().filter_map(|it| endpoint(it.node_id, it.host, it.port));
+    let brokers =
+        metadata.brokers.into_iter().filter_map(|broker| endpoint(broker.node_id, broker.host, broker.port));
     let unfenced = brokers.collect_map();
+
     let ids = |ids: Vec<i32>| ids.into_iter().map(BrokerId).collect();
     let mut partitions = BTreeMap::new();
     for topic in metadata.topics {
@@ -147,6 +159,7 @@ fn view_of(metadata: MetadataResponse) -> BrokerView {
             partitions.insert(TopicPartition::new(Arc::clone(&name), partition.partition_index), state);
         }
     }
+
     let cluster_id = metadata.cluster_id;
     let registered = unfenced.clone();
     BrokerView { cluster_id, unfenced, registered, partitions, ..BrokerView::default() }
@@ -168,11 +181,11 @@ async fn add_configs(
 ) -> Result<(), RequestError> {
     const ROLES: &str = "process.roles";
     const VOTERS: &str = "controller.quorum.voters";
-    let Some((id, _)) = view.registered.iter().find(|(_, it)| *it == address) else { return Ok(()) };
+    let Some((id, _)) = view.registered.iter().find(|(_, listed)| *listed == address) else { return Ok(()) };
     let resources = vec![resource(BROKER_RESOURCE, &id.to_string(), &[ROLES, VOTERS])];
-    for config in
-        connection.send(&configs_request(resources)).await?.results.into_iter().flat_map(|it| it.configs)
-    {
+    let response = connection.send(&configs_request(resources)).await?;
+
+    for config in response.results.into_iter().flat_map(|result| result.configs) {
         let items = config.value.iter().flat_map(|value| value.split(',')).map(str::trim);
         if config.name == ROLES {
             view.is_controller = items.into_iter().any(|role| role == "controller");
@@ -186,6 +199,7 @@ async fn add_configs(
     Ok(())
 }
 
+/// Describes the quorum, and adds the voters' addresses from the response to `view`.
 async fn quorum(connection: &Connection, view: &mut BrokerView) -> anyhow::Result<QuorumDescription> {
     let response = connection.send(&QuorumDescription::request()).await?;
     for node in &response.nodes {
