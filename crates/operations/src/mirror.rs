@@ -36,7 +36,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One mirror of a cluster.
 pub struct Control<'a> {
-    /// The cluster.
+    /// The cluster that has the copies.
     pub cluster: &'a Cluster,
     /// The mirror's name.
     pub name: &'a str,
@@ -57,6 +57,7 @@ pub fn select<'a>(mirror: &'a Mirror, pattern: Option<&str>) -> anyhow::Result<V
     let Some(pattern) = pattern else { return Ok(mirror.topics.iter().collect()) };
     let compiled =
         Pattern::new(pattern).map_err(|reason| anyhow!("`{pattern}` is no valid pattern: {reason}"))?;
+
     let mut matcher = compiled.matcher(JOB_STEPS_MAX);
     let topics: Vec<_> =
         mirror.topics.iter().filter(|topic| matcher.matches(&topic.name).unwrap_or(false)).collect();
@@ -71,7 +72,7 @@ impl Control<'_> {
         Ok(all.mirrors.into_iter().find(|mirror| mirror.name == self.name))
     }
 
-    /// Asks a broker about the source. Errors: the broker's reason.
+    /// Sends `task`, a query about the source, to the broker `node`. Errors: the broker's reason.
     pub async fn ask(&self, node: BrokerId, task: SourceTask) -> anyhow::Result<SourceReply> {
         let query = SourceQuery { name: self.name.to_owned(), task };
         match self.cluster.query(node, &query).await {
@@ -83,7 +84,8 @@ impl Control<'_> {
         }
     }
 
-    /// Returns the broker that synchronizes `mirror`, or any.
+    /// Returns the broker that synchronizes `mirror`, or any broker if there is no such mirror or
+    /// synchronizer.
     pub async fn broker(&self, mirror: Option<&Mirror>) -> anyhow::Result<BrokerId> {
         match mirror.and_then(|mirror| mirror.synchronizer) {
             Some(id) => Ok(BrokerId(id)),
@@ -105,6 +107,8 @@ impl Control<'_> {
     pub async fn resume(&self, topics: &[&Topic], skips_gap: bool) -> anyhow::Result<()> {
         let configs = |topic: &Topic| {
             let mut configs = vec![(mirrors::STATE, MirrorState::Mirroring.name().to_owned())];
+
+            // A new attempt number makes the failed partitions start again.
             if !matches!(topic.status, Status::Mirroring | Status::Stalled) {
                 configs.push((mirrors::ATTEMPT, topic.attempt.saturating_add(1).to_string()));
                 configs.push((mirrors::SKIP_GAP, skips_gap.to_string()));
@@ -114,6 +118,7 @@ impl Control<'_> {
         self.alter_topics(topics, configs).await
     }
 
+    /// Sets the `configs` of each of `topics`, apart from those that are being promoted.
     async fn alter_topics(
         &self,
         topics: &[&Topic],
@@ -124,6 +129,7 @@ impl Control<'_> {
             config_operation: 0,
             value: Some(value),
         };
+
         for topics in topics.chunks(TOPICS_MAX) {
             let resources = topics.iter().filter(|topic| topic.status != Status::Stopping).map(|topic| {
                 AlterConfigsResource {
@@ -132,6 +138,7 @@ impl Control<'_> {
                     configs: configs(topic).into_iter().map(config).collect(),
                 }
             });
+
             let request =
                 IncrementalAlterConfigsRequest { resources: resources.collect(), validate_only: false };
             for result in self.cluster.client().send_to_any(&request).await?.responses {
@@ -163,23 +170,23 @@ impl Control<'_> {
         self.deselect(mirrors::PROMOTED_TOPICS, &mirror.selection.promoted_topics, pattern).await
     }
 
-    /// Deletes the copies of `mirror` that match `pattern`, and excludes them. Without one, it deletes all,
-    /// and the mirror. Errors: one is being promoted.
+    /// Deletes the copies of `mirror` that match `pattern`, and excludes their topics from the mirror.
+    /// Without a pattern, it deletes all copies and the mirror. Errors: a copy is being promoted.
     pub async fn delete(&self, mirror: &Mirror, pattern: Option<&str>) -> anyhow::Result<()> {
         self.deselect(mirrors::EXCLUDED_TOPICS, &mirror.selection.excluded_topics, pattern).await?;
 
-        // From now on the controller refuses these copies. So a broker that has the change lists them all.
+        // From now on the controller refuses to create these copies. So a broker that has seen the change
+        // lists all that exist, including those that were created since `mirror` was read.
         if let Some(mirror) = self.find_deselected(mirror, pattern).await? {
             for topic in select(&mirror, pattern)? {
                 anyhow::ensure!(topic.status != Status::Stopping, "{} is being promoted", topic.name);
-                self.cluster
-                    .admin()
-                    .delete_topics(&[&*topic.name])
-                    .await?
-                    .into_iter()
-                    .try_for_each(|it| it.1)?;
+                let names = [&*topic.name];
+                for (_, result) in self.cluster.admin().delete_topics(&names).await? {
+                    result?;
+                }
             }
         }
+
         if pattern.is_none() { self.remove().await } else { Ok(()) }
     }
 
@@ -210,14 +217,15 @@ impl Control<'_> {
         }
     }
 
-    /// Adds `pattern` to the config `key`, whose value is `known`. Without one, the mirror selects no topics.
+    /// Adds `pattern` to the config `key`, whose current value is `known`. Without a pattern, it deletes the
+    /// mirror's selection instead, so that the mirror selects no topics.
     async fn deselect(&self, key: &str, known: &str, pattern: Option<&str>) -> anyhow::Result<()> {
         let change = pattern.map(|pattern| ConfigChange::set(key, mirrors::either(known, pattern)));
         self.configure(&[change.unwrap_or(ConfigChange::delete(mirrors::TOPICS))]).await
     }
 
-    /// Waits until no broker has a topic of the mirror that is being promoted, and returns the mirror if it
-    /// still exists. Errors: that takes longer than `timeout`.
+    /// Waits until the mirror has none of `topics` any more, which must be sorted by name. Returns the mirror
+    /// if it still exists. Errors: that takes longer than `timeout`.
     pub async fn await_promotion(
         &self,
         topics: &[&Topic],
@@ -226,14 +234,15 @@ impl Control<'_> {
         let deadline = Instant::now() + timeout;
         loop {
             let mirror = self.find().await?;
-            let is_promoted = |name: &&String| topics.binary_search_by(|it| it.name.cmp(name)).is_ok();
+            let is_promoted = |name: &&String| topics.binary_search_by(|topic| topic.name.cmp(name)).is_ok();
             let left: Vec<_> = mirror
                 .iter()
-                .flat_map(|it| &it.topics)
-                .map(|it| &it.name)
+                .flat_map(|mirror| &mirror.topics)
+                .map(|topic| &topic.name)
                 .filter(is_promoted)
                 .cloned()
                 .collect();
+
             if left.is_empty() {
                 return Ok(mirror);
             }

@@ -36,7 +36,7 @@ pub struct RemoteAdmin<'a> {
     pub runtime: &'a Runtime,
     /// A client that may read and write `__remote_log_metadata`, and alter the brokers' configs.
     pub client: &'a Client,
-    /// The storage.
+    /// The object store with the cluster's remote segments and backups.
     pub storage: &'a RemoteStorage,
     /// The observer of the long steps.
     pub progress: &'a dyn Progress,
@@ -53,17 +53,21 @@ impl RemoteAdmin<'_> {
     ///
     /// Errors: a step has failed, or a partition has not continued after its segments. It can be run again.
     pub fn adopt(&self, partitions: &[UnknownPartition], now: Timestamp) -> anyhow::Result<Vec<String>> {
+        // `ends` has the offset at which each continued partition must go on. `topics` has the unknown
+        // topics, which are restored as a whole at the end.
         let mut events = Vec::new();
         let mut ends = BTreeMap::new();
         let mut topics = BTreeSet::new();
         for UnknownPartition { partition, segments, .. } in partitions {
-            for unknown in segments.iter().filter(|it| it.relation.is_adoptable()) {
-                let Some(segment) =
-                    unknown.segment.as_ref().filter(|_| unknown.relation != Relation::UnknownTopic)
-                else {
-                    topics.insert(&*partition.topic);
-                    continue;
+            for unknown in segments.iter().filter(|unknown| unknown.relation.is_adoptable()) {
+                let segment = match &unknown.segment {
+                    Some(segment) if unknown.relation != Relation::UnknownTopic => segment,
+                    _ => {
+                        topics.insert(&*partition.topic);
+                        continue;
+                    }
                 };
+
                 let states = [SegmentState::CopyStarted, SegmentState::CopyFinished];
                 events.extend(states.map(|state| SegmentEvent::new(segment, state)));
                 if unknown.relation == Relation::Continues {
@@ -74,11 +78,14 @@ impl RemoteAdmin<'_> {
                 }
             }
         }
+
         for segment in partitions.iter().flat_map(UnknownPartition::replaced) {
             let states = [SegmentState::DeleteStarted, SegmentState::DeleteFinished];
             events.extend(states.map(|state| SegmentEvent::new(segment, state)));
         }
+
         self.runtime.block_on(produce_events(self.client, &events, now))?;
+
         self.progress.begin("waiting for the leaders", None);
         for (partition, end) in &ends {
             ensure!(
@@ -87,6 +94,7 @@ impl RemoteAdmin<'_> {
                  remote storage, and read that broker's log."
             );
         }
+
         let mut warnings = Vec::new();
         for topic in topics {
             warnings.extend(restore_topic(
@@ -105,6 +113,9 @@ impl RemoteAdmin<'_> {
     pub fn check_is_writer(&self) -> anyhow::Result<OperatorCommand> {
         self.progress.begin("checking that the cluster writes to this remote storage", None);
         let (owner, cluster) = self.owners()?;
+
+        // Being named as the owner is not enough, because a copy of the cluster has the same identity. So the
+        // cluster is also given a random probe id, which must then show up in the store.
         let probe = random_uuid()?.to_string();
         let mut proof = None;
         if owner.as_ref() == Some(&cluster) {
@@ -113,9 +124,12 @@ impl RemoteAdmin<'_> {
                 proof = OperatorCommand::check(self.storage, &cluster, &probe)?;
                 Ok(proof.is_some())
             });
+
+            // The config is deleted even if the wait has failed.
             self.configure(ConfigChange::delete(PROBE_ID_CONFIG))?;
             seen?;
         }
+
         proof.context(
             "the cluster does not write to this remote storage; nothing was deleted\n  The segments may be those of \
              another copy of the cluster. If there is none, run `ottla remote claim` first."
@@ -140,6 +154,7 @@ impl RemoteAdmin<'_> {
             }
             self.progress.advance();
         }
+
         self.runtime.block_on(produce_events(self.client, &events, now))
     }
 
@@ -150,6 +165,8 @@ impl RemoteAdmin<'_> {
         let (_, before) = self.owners()?;
         let claimed = Owner { claim_id: random_uuid()?.to_string(), ..before.clone() };
         self.configure(ConfigChange::set(CLAIM_ID_CONFIG, &claimed.claim_id))?;
+
+        // If the cluster turns out not to use this store, it gets its previous claim id back.
         if let Err(error) =
             check_same_store(self.storage, &claimed, self.client.options().api_timeout, self.progress)
         {
@@ -159,8 +176,10 @@ impl RemoteAdmin<'_> {
             })?;
             return Err(error);
         }
+
         self.limit_foreign_log_starts()?;
         self.storage.take_over(&claimed)?;
+
         // The brokers' first backup takes a moment, and a restore needs one.
         self.progress.begin("waiting for the first backup", None);
         if !self.wait(|| Ok(self.storage.cluster_backup(&claimed)?.is_some()))? {
@@ -171,20 +190,22 @@ impl RemoteAdmin<'_> {
         Ok(())
     }
 
-    /// Lowers the log start offsets that another copy of the cluster has recorded to the local log start
-    /// offsets. The records below those are common to both copies, but the leaders must not delete other
-    /// records with the same offsets.
+    /// Lowers each log start offset that another copy of the cluster has recorded in the store, to at most
+    /// the partition's local log start offset. The records below that are common to both copies. Above it,
+    /// this cluster may have other records at the same offsets, which its leaders must not delete.
     fn limit_foreign_log_starts(&self) -> anyhow::Result<()> {
         self.progress.begin("listing the remote storage", None);
         let mut listing = self.storage.list_partitions()?;
         listing.retain(|(_, listed)| !listed.log_start_offsets.is_empty());
         let topics = self.describe_topics(&listing)?;
+
         for (partition, mut listed) in
-            listing.into_iter().filter(|(it, _)| survey::find(&topics, it).is_some())
+            listing.into_iter().filter(|(partition, _)| survey::find(&topics, partition).is_some())
         {
             let name = TopicPartition::new(&*partition.topic, partition.id.partition);
             let limit =
                 self.offset(&name, OffsetSpec::EarliestLocal)?.max(self.offset(&name, OffsetSpec::Earliest)?);
+
             let marked = self.storage.marked_start(&partition, &listed)?;
             if marked.offset > limit {
                 self.storage.put_log_start(&partition, (marked.epoch.unwrap_or_default(), limit), None)?;
@@ -209,7 +230,7 @@ impl RemoteAdmin<'_> {
             .unwrap_or_default())
     }
 
-    /// Returns `true` if `is_done` within the client's timeout.
+    /// Polls `is_done`, and returns `true` if it holds within the client's API timeout.
     fn wait(&self, mut is_done: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<bool> {
         let start = Instant::now();
         while !is_done()? {

@@ -118,18 +118,20 @@ pub(crate) fn restore_topic(
     let target = runtime.block_on(Target::inspect(client))?;
     let selection = Selection { includes_unlisted: true, keeps_expired: true, skips_acls: true };
     let mut plan = Plan::read_topics(storage, selection, Some(name), now, progress)?;
-    let errors = plan
-        .partitions()
-        .flat_map(|(partition, it)| it.errors.iter().map(move |it| format!("{partition}: {it}")));
+
+    let errors = plan.partitions().flat_map(|(partition, lineage)| {
+        lineage.errors.iter().map(move |error| format!("{partition}: {error}"))
+    });
     plan.warnings.extend(errors.collect::<Vec<_>>());
+
     let missing = runtime.block_on(target.check(&plan))?;
     plan.put_empty_segments(storage, &missing, now)?;
     runtime.block_on(target.restore(&mut plan, &missing, now))?;
     Ok(plan.warnings)
 }
 
-/// Checks that the cluster `target` uses `storage`. A rehearsal on a copy could otherwise take over the
-/// original.
+/// Checks that the cluster `target` uses `storage`: it writes a probe object, and waits until the cluster
+/// deletes it. Without the check, a rehearsal on a copy of the bucket could take over the original.
 pub(crate) fn check_same_store(
     storage: &RemoteStorage,
     target: &Owner,
@@ -138,6 +140,7 @@ pub(crate) fn check_same_store(
 ) -> anyhow::Result<()> {
     progress.begin("checking that the cluster uses this remote storage", None);
     storage.put_probe(target)?;
+
     let start = Instant::now();
     while storage.has_probe(target)? {
         if start.elapsed() > timeout {

@@ -12,7 +12,7 @@ use super::{Control, TOPICS_MAX, select};
 
 impl Control<'_> {
     /// Checks that `pattern` selects each delay topic of `mirror` together with its target. Otherwise both
-    /// clusters would release its pending records.
+    /// clusters would release the delay topic's pending records.
     ///
     /// Errors: it selects only one of them, or their configs cannot be read.
     pub async fn check_links(&self, mirror: &Mirror, pattern: Option<&str>) -> anyhow::Result<()> {
@@ -38,13 +38,15 @@ impl Control<'_> {
     pub async fn advice_on_delays(&self, mirror: &Mirror) -> Option<String> {
         let topics: Vec<_> =
             self.delay_links(mirror).await.ok()?.into_iter().map(|(topic, _)| topic).collect();
-        (!topics.is_empty()).then(|| {
-            format!(
-                "The releases of delay topics count as writes. To stop them, run `ottla topic alter TOPIC --set \
-                 {DELAY_PAUSED}=true` at the source, for: {}",
-                list_partitions(&topics)
-            )
-        })
+        if topics.is_empty() {
+            return None;
+        }
+
+        Some(format!(
+            "The releases of delay topics count as writes. To stop them, run `ottla topic alter TOPIC --set \
+             {DELAY_PAUSED}=true` at the source, for: {}",
+            list_partitions(&topics)
+        ))
     }
 
     /// Describes the releases that a forced promotion of the topics that match `pattern` may repeat.
@@ -59,9 +61,13 @@ impl Control<'_> {
 
         let mut names: Vec<_> = links.into_iter().map(|(name, _)| name).collect();
         names.retain(|name| selected.iter().any(|topic| topic.name == *name));
+        if names.is_empty() {
+            return None;
+        }
+
         let text = "delay topics repeat the source's releases that the copy of their target lacks, or all recent \
                     ones if they share a target and the source runs an earlier Ottla";
-        (!names.is_empty()).then(|| format!("{text}: {}", list_partitions(&names)))
+        Some(format!("{text}: {}", list_partitions(&names)))
     }
 
     /// Returns each delay topic of `mirror` with its target.

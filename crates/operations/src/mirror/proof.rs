@@ -72,10 +72,12 @@ impl Control<'_> {
         let sync = self.synchronize(self.broker(Some(mirror)).await?, pattern).await?;
         let ranges = self.source_ranges(mirror, pattern).await?;
 
-        // Retention may run at any time, so the copies' starts are the last reading.
+        // Retention may advance a log start at any time, so the copies' start offsets are read after the
+        // source's.
         let mut starts = self.copy_starts(&ranges).await;
 
-        // The checkpoint of a delay topic covers the records that only its copy still has.
+        // The checkpoint of a delay topic covers the records that only its copy still has. So such a copy
+        // counts as starting no earlier than its source.
         let delay_links = self.delay_links(mirror).await.unwrap_or_default().into_iter().collect_map();
         for (id, start) in starts.iter_mut().filter(|(id, _)| delay_links.contains_key(&*id.topic)) {
             *start = ranges[id].start.max(*start);
@@ -134,6 +136,8 @@ impl Control<'_> {
         let links = self.delay_links(mirror).await.unwrap_or_default();
         let targets = links.into_iter().map(|(_, target)| target).collect_set();
 
+        // A partition is quiet if its end has not moved, or if it is the target of a delay topic and has only
+        // received releases.
         let mut moved = Vec::new();
         for (id, now) in &ranges {
             let is_quiet = match compared.get(id) {
@@ -154,6 +158,7 @@ impl Control<'_> {
         Ok(())
     }
 
+    /// Returns `true` if the source has only releases of delayed records at `offsets` of the partition `id`.
     async fn has_only_releases(
         &self,
         mirror: &Mirror,
@@ -199,8 +204,8 @@ impl Control<'_> {
     }
 }
 
-/// Returns the verdicts of `sync`, with its lists of groups. Those are no problem of a running mirror, but
-/// their offsets are not the source's final ones.
+/// Returns the verdicts of `sync`, and adds that the offsets of its active and local groups stay behind. Such
+/// groups are no problem for a running mirror, but their offsets are not the source's final ones.
 fn verdicts_of(sync: &MirrorSync) -> Verdicts {
     let mut verdicts = StateVerdict::decode(&sync.verdicts);
     for (ids, reason) in [
@@ -214,6 +219,7 @@ fn verdicts_of(sync: &MirrorSync) -> Verdicts {
     verdicts
 }
 
+/// Returns the state of the copy of partition `index`. `start` is its log start offset, if that is known.
 fn copy_state(topic: &Topic, index: i32, start: Option<Offset>) -> CopyState {
     let position = topic.partitions.binary_search_by_key(&index, |report| report.partition);
     let report = position.ok().map(|position| &topic.partitions[position]);

@@ -17,8 +17,9 @@ use super::survey::{Relation, UnknownPartition};
 /// A delay topic whose target has newer records in the remote storage.
 #[derive(Debug)]
 pub struct OutdatedDelayTopic {
-    /// Its name.
+    /// The name of the delay topic.
     pub name: String,
+    /// Whether other delay topics have the same target.
     is_target_shared: bool,
     /// The highest timestamp of those records.
     newest: Timestamp,
@@ -38,6 +39,8 @@ impl OutdatedDelayTopic {
             }
         }
 
+        // A target lists its delay topics, but that list may be outdated. So each must exist, and name the
+        // target.
         let mut found = Vec::new();
         for (target, newest) in targets {
             let list = config(client, target, DELAY_SOURCE).await?;
@@ -74,6 +77,7 @@ impl OutdatedDelayTopic {
             });
             let checkpoint = Checkpoint::load(topic.id, stored.as_ref())?;
 
+            // Only a partition with pending records from before the restore needs the mark.
             let end = self.inherited_end(client, &partition).await?;
             let mut marked = checkpoint.clone();
             marked.inherit(Inheritance { end, is_target_shared: self.is_target_shared });

@@ -29,12 +29,13 @@ const FETCH_WAIT_MS: i32 = 10_000;
 /// The segments of one partition that it does not serve.
 #[derive(Debug)]
 pub struct UnknownPartition {
-    /// The partition.
+    /// The topic's name and id, and the partition's index.
     pub partition: RemotePartition,
     /// The segments, by start offset.
     pub segments: Vec<UnknownSegment>,
-    /// If the topic is unknown, its segments in `__remote_log_metadata` and its recorded log start offsets.
+    /// If the topic is unknown, its segments in `__remote_log_metadata` that are not deleted.
     pub(super) recorded: Vec<Arc<RemoteSegment>>,
+    /// If the topic is unknown, the log start offsets that are recorded in the store.
     log_start_offsets: Vec<Offset>,
     /// The finished segments that have no object, because another history of the cluster has deleted them.
     missing: Vec<Arc<RemoteSegment>>,
@@ -86,22 +87,26 @@ impl Relation {
 }
 
 impl UnknownPartition {
-    /// Returns the segments without objects whose last records an adoptable segment has. Readers would choose
-    /// either.
+    /// Returns the `missing` segments whose last record an adoptable segment also has. They must be deleted,
+    /// because a reader of those offsets could otherwise choose the segment that has no objects.
     pub(super) fn replaced(&self) -> impl Iterator<Item = &Arc<RemoteSegment>> {
-        let adoptable = self.segments.iter().filter(|it| it.relation < Relation::UnknownTopic);
-        let adoptable = adoptable.filter_map(|it| it.segment.as_deref());
+        let adoptable = self.segments.iter().filter(|unknown| unknown.relation < Relation::UnknownTopic);
+        let adoptable = adoptable.filter_map(|unknown| unknown.segment.as_deref());
         self.missing.iter().filter(move |missing| {
-            adoptable
-                .clone()
-                .any(|it| it.start_offset < missing.end_offset && missing.end_offset <= it.end_offset)
+            adoptable.clone().any(|segment| {
+                segment.start_offset < missing.end_offset && missing.end_offset <= segment.end_offset
+            })
         })
     }
 
     /// Returns the objects that a deletion removes.
     pub(super) fn objects(&self) -> ListedPartition {
-        let segments =
-            self.segments.iter().filter(|it| !it.is_announced).map(|it| it.listed.clone()).collect();
+        let segments = self
+            .segments
+            .iter()
+            .filter(|unknown| !unknown.is_announced)
+            .map(|unknown| unknown.listed.clone())
+            .collect();
         ListedPartition { segments, log_start_offsets: self.log_start_offsets.clone() }
     }
 }
@@ -113,6 +118,7 @@ type Topics = BTreeMap<String, Arc<Topic>>;
 
 /// The state of a partition's log, against which its unknown segments are compared in order.
 struct Comparison {
+    /// The log start offset and the high watermark.
     offsets: Range<Offset>,
     /// The offsets that only remote segments could provide, and that no known one does.
     gaps: Vec<Range<Offset>>,
@@ -135,7 +141,8 @@ impl RemoteAdmin<'_> {
     ///
     /// Errors: the store or the cluster fails, or the client may not read a topic that has objects.
     pub fn survey(&self, names: &[String]) -> anyhow::Result<Vec<UnknownPartition>> {
-        // An object is written after its record, so the listing must come first.
+        // The listing must precede the reading of the records. An object is written after its record, so
+        // every listed object that the cluster has written then has one.
         self.progress.begin("listing the remote storage", None);
         let mut listing = self.storage.list_partitions()?;
         listing
@@ -149,6 +156,7 @@ impl RemoteAdmin<'_> {
 
         self.progress.begin("reading __remote_log_metadata", None);
         let mut records = self.runtime.block_on(self.read_records(&listing))?;
+
         let mut found = Vec::new();
         for (partition, mut listed) in listing {
             let records = records.remove(&partition.id).unwrap_or_default();
@@ -156,28 +164,41 @@ impl RemoteAdmin<'_> {
             let state = |id: Uuid| records.get(&id).map(|(_, state)| *state);
             let is_served =
                 |id| matches!(state(id), Some(SegmentState::CopyFinished | SegmentState::DeleteStarted));
-            let listed_ids = listed.segments.iter().map(|it| it.id).collect_set();
-            let missing = records.values().filter(|(it, state)| {
+
+            // Find the finished segments whose objects are gone.
+            let listed_ids = listed.segments.iter().map(|segment| segment.id).collect_set();
+            let missing = records.values().filter(|(segment, state)| {
                 *state == SegmentState::CopyFinished
-                    && !listed_ids.contains(&it.id)
-                    && it.custom_metadata.is_none()
+                    && !listed_ids.contains(&segment.id)
+                    && segment.custom_metadata.is_none()
             });
             let missing: Vec<_> = missing.map(|(segment, _)| Arc::clone(segment)).collect();
-            // The leaders remove the leftovers of their partitions.
-            listed.segments.retain(|it| metadata.is_none() || !(is_served(it.id) || it.is_leftover()));
+
+            // Of an existing partition, keep only the segments that it does not serve. Its leader removes the
+            // leftovers of failed uploads and deletions itself. A partition with nothing but uploads in
+            // progress is not reported.
+            listed
+                .segments
+                .retain(|segment| metadata.is_none() || !(is_served(segment.id) || segment.is_leftover()));
             let is_announced = |id| metadata.is_some() && state(id) == Some(SegmentState::CopyStarted);
-            if listed.segments.iter().all(|it| is_announced(it.id)) {
+            if listed.segments.iter().all(|segment| is_announced(segment.id)) {
                 continue;
             }
+
             let mut segments = self.describe_segments(&partition, listed.segments)?;
             let live = records.values().filter(|(_, state)| *state < SegmentState::DeleteFinished);
             let mut recorded = Vec::new();
             let mut log_start_offsets = Vec::new();
+
+            // The segments of an existing partition are compared with its log. For an unknown one, collect
+            // everything else that a deletion must remove.
             match metadata {
                 Some(metadata) => {
+                    let finished = live.filter(|(segment, state)| {
+                        *state == SegmentState::CopyFinished && !missing.contains(segment)
+                    });
                     let finished =
-                        live.filter(|it| it.1 == SegmentState::CopyFinished && !missing.contains(&it.0));
-                    let finished = finished.map(|(it, _)| it.start_offset..it.end_offset).collect();
+                        finished.map(|(segment, _)| segment.start_offset..segment.end_offset).collect();
                     let mut comparison = self.begin_comparison(&partition, metadata, finished)?;
                     for unknown in &mut segments {
                         unknown.is_announced = is_announced(unknown.listed.id);
@@ -191,10 +212,11 @@ impl RemoteAdmin<'_> {
                     }
                 }
                 None => {
-                    recorded = live.map(|it| Arc::clone(&it.0)).collect();
+                    recorded = live.map(|(segment, _)| Arc::clone(segment)).collect();
                     log_start_offsets = listed.log_start_offsets;
                 }
             }
+
             found.push(UnknownPartition { partition, segments, recorded, log_start_offsets, missing });
         }
         Ok(found)
@@ -206,7 +228,8 @@ impl RemoteAdmin<'_> {
         let cluster = Cluster::new(self.client.clone());
         let reports = self.runtime.block_on(cluster.query_all(&TrashQuery::default()))?;
 
-        // Any broker may have described the topics, and its metadata may lag.
+        // Every broker's trash is needed, because any broker may have described the topics, and its metadata
+        // may lag.
         if let Some(missing) = reports.unavailable.iter().find(|broker| !broker.is_apache_kafka) {
             bail!("cannot read the trash of broker {}: {}", missing.node, missing.reason);
         }
@@ -224,6 +247,7 @@ impl RemoteAdmin<'_> {
         if names.is_empty() {
             return Ok(Topics::new());
         }
+
         let names: Vec<_> = names.into_iter().collect();
         let described = self.runtime.block_on(self.client.admin().describe_topics(&names))?.into_iter();
         let is_unknown = |error: &Error| error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
@@ -231,6 +255,8 @@ impl RemoteAdmin<'_> {
         existing.map(|(name, topic)| Ok((name, topic?))).collect()
     }
 
+    /// Reads the manifests of `listed`. A readable segment gets the relation `UnknownTopic`, which the caller
+    /// replaces if the partition exists.
     fn describe_segments(
         &self,
         partition: &RemotePartition,
@@ -240,7 +266,8 @@ impl RemoteAdmin<'_> {
         Ok(map_in_parallel(&(), "segments", listed, |listed| {
             let segment = match storage.describe(partition, &listed) {
                 Err(error) if !error.is_data_loss() => return Err(error),
-                segment => segment.ok().filter(|_| listed.is_complete()).map(Arc::new),
+                Ok(segment) if listed.is_complete() => Some(Arc::new(segment)),
+                _ => None,
             };
             let relation = if segment.is_some() { Relation::UnknownTopic } else { Relation::Corrupt };
             Ok(UnknownSegment { listed, segment, relation, is_announced: false })
@@ -250,9 +277,11 @@ impl RemoteAdmin<'_> {
     /// Reads the partitions of `__remote_log_metadata` that have the records of `listing`, up to their ends.
     async fn read_records(&self, listing: &[(RemotePartition, ListedPartition)]) -> anyhow::Result<Records> {
         let count = self.client.topic(REMOTE_LOG_METADATA).await?.partition_count();
-        let indexes: BTreeSet<_> = listing.iter().map(|(it, _)| metadata_partition(it.id, count)).collect();
+        let indexes: BTreeSet<_> =
+            listing.iter().map(|(partition, _)| metadata_partition(partition.id, count)).collect();
         let mut consumer = Consumer::builder(self.client).build();
         let mut records = Records::new();
+
         for index in indexes {
             let partition = TopicPartition::new(REMOTE_LOG_METADATA, index);
             let end = self
@@ -261,7 +290,9 @@ impl RemoteAdmin<'_> {
                 .list_offset(&partition, OffsetSpec::Latest, IsolationLevel::ReadUncommitted)
                 .await?
                 .offset;
+
             consumer.assign(partition.clone(), StartOffset::Earliest);
+
             let mut idle = Duration::ZERO;
             while consumer.position(&partition).max(Some(Offset::ZERO)) < end {
                 let polled = consumer.poll(super::POLL_INTERVAL).await?;
@@ -276,10 +307,13 @@ impl RemoteAdmin<'_> {
             }
             consumer.unassign(&partition);
         }
+
         consumer.close().await;
         Ok(records)
     }
 
+    /// Reads the offsets of `partition`, and finds its gaps. `finished` has the offsets of the remote
+    /// segments that it can read.
     fn begin_comparison(
         &self,
         partition: &RemotePartition,
@@ -291,14 +325,20 @@ impl RemoteAdmin<'_> {
         let start = offset(OffsetSpec::Earliest)?;
         let local_start = offset(OffsetSpec::EarliestLocal)?;
         let end = offset(OffsetSpec::Latest)?;
+
+        // Everything from the local log start on is covered too. For example, if the log starts at 0, a
+        // remote segment has 0..10, and the local log starts at 30, then 10..30 is a gap.
         finished.push(local_start..Offset(i64::MAX));
         finished.sort_by_key(|range| range.start);
         let mut gaps = Vec::new();
         let mut next = start;
         for range in finished {
-            gaps.extend((next < range.start).then_some(next..range.start));
+            if next < range.start {
+                gaps.push(next..range.start);
+            }
             next = next.max(range.end);
         }
+
         Ok(Comparison {
             offsets: start..end,
             gaps,
@@ -316,6 +356,10 @@ impl RemoteAdmin<'_> {
         if segment.end_offset <= start {
             return Ok(Relation::Deleted);
         }
+
+        // `last` is the last offset that the segment shares with the log. If the segment begins after the
+        // log's end, it is the log's last offset, and only the leader epoch in the segment's checkpoint can
+        // be compared.
         if last >= start && !log.gaps.iter().any(|gap| gap.contains(&last)) {
             let batch = self.runtime.block_on(self.fetch_batch(&segment.partition, last))?;
             let is_same = if last >= segment.start_offset {
@@ -324,18 +368,21 @@ impl RemoteAdmin<'_> {
                 let epochs = &self.storage.indexes(segment)?.epochs;
                 let epoch = epochs.iter().rfind(|entry| entry.start_offset <= last).map(|entry| entry.epoch);
                 epoch.is_none_or(|epoch| {
-                    BatchView::first_of(&batch).is_ok_and(|it| it.header().leader_epoch == epoch)
+                    BatchView::first_of(&batch).is_ok_and(|view| view.header().leader_epoch == epoch)
                 })
             };
             if !is_same {
                 return Ok(*log.obstacle.insert(Relation::Diverges));
             }
         }
+
         if segment.end_offset <= end {
             let fills_gap =
                 log.gaps.iter().any(|gap| gap.start < segment.end_offset && segment.start_offset < gap.end);
             return Ok(if fills_gap { Relation::FillsGap } else { Relation::Duplicate });
         }
+
+        // The segment reaches beyond the log's end. An obstacle also applies to all later such segments.
         if segment.start_offset > log.reach && start < log.reach {
             log.obstacle.get_or_insert(Relation::AfterGap);
         } else if segment.last_epoch() >= log.leader_epoch {
@@ -363,6 +410,8 @@ impl RemoteAdmin<'_> {
     }
 }
 
+/// Applies one record of `__remote_log_metadata`. A segment's state only advances, unless a deleted one is
+/// added again.
 fn apply(records: &mut Records, event: SegmentEvent) {
     let (partition, id, state) = event.target();
     let segments = records.entry(partition.id).or_default();

@@ -58,6 +58,9 @@ impl Lineage {
             leader_epoch: found.segments.last().map_or(LeaderEpoch(0), |last| last.last_epoch()),
             ..Self::default()
         };
+
+        // The newest segment whose state can be downloaded ends the log. If an object of it is lost, the one
+        // before it is tried.
         while let Some(last) = found.segments.last().filter(|last| last.end_offset >= log_start_offset) {
             match start_after(last) {
                 Ok(state) => {
@@ -69,10 +72,13 @@ impl Lineage {
             }
             found.segments.pop();
         }
-        // A corrupt segment does not matter if a later one reaches back to the log start.
+
+        // If the selected segments reach back to the log start, a corrupt segment that begins before them is
+        // not needed, and is not reported.
         let first = lineage.segments.first().map(|first| first.start_offset);
         let needed_from = first.filter(|first| *first <= lineage.log_start_offset).unwrap_or(Offset::ZERO);
-        lineage.errors.extend(found.corrupt.into_iter().filter(|it| it.0 >= needed_from).map(|it| it.1));
+        let needed = found.corrupt.into_iter().filter(|(start_offset, _)| *start_offset >= needed_from);
+        lineage.errors.extend(needed.map(|(_, error)| error));
         Ok(lineage)
     }
 
@@ -82,13 +88,20 @@ impl Lineage {
         used.map(|segment| u64::from(segment.size)).sum()
     }
 
+    /// Makes `last` the end of the log, and selects the earlier segments that belong to its leader epochs.
+    /// `state` is the state after `last`.
     fn end_with(&mut self, found: &Found, last: &Arc<RemoteSegment>, state: &LocalStart) {
         let log = RemoteLog::new(&found.segments, &state.epochs, last.end_offset);
         let mut start = self.log_start_offset.max(state.log_start_offset);
         let mut ranges = log.ranges().iter().filter(|range| range.offsets.end > start).collect::<Vec<_>>();
+
+        // Without a recorded log start offset, the log starts with its first segment.
         if let (None, Some(first)) = (found.log_start_offset, ranges.first()) {
             start = start.max(first.offsets.start);
         }
+
+        // A log has no gaps, so it starts after the last one. For example, of the segments 0..10 and 20..30,
+        // only the second is restored.
         let mut next = start;
         for range in &ranges {
             if range.offsets.start > next {
@@ -98,16 +111,25 @@ impl Lineage {
             }
             next = range.offsets.end;
         }
+
         ranges.retain(|range| range.offsets.end > start);
         self.segments = ranges.iter().map(|range| Arc::clone(&range.segment)).collect();
+
+        // Keep `last` even if all of its records are deleted, so that the offsets continue after it.
         if !self.segments.contains(last) {
             self.segments.push(Arc::clone(last));
         }
+
         self.log_start_offset = start;
         self.recovery_point = last.end_offset;
-        self.timestamp = Some(last.max_timestamp).filter(|at| start < last.end_offset && at.0 >= 0);
+        let has_records = start < last.end_offset;
+        self.timestamp =
+            if has_records && last.max_timestamp.0 >= 0 { Some(last.max_timestamp) } else { None };
+
         let producers = snapshot::decode(&state.producer_snapshot).expect("the download has validated it");
-        let open = producers.iter().filter_map(|it| Some((it.producer_id, it.transaction_first_offset?)));
+        let open = producers
+            .iter()
+            .filter_map(|producer| Some((producer.producer_id, producer.transaction_first_offset?)));
         self.open_transactions = open.collect();
     }
 }

@@ -35,11 +35,11 @@ const TIERED: &str = "remote.storage.enable";
 /// The operator's choices.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Selection {
-    /// `--include-unlisted`.
+    /// Whether topics that have segments but are in no backup are restored too (`--include-unlisted`).
     pub includes_unlisted: bool,
-    /// `--keep-expired`.
+    /// Whether the retention of tiered topics is disabled, so that old records stay (`--keep-expired`).
     pub keeps_expired: bool,
-    /// `--skip-acls`.
+    /// Whether the ACLs of the backup are left out (`--skip-acls`).
     pub skips_acls: bool,
 }
 
@@ -65,7 +65,7 @@ pub struct Plan {
 /// One topic of a [`Plan`].
 #[derive(Debug)]
 pub struct TopicPlan {
-    /// The topic id.
+    /// The topic id, which the restored topic keeps.
     pub id: TopicId,
     /// The replication factor in the old cluster, or -1 if it is unknown.
     pub replication_factor: i16,
@@ -155,6 +155,7 @@ impl Plan {
             ),
             _ => error.into(),
         })?;
+
         if selection.skips_acls {
             plan.backup.acls.clear();
         }
@@ -163,18 +164,25 @@ impl Plan {
             plan.backup.topics.retain(|name, _| is_selected(name));
             (plan.backup.broker_configs, plan.backup.group_configs, offsets) = Default::default();
         }
+
         for (name, topic) in std::mem::take(&mut plan.backup.topics) {
             let topic = TopicPlan::from_backup(&name, topic)?;
             plan.topics.insert(name, topic);
         }
+
+        // The ids of all segments are kept, also of topics that are not restored, so that `take_over` can
+        // detect a new one.
         let mut listing = Listing::new();
         progress.begin("listing the remote storage", None);
         for (partition, listed) in storage.list_partitions()? {
-            plan.segment_ids.extend(listed.segments.iter().filter(|it| it.has_manifest()).map(|it| it.id));
+            plan.segment_ids.extend(
+                listed.segments.iter().filter(|segment| segment.has_manifest()).map(|segment| segment.id),
+            );
             let topic = (partition.topic.to_string(), partition.id.topic_id);
             listing.entry(topic).or_default().push((partition, listed));
         }
         listing.retain(|(name, _), _| is_selected(name));
+
         let unlisted = plan.select_topics(&mut listing, selection);
         for (partition, lineage) in read_lineages(storage, &listing, &unlisted, progress)? {
             let topic = plan.topics.get_mut(&*partition.topic).expect("only selected topics are read");
@@ -184,6 +192,7 @@ impl Plan {
             topic.leader_epoch = topic.leader_epoch.max(lineage.leader_epoch);
             topic.partitions[index] = lineage;
         }
+
         ensure!(
             !plan.topics.is_empty(),
             "the remote storage has no backup with a topic\n  {}",
@@ -193,6 +202,7 @@ impl Plan {
                 plan.warnings.join("\n  ")
             }
         );
+
         plan.check_retention(selection, now);
         plan.select_offsets(offsets);
         plan.keep_copies();
@@ -206,8 +216,11 @@ impl Plan {
         if writer.is_none() {
             writer = storage.last_backup_writer()?;
             let warning = "_ottla/owner.json is missing, so the newest backup of any cluster is used";
-            self.warnings.extend(writer.is_some().then(|| warning.to_owned()));
+            if writer.is_some() {
+                self.warnings.push(warning.to_owned());
+            }
         }
+
         let Some(writer) = writer else { return Ok(Vec::new()) };
         self.backup = storage.cluster_backup(&writer)?.unwrap_or_default();
         let offsets: Vec<_> = storage.offsets_backups(&writer)?.into_values().collect();
@@ -219,12 +232,14 @@ impl Plan {
     /// Returns the partitions of all topics.
     pub fn partitions(&self) -> impl Iterator<Item = (TopicPartition, &Lineage)> {
         self.topics.iter().flat_map(|(name, topic)| {
-            (0..).zip(&topic.partitions).map(|(index, it)| (TopicPartition::new(name.as_str(), index), it))
+            (0..)
+                .zip(&topic.partitions)
+                .map(|(index, lineage)| (TopicPartition::new(name.as_str(), index), lineage))
         })
     }
 
-    /// Returns the log start offsets that the restore must set. The copy of a mirror refuses that, and keeps
-    /// the one that its leader has read from the store.
+    /// Returns the log start offsets that the restore must set. Mirror topics are omitted: they reject
+    /// DeleteRecords, and keep the log start offset that their leader has read from the store.
     pub(super) fn log_starts(&self) -> Vec<(TopicPartition, Option<Offset>)> {
         let mut starts = Vec::new();
         for (partition, lineage) in self.partitions() {
@@ -266,12 +281,18 @@ impl Plan {
     fn select_topics(&mut self, listing: &mut Listing, selection: Selection) -> BTreeSet<TopicId> {
         let mut unlisted = BTreeSet::new();
         let has_segments = |partitions: &[(RemotePartition, ListedPartition)]| {
-            partitions.iter().any(|it| it.1.segments.iter().any(ListedSegment::has_manifest))
+            partitions.iter().any(|(_, listed)| listed.segments.iter().any(ListedSegment::has_manifest))
         };
+
+        // A name can have several ids, if a topic was deleted and created again.
         let mut id_counts = BTreeMap::<String, usize>::new();
         for ((name, _), partitions) in &*listing {
             *id_counts.entry(name.clone()).or_default() += usize::from(has_segments(partitions));
         }
+
+        // The arms with `Some` are topics that the backup has, with the same id. If such a topic is not
+        // tiered there but has segments, tiering was enabled later, unless its segments were meant to be
+        // deleted.
         listing.retain(|(name, id), partitions| {
             let is_name_taken = self.topics.contains_key(name);
             let (is_restored, warning) = match self.topics.get_mut(name).filter(|topic| topic.id == *id) {
@@ -313,14 +334,19 @@ impl Plan {
         unlisted
     }
 
+    /// Disables the retention if `selection` asks for that, and warns of each topic whose records have all
+    /// expired.
     fn check_retention(&mut self, selection: Selection, now: Timestamp) {
         for (name, topic) in self.topics.iter_mut().filter(|(_, topic)| topic.is_tiered()) {
             if selection.keeps_expired {
                 topic.disable_retention();
             }
+
             let retention = topic.configs.get("retention.ms");
             let retention = retention.or(self.backup.retention_defaults.get("retention.ms"));
             let retention_ms = retention.and_then(|text| text.trim().parse::<i64>().ok());
+
+            // A negative retention means that records never expire.
             let newest = topic.partitions.iter().filter_map(|lineage| lineage.timestamp).max();
             if newest.zip(retention_ms).is_some_and(|(newest, ms)| (0..now.0 - newest.0).contains(&ms)) {
                 self.warnings.push(format!(
@@ -331,7 +357,8 @@ impl Plan {
         }
     }
 
-    /// A group that is ahead of a recovery point would skip the first new records.
+    /// Takes each group's offsets from its newest backup. They are limited to the recovery points, because a
+    /// group that is ahead of one would skip the first new records.
     fn select_offsets(&mut self, mut backups: Vec<OffsetsBackup>) {
         backups.sort_by_key(|backup| backup.timestamp_ms);
         for (group, topics) in backups.into_iter().flat_map(|backup| backup.groups) {
@@ -388,14 +415,16 @@ impl Plan {
         now: Timestamp,
         progress: &dyn Progress,
     ) -> anyhow::Result<()> {
+        // A new segment or a new owner shows that the old cluster, or a copy of it, is still running.
         progress.begin("listing the remote storage", None);
         let mut segments = storage.list_partitions()?.into_iter().flat_map(|(_, listed)| listed.segments);
         ensure!(
-            segments.all(|it| !it.has_manifest() || self.segment_ids.contains(&it.id))
+            segments.all(|segment| !segment.has_manifest() || self.segment_ids.contains(&segment.id))
                 && storage.owner()? == self.owner,
             "another cluster is still writing to the remote storage, and keeps it\n  Stop that cluster, and \
              start over with a new, empty one."
         );
+
         let topic = |(name, topic): (&String, &TopicPlan)| {
             let backup = TopicBackup {
                 id: topic.id.to_string(),
@@ -412,8 +441,10 @@ impl Plan {
             timestamp_ms: now.0,
             ..self.backup.clone()
         };
-        // The number 0 lets every backup of the cluster itself replace these.
+
+        // The backups get the number 0, so that every backup of the cluster itself replaces them.
         storage.put_backup(target, (Series::Cluster, 0), &backup)?;
+
         let mut backups = BTreeMap::<i32, OffsetsBackup>::new();
         for (group, offsets) in &self.groups {
             let backup = backups.entry(partition_for(group, offsets_partition_count)).or_default();
@@ -426,6 +457,7 @@ impl Plan {
         for (partition, backup) in &backups {
             storage.put_backup(target, (Series::Offsets(*partition), 0), backup)?;
         }
+
         Ok(storage.take_over(target)?)
     }
 }
@@ -440,12 +472,20 @@ fn read_lineages<'a>(
     let mut partitions = BTreeMap::new();
     let mut segments = Vec::new();
     for (partition, listed) in listing.values().flatten() {
-        // Without a marker, the log start of a topic that Ottla has written was never raised.
-        let default = Some(Offset::ZERO).filter(|_| !unlisted.contains(&partition.id.topic_id));
+        // Without a marker, the log start of a topic that Ottla has written was never raised. A topic that is
+        // in no backup may have been written by Apache Kafka, so its log start is unknown.
+        let default = if unlisted.contains(&partition.id.topic_id) { None } else { Some(Offset::ZERO) };
         let log_start_offset = listed.log_start_offsets.last().copied().or(default);
         partitions.insert(partition.id, (partition, Found { log_start_offset, ..Found::default() }));
-        segments.extend(listed.segments.iter().filter(|it| it.has_manifest()).map(|it| (partition, it)));
+        segments.extend(
+            listed
+                .segments
+                .iter()
+                .filter(|segment| segment.has_manifest())
+                .map(|segment| (partition, segment)),
+        );
     }
+
     let described = map_in_parallel(progress, "segments", segments, |(partition, listed)| {
         let segment = match storage.describe(partition, listed) {
             Ok(_) if !listed.is_complete() => Err(format!("an object of {} is missing", listed.key_stem)),
@@ -455,6 +495,7 @@ fn read_lineages<'a>(
         };
         Ok((partition.id, listed.start_offset, segment))
     })?;
+
     for (id, start_offset, segment) in described {
         let (_, found) = partitions.get_mut(&id).expect("the partition was listed");
         match segment {
@@ -462,12 +503,14 @@ fn read_lineages<'a>(
             Err(error) => found.corrupt.push((start_offset, error)),
         }
     }
+
     map_in_parallel(progress, "partitions", partitions.into_values().collect(), |(partition, found)| {
         Ok((partition, Lineage::select(found, |segment| storage.start_after(segment))?))
     })
 }
 
-/// Maps `items` in order, and reports the progress. Stops at the first error.
+/// Maps `items` on up to [`THREAD_COUNT`] threads, and returns the results in the order of `items`. Reports
+/// each item to `progress` as one of `noun`. After an error, no further item is started.
 pub(crate) fn map_in_parallel<T: Send, R: Send>(
     progress: &dyn Progress,
     noun: &'static str,
@@ -479,6 +522,7 @@ pub(crate) fn map_in_parallel<T: Send, R: Send>(
     let queue = Mutex::new(items.into_iter().enumerate());
     let has_failed = AtomicBool::new(false);
     let take = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
+
     let work = || {
         let items = std::iter::from_fn(take).take_while(|_| !has_failed.load(Ordering::Relaxed));
         let results = items.map(|(index, item)| {
@@ -489,6 +533,7 @@ pub(crate) fn map_in_parallel<T: Send, R: Send>(
         });
         results.collect::<Vec<_>>()
     };
+
     let results: BTreeMap<_, _> = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..thread_count).map(|_| scope.spawn(work)).collect();
         let join = |thread: std::thread::ScopedJoinHandle<'_, _>| {

@@ -49,6 +49,8 @@ impl Target {
     /// Errors: it does not allow a restore, or not to this principal.
     pub async fn inspect(client: &Client) -> anyhow::Result<Self> {
         let admin = client.admin();
+
+        // This is called only for its errors: it fails if the cluster would reject a restored topic.
         topic_defaults(client).await?;
         let cluster = admin.describe_cluster().await?;
         Ok(Self {
@@ -60,6 +62,7 @@ impl Target {
 
     /// Checks that the cluster accepts `plan`, and returns the topics that no earlier run has created.
     pub async fn check(&self, plan: &Plan) -> anyhow::Result<BTreeSet<String>> {
+        // A topic with the planned id was created by an earlier run. One with another id is in the way.
         let mut missing: BTreeSet<String> = plan.topics.keys().cloned().collect_set();
         let mut conflicting = Vec::new();
         for topic in self.admin.list_topics().await? {
@@ -73,6 +76,7 @@ impl Target {
              them with `ottla topic delete`.",
             conflicting.join(", ")
         );
+
         if !plan.backup.acls.is_empty() {
             match self.admin.describe_acls(&AclFilter::default()).await {
                 Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => bail!(
@@ -83,8 +87,13 @@ impl Target {
                 described => drop(described?),
             }
         }
+
         for topics in self.creations(plan, &missing) {
-            self.admin.validate_topics(&topics).await?.into_iter().try_for_each(|(_, it)| it.map(drop))?;
+            self.admin
+                .validate_topics(&topics)
+                .await?
+                .into_iter()
+                .try_for_each(|(_, result)| result.map(drop))?;
         }
         Ok(missing)
     }
@@ -100,21 +109,31 @@ impl Target {
         for acls in plan.backup.acls.chunks(REQUEST_RECORDS_MAX) {
             self.admin.create_acls(&acls.iter().map(acl).collect::<Vec<_>>()).await?;
         }
+
         let groups = plan.backup.group_configs.iter();
         let groups = groups.map(|(group, configs)| (ConfigResource::Group(group.clone()), configs));
         let brokers = (ConfigResource::BrokerDefault, &plan.backup.broker_configs);
         for (resource, configs) in [brokers].into_iter().chain(groups) {
             plan.warnings.extend(self.set_configs(&resource, configs).await?);
         }
+
         // A new leader looks for remote segments only once, so their records must be committed first.
         self.produce_segments(plan, missing, now).await?;
         for topics in self.creations(plan, missing) {
-            self.admin.create_topics(&topics).await?.into_iter().try_for_each(|(_, it)| it.map(drop))?;
+            self.admin
+                .create_topics(&topics)
+                .await?
+                .into_iter()
+                .try_for_each(|(_, result)| result.map(drop))?;
         }
+
+        // The abort markers must follow the restored records, so they wait until every leader has found its
+        // segments.
         self.admin.client().refresh_all().await?;
         self.wait_for_recovery_points(plan).await?;
         self.abort_transactions(plan).await?;
         self.raise_log_starts_and_protect(plan).await?;
+
         let commits = stream::iter(&plan.groups).map(|(group, offsets)| self.commit(group, offsets));
         commits.buffer_unordered(CALLS_IN_FLIGHT_MAX).try_collect().await
     }
@@ -125,7 +144,7 @@ impl Target {
         let protected = plan.topics.iter().filter(|(_, topic)| topic.is_protected());
         let names: Vec<&str> = protected.map(|(name, _)| name.as_str()).collect();
 
-        // An earlier run has finished a topic that is protected already.
+        // Protection is a topic's last step, so one that is already protected was finished by an earlier run.
         let finished = protected_topics(&self.admin, &names).await?.into_iter().collect_set();
 
         let mut starts = plan.log_starts();
@@ -156,6 +175,8 @@ impl Target {
         let is_rejected = |error: &Error| {
             matches!(error.code(), Some(ErrorCode::INVALID_CONFIG | ErrorCode::INVALID_REQUEST))
         };
+
+        // Try all configs in one request. If that is rejected, set them one by one, to find those at fault.
         let by_key = config_changes(configs);
         let changes: Vec<_> = by_key.values().flatten().cloned().collect();
         let mut warnings = Vec::new();
@@ -163,6 +184,7 @@ impl Target {
             Err(error) if is_rejected(&error) => {}
             altered => return altered.map(|()| warnings),
         }
+
         for (key, changes) in by_key {
             match self.admin.alter_configs(resource, &changes).await {
                 Err(error) if is_rejected(&error) => warnings.push(format!("{key} is not restored: {error}")),
@@ -177,18 +199,24 @@ impl Target {
     pub async fn adapt_topics(&self, plan: &mut Plan) -> anyhow::Result<()> {
         let defaults = topic_defaults(self.admin.client()).await?;
         for (key, value) in &plan.backup.retention_defaults {
-            let inherits =
-                plan.topics.values_mut().filter(|it| it.is_tiered() && !it.configs.contains_key(key));
+            let inherits = plan
+                .topics
+                .values_mut()
+                .filter(|topic| topic.is_tiered() && !topic.configs.contains_key(key));
             let inherits: Vec<_> = inherits.collect();
             if defaults.get(key) != Some(value) && !inherits.is_empty() {
                 plan.warnings.push(format!(
                     "{key}={value} is set on {}, because this cluster has another default",
                     counted(inherits.len(), "tiered topic")
                 ));
-                inherits.into_iter().for_each(|topic| drop(topic.configs.insert(key.clone(), value.clone())));
+                for topic in inherits {
+                    topic.configs.insert(key.clone(), value.clone());
+                }
             }
         }
-        let reduced = plan.topics.values().filter(|it| it.replication_factor > self.broker_count).count();
+
+        let reduced =
+            plan.topics.values().filter(|topic| topic.replication_factor > self.broker_count).count();
         if reduced > 0 {
             plan.warnings.push(format!(
                 "the replication factor of {} is reduced to {}, the number of running brokers",
@@ -210,6 +238,8 @@ impl Target {
                 .config(RestoredTopic::KEY, plan.identity(topic).to_string());
             let configs = topic.configs.iter().filter(|(key, _)| *key != DELETE_PROTECTION);
             let new = configs.fold(new, |new, (key, value)| new.config(key, value));
+
+            // Creating a topic takes one metadata record, plus one for each partition and each config.
             let own_count = 1 + topic.partitions.len() + topic.configs.len();
             record_count += own_count;
             match requests.last_mut() {
@@ -223,6 +253,7 @@ impl Target {
         requests
     }
 
+    /// Writes the records that announce and finish each segment of the `missing` topics.
     async fn produce_segments(
         &self,
         plan: &Plan,
@@ -257,10 +288,11 @@ impl Target {
     /// Aborts the transactions whose markers are lost. No coordinator knows them, so they would never end.
     async fn abort_transactions(&self, plan: &Plan) -> anyhow::Result<()> {
         let partitions: Vec<_> =
-            plan.partitions().filter(|(_, it)| !it.open_transactions.is_empty()).collect();
+            plan.partitions().filter(|(_, lineage)| !lineage.open_transactions.is_empty()).collect();
         let open = partitions.iter().flat_map(|(partition, lineage)| {
             lineage.open_transactions.iter().map(move |(_, first_offset)| (partition, *first_offset))
         });
+
         let aborts = stream::iter(open).map(|(partition, first_offset)| async move {
             match self.admin.abort_transaction(partition, first_offset).await {
                 // An earlier run has aborted it.
@@ -272,6 +304,9 @@ impl Target {
             }
         });
         aborts.buffer_unordered(CALLS_IN_FLIGHT_MAX).try_collect::<()>().await?;
+
+        // Each marker takes one offset. The last stable offset passes them all only if no transaction is left
+        // open.
         let after_markers = partitions.into_iter().map(|(partition, lineage)| {
             (partition, lineage.recovery_point.plus(lineage.open_transactions.len() as i64))
         });
@@ -283,7 +318,8 @@ impl Target {
         Ok(())
     }
 
-    /// Returns the first of `expected` whose offset `spec`, as a `read_committed` consumer sees it, is lower.
+    /// Looks up `spec` with `read_committed` in each partition of `expected`, and returns the first entry
+    /// whose partition has a lower offset than expected.
     async fn first_below(
         &self,
         expected: Vec<(TopicPartition, Offset)>,
@@ -323,8 +359,8 @@ pub async fn cluster_as_owner(client: &Client) -> anyhow::Result<Owner> {
         metadata_topic_id: client.topic(REMOTE_LOG_METADATA).await?.id.to_string(),
         claim_id: configs
             .into_iter()
-            .find(|it| it.name == CLAIM_ID_CONFIG)
-            .and_then(|it| it.value)
+            .find(|config| config.name == CLAIM_ID_CONFIG)
+            .and_then(|config| config.value)
             .unwrap_or_default(),
         is_contested: false,
     })
@@ -334,6 +370,7 @@ pub async fn cluster_as_owner(client: &Client) -> anyhow::Result<Owner> {
 pub async fn produce_events(client: &Client, events: &[SegmentEvent], now: Timestamp) -> anyhow::Result<()> {
     let topic = client.topic(REMOTE_LOG_METADATA).await?;
     let producer = Producer::builder(client).delivery_timeout(client.options().api_timeout).start();
+
     for events in events.chunks(EVENTS_IN_FLIGHT_MAX) {
         let mut deliveries = Vec::new();
         for event in events {
@@ -349,7 +386,8 @@ pub async fn produce_events(client: &Client, events: &[SegmentEvent], now: Times
     Ok(())
 }
 
-/// Returns the effective defaults of the topic configs, by validating the restore of a topic without any.
+/// Returns the effective defaults of the topic configs. They are in the response to the validation of a
+/// restored topic that sets none. Errors: the cluster or this principal does not allow a restore.
 async fn topic_defaults(client: &Client) -> anyhow::Result<BTreeMap<String, String>> {
     let id = TopicId(random_uuid()?);
     let identity = RestoredTopic { id, leader_epoch: LeaderEpoch(1), next_producer_id: ProducerId(0) };
@@ -362,13 +400,20 @@ async fn topic_defaults(client: &Client) -> anyhow::Result<BTreeMap<String, Stri
         configs: vec![config],
         ..CreatableTopic::default()
     };
+
     let request = CreateTopicsRequest { topics: vec![topic], validate_only: true, ..Default::default() };
     let result = client.send_to_any(&request).await?.topics.pop().ok_or(Error::MissingResult)?;
+
     if result.error_code == i16::from(ErrorCode::TOPIC_AUTHORIZATION_FAILED) {
         bail!("only a super user may restore a cluster");
     }
     ApiError::check(result.error_code, result.error_message).context("cannot restore into this cluster")?;
-    Ok(result.configs.into_iter().flatten().filter_map(|it| Some((it.name, it.value?))).collect_map())
+    Ok(result
+        .configs
+        .into_iter()
+        .flatten()
+        .filter_map(|config| Some((config.name, config.value?)))
+        .collect_map())
 }
 
 fn acl(acl: &AclBackup) -> Acl {
