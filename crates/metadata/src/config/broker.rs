@@ -110,7 +110,7 @@ pub struct BrokerConfig {
     pub registry: RegistryConfig,
     /// Iceberg tables.
     pub tables: TableConfig,
-    /// Their REST catalog.
+    /// The REST catalog of the Iceberg tables.
     pub catalog: CatalogConfig,
     /// The share coordinator.
     pub share_coordinator: ShareCoordinatorConfig,
@@ -390,10 +390,9 @@ section! {
         request_timeout: Duration = key("request.timeout.ms", Int, Text("30000"), Any, ReadOnly, "timeout of requests that the node sends to other nodes", Implemented);
         /// For one attempt of a request to the active controller.
         controller_request_timeout: Duration = key("controller.socket.timeout.ms", Int, Text("30000"), Any, ReadOnly, "broker to controller request timeout", Implemented);
-        /// For the name lookup, the TCP connection and the version
-        /// negotiation.
+        /// For the name lookup, the TCP connection and the version negotiation.
         connection_setup_timeout: Duration = key("socket.connection.setup.timeout.ms", Long, Text("10000"), Any, ReadOnly, "initial connection setup timeout for connections to other nodes", Implemented);
-        /// The limit up to which that timeout doubles after failures.
+        /// The limit up to which `connection_setup_timeout` doubles after failures.
         connection_setup_timeout_max: Duration = key("socket.connection.setup.timeout.max.ms", Long, Text("30000"), Any, ReadOnly, "maximum connection setup timeout for connections to other nodes", Implemented);
         /// `replica.socket.receive.buffer.bytes`; `None` if it is -1 or not set. Kafka's default of 64 KiB
         /// would turn off the kernel's tuning and limit replication to 64 KiB per round trip.
@@ -645,11 +644,9 @@ section! {
         fetch_bytes_min: i32 = key("replica.fetch.min.bytes", Int, Text("1"), Any, ReadOnly, "minimum bytes of a follower fetch response", Implemented);
         fetch_response_bytes_max: i32 = key("replica.fetch.response.max.bytes", Int, Text("10485760"), AtLeast(0.0), ReadOnly, "maximum bytes of a follower fetch response", Implemented);
         fetch_backoff_ms: i32 = key("replica.fetch.backoff.ms", Int, Text("1000"), AtLeast(0.0), ReadOnly, "backoff after a follower fetch error", Implemented);
-        /// Maximum bytes per second that this broker fetches for throttled
-        /// replicas.
+        /// Maximum bytes per second that this broker fetches for throttled replicas.
         throttled_bytes_in_max: i64 = key("follower.replication.throttled.rate", Long, Text("9223372036854775807"), AtLeast(0.0), ClusterWide, "follower side replication throttle, bytes/s", Implemented);
-        /// Maximum bytes per second that this broker sends for throttled
-        /// replicas.
+        /// Maximum bytes per second that this broker sends for throttled replicas.
         throttled_bytes_out_max: i64 = key("leader.replication.throttled.rate", Long, Text("9223372036854775807"), AtLeast(0.0), ClusterWide, "leader side replication throttle, bytes/s", Implemented);
         socket_timeout_ms: i32 = key("replica.socket.timeout.ms", Int, Text("30000"), Any, ReadOnly, "fetcher socket timeout", Implemented);
         /// Whether `replica.selector.class` redirects consumers to a replica in their rack.
@@ -807,7 +804,8 @@ section! {
     pub struct StreamsGroupConfig from keys {
         /// Whether `group.coordinator.rebalance.protocols` includes the streams protocol.
         enable: bool {
-            => keys.get::<Vec<String>>("group.coordinator.rebalance.protocols").iter().any(|it| it == "streams")
+            => keys.get::<Vec<String>>("group.coordinator.rebalance.protocols")
+                .iter().any(|name| name == "streams")
         };
         /// The session timeout.
         session_timeout_ms: Bounded {
@@ -1015,8 +1013,7 @@ section! {
         prune_interval_ms: i32 = internal("share.coordinator.state.topic.prune.interval.ms", Int, Text("300000"), AtLeast(1.0), ReadOnly, "interval between deletions of obsolete records in __share_group_state", Implemented);
         cold_snapshot_interval_ms: i32 = internal("share.coordinator.cold.partition.snapshot.interval.ms", Int, Text("300000"), AtLeast(1.0), ReadOnly, "interval between snapshots of idle share-partitions", Implemented);
         updates_per_snapshot: i32 = key("share.coordinator.snapshot.update.records.per.snapshot", Int, Text("500"), Between(0.0, 500.0), ReadOnly, "updates before a full snapshot record", Implemented);
-        /// Maximum time that a response waits for its records to be
-        /// committed.
+        /// Maximum time that a response waits for its records to be committed.
         write_timeout_ms: i32 = key("share.coordinator.write.timeout.ms", Int, Text("5000"), AtLeast(1.0), ReadOnly, "write timeout", Implemented);
     }
 }
@@ -1038,9 +1035,9 @@ section! {
         is_two_phase_commit_enabled: bool = key("transaction.two.phase.commit.enable", Boolean, Text("false"), Any, ReadOnly, "allow 2PC (KIP-939)", Implemented);
         is_partition_verification_enabled: bool = key("transaction.partition.verification.enable", Boolean, Text("true"), Any, ClusterWide, "verify that a partition is in the transaction before appending (KIP-890, transaction version 1)", Implemented);
         add_partitions_retry_backoff_ms: i32 = key("add.partitions.to.txn.retry.backoff.ms", Int, Text("20"), AtLeast(1.0), ReadOnly, "backoff before the broker retries adding a partition to a transaction after CONCURRENT_TRANSACTIONS", Implemented);
-        /// It also limits the time that a broker's
-        /// AddPartitionsToTxn waits in the coordinator for a pending state transition, before it fails with
-        /// CONCURRENT_TRANSACTIONS. With 0 it fails at once, as in Kafka, whose brokers retry.
+        /// It also limits the time that a broker's AddPartitionsToTxn waits in the coordinator for a pending
+        /// state transition, before it fails with CONCURRENT_TRANSACTIONS. With 0 it fails at once, as in
+        /// Kafka, whose brokers retry.
         add_partitions_retry_backoff_ms_max: i32 = key("add.partitions.to.txn.retry.backoff.max.ms", Int, Text("100"), AtLeast(0.0), ReadOnly, "total time for which the broker retries implicitly adding a partition to a transaction", Implemented);
         producer_id_expiration_ms: i32 = key("producer.id.expiration.ms", Int, Text("86400000"), AtLeast(1.0), ClusterWide, "idle time after which producer state expires", Implemented);
         producer_id_expiration_check_interval_ms: i32 = internal("producer.id.expiration.check.interval.ms", Int, Text("600000"), AtLeast(1.0), ReadOnly, "interval between checks for expired producer ids", NotApplicable(PRODUCERS));

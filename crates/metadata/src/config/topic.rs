@@ -162,12 +162,16 @@ impl TopicConfig {
         let mut config = self.clone();
         for (key, text) in overrides {
             if let Some(value) = topic_def(key).and_then(|def| def.parse(text).ok()) {
-                config.set(if &**key == "internal.segment.bytes" { "segment.bytes" } else { key }, value);
+                let field_key = if &**key == "internal.segment.bytes" { "segment.bytes" } else { key };
+                config.set(field_key, value);
             }
         }
+
+        // The validator has rejected a size below 1 MiB, but a topic that already has one keeps it.
         if let Some(size) = overrides.get("segment.bytes").and_then(|text| Self::old_segment_bytes(text)) {
             config.segment_bytes = size;
         }
+
         config
     }
 
@@ -183,8 +187,9 @@ impl TopicConfig {
         }
     }
 
-    /// Returns a segment size below the minimum of 1 MiB that Kafka 3.9 accepts. A request cannot set such a
-    /// size, but a topic that has one keeps it.
+    /// Parses a segment size in bytes that Kafka 3.9 accepts, but that is below the current minimum of 1 MiB.
+    /// Returns `None` for any other text. A request cannot set such a size, but a topic that has one keeps
+    /// it.
     #[must_use]
     pub fn old_segment_bytes(text: &str) -> Option<i32> {
         text.trim().parse().ok().filter(|size| (14..1 << 20).contains(size))
@@ -212,8 +217,9 @@ impl Default for TopicConfig {
 fn default_of<T: FromValue>(layers: &ConfigLayers, key: &str) -> T {
     let def = topic_def(key).expect("the macro declares the key");
     let parse = |text: &str| def.parse(text).ok();
-    let value =
-        layers.topic_default(def).value.as_deref().and_then(parse).or_else(|| parse(def.default_text()?));
+
+    let broker_default = layers.topic_default(def).value.as_deref().and_then(parse);
+    let value = broker_default.or_else(|| parse(def.default_text()?));
     convert(key, value.unwrap_or_else(|| panic!("{key} has no valid default")))
 }
 
@@ -251,6 +257,7 @@ impl FromValue for ThrottledReplicas {
         if items.concat() == "*" {
             return Some(Self::All);
         }
+
         let replica = |item: &String| {
             let (partition, broker) = item.split_once(':')?;
             Some((partition.parse().ok()?, BrokerId(broker.parse().ok()?)))
