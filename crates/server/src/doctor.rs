@@ -48,22 +48,35 @@ pub fn diagnose_directories(
         let paths: Vec<_> = paths.iter().map(|path| path.to_string_lossy()).collect();
         options.data_dir = Some(paths.join(",").into());
     }
-    let loaded = load_configuration(&options).and_then(|it| Ok((it.resolve()?, it)));
-    let dirs = loaded.as_ref().map_or_else(|_| paths.to_vec(), |(config, _)| directories(config));
+
+    // The given directories are examined even if the configuration is invalid. Its error becomes a finding.
+    let loaded =
+        load_configuration(&options).and_then(|configuration| Ok((configuration.resolve()?, configuration)));
+    let dirs = match &loaded {
+        Ok((config, _)) => directories(config),
+        Err(_) => paths.to_vec(),
+    };
+
     let mut diagnosis = examine(&PosixDisk::shared(), &dirs, depth, Clock::start().now(), progress);
     let is_in_use = diagnosis.directories.iter().any(|dir| dir.is_in_use);
     let occupied = occupants::take_locks(&mut diagnosis);
+
     if is_in_use && diagnosis.has_problems() {
-        // A running broker changes its files while they are read. Only a real problem is there twice.
+        // A running broker changes its files while they are read, which can look like a problem. So the
+        // directories are examined again, and only the problems that both passes find are reported.
         let again = examine(&PosixDisk::shared(), &dirs, depth, Clock::start().now(), progress).findings;
-        let is_repeated = |it: &Finding| {
+        let is_repeated = |finding: &Finding| {
             again.iter().any(|other| {
-                other.path == it.path && other.position == it.position && other.severity == it.severity
+                other.path == finding.path
+                    && other.position == finding.position
+                    && other.severity == finding.severity
             })
         };
-        diagnosis.findings.retain(|it| it.severity == Severity::Note || is_repeated(it));
+        diagnosis.findings.retain(|finding| finding.severity == Severity::Note || is_repeated(finding));
     }
     diagnosis.findings.extend(occupied);
+
+    // The dry run of a start. The ports are not checked while a node runs, because that node holds them.
     let checked = loaded.and_then(|(config, configuration)| {
         if !is_in_use {
             diagnosis.findings.extend(occupants::check_ports(&configuration, &config));
@@ -75,6 +88,7 @@ pub fn diagnose_directories(
         let path = dirs.first().or(options.config.as_ref()).map_or(Path::new("."), PathBuf::as_path);
         diagnosis.findings.push(rejection(path, &error, CHECK_OPTIONS));
     }
+
     diagnosis
 }
 
@@ -89,7 +103,8 @@ fn directories(config: &BrokerConfig) -> Vec<PathBuf> {
     dirs
 }
 
-/// Returns the static configuration, completed from the directories.
+/// Returns the static configuration for a dry run, completed with the metadata directory and the node id that
+/// the directories reveal. `has_paths` is `true` if the user has named the directories on the command line.
 fn infer_identity(
     configuration: &Configuration,
     config: &BrokerConfig,
@@ -102,11 +117,16 @@ fn infer_identity(
             static_config.set(key, list.split(',').map(with_existing_ancestor).collect::<Vec<_>>().join(","));
         }
     }
+
     let with_metadata = diagnosis.directories.iter().find(|dir| dir.has_metadata_log);
-    if let Some(dir) = with_metadata.filter(|_| has_paths && static_config.get("metadata.log.dir").is_none())
+    if let Some(dir) = with_metadata
+        && has_paths
+        && static_config.get("metadata.log.dir").is_none()
     {
         static_config.set("metadata.log.dir", dir.path.to_string_lossy());
     }
+
+    // The node id is that of the directory with the metadata log, or else of the first formatted one.
     let mut formatted = with_metadata.into_iter().chain(&diagnosis.directories);
     if let Some((dir, id)) = formatted.find_map(|dir| Some((&dir.path, dir.node_id?)))
         && id != config.node.id
@@ -118,6 +138,7 @@ fn infer_identity(
                 .with_start(format!("the broker starts only with --join, --node-id {id} or node.id={id}")),
         );
     }
+
     static_config
 }
 
@@ -128,7 +149,8 @@ fn with_existing_ancestor(dir: &str) -> String {
     if path.exists() { dir.to_owned() } else { Path::new(".").join(path).display().to_string() }
 }
 
-/// Runs the steps of `Supervisor::start` that depend on the directories.
+/// Runs the steps of `Supervisor::start` that depend on the directories, and adds their findings to
+/// `diagnosis`. All writes go to an overlay in memory.
 fn check_startup(
     configuration: &Configuration,
     static_config: StaticConfig,
@@ -138,14 +160,17 @@ fn check_startup(
     let layers = ConfigLayers::of_static(Arc::clone(&static_config));
     let config = BrokerConfig::resolve(&layers)?;
     let metadata_dir = Path::new(&config.node.metadata_log_dir);
+
     for dir in directories(&config).iter().filter(|dir| dir.is_dir()) {
         diagnosis.findings.extend(permissions::check(dir, dir == metadata_dir));
     }
+
     if metadata_dir.is_file() {
-        // An overlay would put a directory in its place.
+        // The dry run cannot detect this, because the overlay would put a directory in the file's place.
         diagnosis.findings = diagnosis.findings.drain(..).map(Finding::preventing_start).collect();
         return Ok(());
     }
+
     configuration.check_directories(&config)?;
     if check_first_start(configuration, &config)? {
         // The metadata with which the node would start is in ZooKeeper or on other nodes.
@@ -154,37 +179,47 @@ fn check_startup(
         diagnosis.findings.push(note.with_start(at_start));
         return Ok(());
     }
+
+    // The certificate files of secure mode are checked only if the start would keep them.
     if let Some(mode) = &configuration.secure_mode {
         let load = || NodeSecurity::new(&config, &layers, &configuration.jvm_properties).map(drop);
-        if let Err(error) = mode.keeps_certificate().and_then(|keeps| if keeps { load() } else { Ok(()) }) {
+        let loaded = mode.keeps_certificate().and_then(|keeps| if keeps { load() } else { Ok(()) });
+        if let Err(error) = loaded {
             let remedy = "copy ottla-join.pem from another node of the cluster or from a backup; the next \
                           start then writes the other ottla-*.pem files";
             diagnosis.findings.push(rejection(metadata_dir, &error, remedy));
         }
     }
+
     let overlay = OverlayDisk::new(PosixDisk::shared()).shared();
     let now = Clock::start().now();
-    let is_controller = |listener: &Listener| config.node.controller_listener_names.contains(&listener.name);
+    let is_controller = |listener: &&Listener| config.node.controller_listener_names.contains(&listener.name);
     let setup = NodeSetup {
         static_config,
         advertised_listeners: config.node.advertised_listeners.clone(),
-        controller_listeners: config.node.listeners.iter().filter(|it| is_controller(it)).cloned().collect(),
+        controller_listeners: config.node.listeners.iter().filter(is_controller).cloned().collect(),
         shard_count: config.node.roles.broker.into(),
         process_memory: ProcessLimits::read().memory,
         auto_format: configuration.prepare_directories(&overlay, &config, None, now.wall)?,
         release_version: configuration.release_version,
     };
-    let known = diagnosis.findings.clone();
+
+    let earlier_findings = diagnosis.findings.clone();
     diagnosis.check_startup(&overlay, &setup, metadata_dir, now);
+
     if configuration.is_sole_controller(&config) {
-        // The dry run counts the node itself among the controllers that may have a lost log.
+        // The dry run assumes that a controller can fetch a lost metadata log from the others. A sole
+        // controller cannot, so each new problem of that log prevents its start.
         let log = metadata_dir.join(CLUSTER_METADATA_DIR);
-        let is_new = |found: &Finding| !known.iter().any(|it| it.description == found.description);
+        let is_new = |found: &Finding| {
+            !earlier_findings.iter().any(|earlier| earlier.description == found.description)
+        };
         let of_log = diagnosis.findings.iter_mut().filter(|found| found.path == log);
         for found in of_log.filter(|found| found.severity == Severity::Problem && is_new(found)) {
             *found = found.clone().preventing_start();
         }
     }
+
     Ok(())
 }
 

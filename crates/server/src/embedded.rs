@@ -68,6 +68,7 @@ impl EmbeddedBroker {
         let stop = Arc::new(Notify::new());
         let stop_requested = Arc::clone(&stop);
         let (to_caller, ready) = mpsc::channel();
+
         let thread = thread::Builder::new().name("supervisor".to_owned()).spawn(move || {
             let supervisor = Supervisor::start(&options, Hosting::Embedded)?;
             let http_address = supervisor.http().map(|http| http.address);
@@ -79,6 +80,8 @@ impl EmbeddedBroker {
                 },
             )
         })?;
+
+        // The channel closes without a message if the thread ends first. Its result then has the reason.
         let Ok((address, http_address)) = ready.recv() else {
             join(thread)?;
             bail!("the broker shut down before it was ready");

@@ -31,10 +31,13 @@ impl ProcessLimits {
             (getrlimit(Resource::Data).current, "RLIMIT_DATA"),
             (getrlimit(Resource::As).current, "RLIMIT_AS"),
         ];
+
+        // The lowest limit applies.
         let (bytes, memory_source) = limits
             .into_iter()
             .filter_map(|(bytes, source)| Some((bytes?, source)))
             .fold((of_machine, "machine"), Ord::min);
+
         Self {
             // The standard library takes the minimum of the affinity mask, which reflects cpusets, and the
             // quotas of the process's cgroup and its ancestors, in both versions of cgroups.
@@ -59,9 +62,12 @@ fn cgroup_memory_bytes(cgroups: &str, mounts: &[Mount]) -> Option<u64> {
     let has_memory = |list: &str| list.split(',').any(|name| name == "memory");
     let mut limits = Vec::new();
     for line in cgroups.lines() {
-        let Some((controllers, cgroup)) = line.split_once(':').and_then(|it| it.1.split_once(':')) else {
+        // A line is `ID:CONTROLLERS:PATH`, such as `0::/system.slice` in version 2, or `4:memory:/app` in 1.
+        let Some((controllers, cgroup)) = line.split_once(':').and_then(|(_, rest)| rest.split_once(':'))
+        else {
             continue;
         };
+
         for mount in mounts {
             let dirs = visible_dirs(Path::new(cgroup), mount);
             match mount.file_system.as_str() {
@@ -77,6 +83,7 @@ fn cgroup_memory_bytes(cgroups: &str, mounts: &[Mount]) -> Option<u64> {
             }
         }
     }
+
     limits.into_iter().flatten().min()
 }
 

@@ -54,6 +54,7 @@ pub fn init(level: Option<&str>, format: LogFormat) -> anyhow::Result<()> {
     if let Some(level) = level {
         levels = levels.with_default(parse_level(level)?);
     }
+
     let log = Log {
         levels: RwLock::new(levels),
         format,
@@ -61,6 +62,7 @@ pub fn init(level: Option<&str>, format: LogFormat) -> anyhow::Result<()> {
         rate_limit: Mutex::default(),
         output: Output::start(std::io::stderr())?,
     };
+
     let log = LOG.get_or_init(|| log);
     Ok(tracing::subscriber::set_global_default(tracing_subscriber::registry().with(log))?)
 }
@@ -74,9 +76,13 @@ pub fn log_failure(error: &anyhow::Error) {
 /// it includes it already.
 #[must_use]
 pub fn error_message(error: &anyhow::Error) -> String {
-    error.chain().skip(1).map(ToString::to_string).fold(error.to_string(), |message, cause| {
-        if message.ends_with(&cause) { message } else { format!("{message}: {cause}") }
-    })
+    let mut message = error.to_string();
+    for cause in error.chain().skip(1).map(ToString::to_string) {
+        if !message.ends_with(&cause) {
+            message = format!("{message}: {cause}");
+        }
+    }
+    message
 }
 
 /// Replaces the levels. Does nothing if `directives` is invalid or [`init`] has not been called.
@@ -100,6 +106,7 @@ pub(crate) fn report_losses(now: Instant) {
     for (event, count) in ended {
         tracing::warn!(event, count, "log lines suppressed: the event repeats too often");
     }
+
     if let count @ 1.. = log.output.take_dropped() {
         tracing::warn!(count, "log lines dropped: standard error was blocked");
     }
@@ -122,8 +129,11 @@ fn parse_levels(directives: &str) -> anyhow::Result<Targets> {
 }
 
 fn parse_level(name: &str) -> anyhow::Result<LevelFilter> {
-    let level = name.parse().ok().filter(|_| !name.is_empty());
-    level.ok_or_else(|| anyhow!("`{name}` is not a log level: use off, error, warn, info, debug or trace"))
+    // `LevelFilter` would accept an empty name.
+    match name.parse() {
+        Ok(level) if !name.is_empty() => Ok(level),
+        _ => Err(anyhow!("`{name}` is not a log level: use off, error, warn, info, debug or trace")),
+    }
 }
 
 struct Log {
@@ -142,12 +152,15 @@ impl Log {
     /// Returns `true` if the output or the recent lines include such events.
     fn includes(&self, metadata: &Metadata<'_>) -> bool {
         let level = metadata.level();
+
         // The ZooKeeper client logs each failed attempt, and the password of its session. Its errors are
         // reported by its caller.
         if metadata.target().starts_with("zookeeper_client") {
             return false;
         }
-        metadata.is_event() && *level <= Level::INFO || self.levels().would_enable(metadata.target(), level)
+
+        let is_recent_line = metadata.is_event() && *level <= Level::INFO;
+        is_recent_line || self.levels().would_enable(metadata.target(), level)
     }
 
     /// Returns `false` for targets that limit their own rate or must be complete, and for those that are
@@ -179,6 +192,7 @@ impl<S: Subscriber> Layer<S> for &'static Log {
                 return;
             }
         }
+
         let line = Line::of(event);
         if self.levels().would_enable(line.target, &line.level) {
             self.output.write(&match self.format {

@@ -67,24 +67,38 @@ pub struct LocalNode {
 pub fn inspect(options: &Options) -> Option<Inspection> {
     let mut rejected = Vec::new();
     let loaded = load_without_rejected(options, &mut rejected);
-    if loaded.as_ref().is_ok_and(|it| options.config.is_none() && !it.describes_node()) {
+    if loaded.as_ref().is_ok_and(|configuration| options.config.is_none() && !configuration.describes_node())
+    {
         return None;
     }
+
     let as_problem = |Rejected { key, error }| Problem::blocker(key, format!("{error:#}"));
     let mut problems: Vec<_> = rejected.into_iter().map(as_problem).collect();
+
     let node = loaded.and_then(|configuration| inspect_node(configuration, &mut problems));
-    let node = node.map_err(|error| problems.push(blocker("configuration", &error))).ok();
+    let node = match node {
+        Ok(node) => Some(node),
+        Err(error) => {
+            problems.push(blocker("configuration", &error));
+            None
+        }
+    };
     Some(Inspection { problems, node })
 }
 
+/// Runs all checks of a loaded configuration, and adds their results to `problems`.
+///
 /// Errors: a required key is missing, the listeners contradict each other, or the node would be new.
 fn inspect_node(mut configuration: Configuration, problems: &mut Vec<Problem>) -> anyhow::Result<LocalNode> {
     problems.extend(configuration.warnings().iter().map(warning));
     problems.extend(reported::unsupported_elsewhere(configuration.static_config().iter()));
     let conflicts = validate::broker_errors(&configuration.layers());
     problems.extend(conflicts.into_iter().map(reported::conflict));
+
+    // The znodes come first, because they may add the listeners' dynamic configs to the configuration.
     let tree = takeover::read_znodes(&mut configuration, problems)?;
     let config = configuration.resolve()?;
+
     let stored = directories(&config).find_map(|dir| format::stored_identity(&PosixDisk, dir).ok()?);
     // Only a node that Ottla has created has neither key.
     ensure!(
@@ -92,14 +106,18 @@ fn inspect_node(mut configuration: Configuration, problems: &mut Vec<Problem>) -
         "it sets neither zookeeper.connect nor process.roles, so Ottla would start a new, empty node: \
          pass the server.properties of a Kafka node, and its overrides with --set"
     );
+
     let security = inspect_security(&configuration, &config, problems)?;
     problems.extend(check_addresses(&config).err().map(|error| blocker("listeners", &error)));
     let store = crate::remote_storage::check_config(&configuration);
     problems.extend(store.err().map(|error| blocker("remote storage", &error)));
     inspect_directories(&configuration, &config, problems);
+
     let node = &config.node;
-    let inter_broker = node.advertised_listeners.iter().find(|it| it.name == node.inter_broker_listener);
-    let inter_broker = inter_broker.filter(|_| node.roles.broker).map(advertised_address);
+    let inter_broker =
+        node.advertised_listeners.iter().find(|listener| listener.name == node.inter_broker_listener);
+    let inter_broker = if node.roles.broker { inter_broker.map(advertised_address) } else { None };
+
     Ok(LocalNode {
         id: node.id,
         cluster_id: stored.map(|stored| stored.cluster_id),
@@ -109,13 +127,13 @@ fn inspect_node(mut configuration: Configuration, problems: &mut Vec<Problem>) -
         controller_connection: node
             .controller_listener_names
             .first()
-            .and_then(|it| connection(&security, it)),
+            .and_then(|name| connection(&security, name)),
         zookeeper: takeover::inspect(&configuration, &config, tree, inter_broker.as_ref(), problems),
         inter_broker,
     })
 }
 
-/// Returns the parts of the security that can be loaded.
+/// Adds a problem for each part of the security that cannot be loaded, and returns the other parts.
 fn inspect_security(
     configuration: &Configuration,
     config: &BrokerConfig,
@@ -126,6 +144,8 @@ fn inspect_security(
         let mut errors = Vec::new();
         let security =
             NodeSecurity::load_usable(config, &layers, &configuration.jvm_properties, &mut errors)?;
+
+        // Collect the `*.class` keys that the errors name.
         let mut classes = BTreeSet::new();
         for mut error in errors {
             if let Some(EnvironmentError::Missing(missing)) = error.downcast_ref() {
@@ -136,23 +156,28 @@ fn inspect_security(
             classes.extend(keys.filter(|key| key.ends_with(".class") && problem.reason.contains(key)));
             problems.push(problem);
         }
+
         if classes.is_empty() {
             problems.extend(
                 security.differences().into_iter().map(|(key, reason)| Problem::warning(key, reason)),
             );
             return Ok(security);
         }
-        // A rejected class hides the later errors of its mechanism.
+
+        // A rejected class hides the later errors of its mechanism. So the load is repeated without those
+        // keys. Each round removes at least one key, so the loop ends.
         let rest = layers.static_config().iter().filter(|(key, _)| !classes.contains(key));
         layers = ConfigLayers::of_static(Arc::new(rest.collect()));
     }
 }
 
-/// A start takes a data directory offline if it cannot be written. In a migration, that is a mistake.
+/// Adds a blocker for each directory that cannot be written. A start would only take such a data directory
+/// offline, but in a migration that is a mistake.
 fn inspect_directories(configuration: &Configuration, config: &BrokerConfig, problems: &mut Vec<Problem>) {
-    let count = problems.len();
+    let count_before = problems.len();
     for dir in directories(config).collect_set() {
-        let reason = match dir.is_dir().then(|| permissions::check(dir, false)).flatten() {
+        let denial = if dir.is_dir() { permissions::check(dir, false) } else { None };
+        let reason = match denial {
             Some(found) => {
                 let remedy = found.remedy.unwrap_or_default();
                 format!("{}: {}; {remedy}", found.path.display(), found.description)
@@ -162,7 +187,9 @@ fn inspect_directories(configuration: &Configuration, config: &BrokerConfig, pro
         };
         problems.push(Problem::blocker(dir.display(), reason));
     }
-    if problems.len() == count {
+
+    // The other checks of the directories run only if all are writable.
+    if problems.len() == count_before {
         problems
             .extend(check_storage(configuration, config).err().map(|error| blocker("directories", &error)));
     }
@@ -176,8 +203,10 @@ fn advertised_address(listener: &Listener) -> Address {
 fn connection(security: &NodeSecurity, listener: &str) -> Option<ConnectionOptions> {
     let protocol = security.protocol(listener)?;
     let options = security.connection_options(listener);
-    (uses_tls(protocol) == options.tls.is_some() && uses_sasl(protocol) == options.sasl.is_some())
-        .then_some(options)
+
+    let has_required_security =
+        uses_tls(protocol) == options.tls.is_some() && uses_sasl(protocol) == options.sasl.is_some();
+    if has_required_security { Some(options) } else { None }
 }
 
 fn warning(Warning { event, key, source, reason }: &Warning) -> Problem {

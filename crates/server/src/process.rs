@@ -32,12 +32,17 @@ const STANDARD_OUTPUT: &str = "-";
 pub fn run(options: &Options) -> anyhow::Result<()> {
     let mut address_file = options.address_file.as_deref().map(open_address_file).transpose()?;
     let prints_only_address = options.address_file.as_deref().is_some_and(|path| path == STANDARD_OUTPUT);
-    // Other nodes keep the default actions during their start, which may wait for seeds indefinitely.
-    let early_signals = options.ephemeral.then(StopSignals::install_for_ephemeral).transpose()?;
+
+    // An ephemeral broker handles signals before it creates its temporary directory, so that it can remove
+    // that. Other nodes keep the default actions during their start, which may wait for seeds indefinitely.
+    let early_signals = if options.ephemeral { Some(StopSignals::install_for_ephemeral()?) } else { None };
+
     // An ephemeral broker would inherit the socket of the service that runs the tests.
     if !options.ephemeral {
         service_manager::enable();
     }
+
+    // If Kerberos lacks its environment variables, the process executes itself again with them.
     let supervisor = Supervisor::start(options, Hosting::Standalone);
     if let Err(error) = &supervisor
         && let Some(EnvironmentError::Missing(missing)) = error.chain().find_map(|cause| cause.downcast_ref())
@@ -45,16 +50,21 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
         return Err(missing.restart_process().into());
     }
     let supervisor = supervisor?;
+
     if let Some(instructions) = supervisor.instructions() {
         std::io::stdout().write_all(instructions.as_bytes())?;
     }
-    if let Some(http) = supervisor.http().filter(|_| !prints_only_address) {
-        std::io::stdout().write_all(format!("console {}\n", http.url()).as_bytes())?;
+    if !prints_only_address {
+        if let Some(http) = supervisor.http() {
+            std::io::stdout().write_all(format!("console {}\n", http.url()).as_bytes())?;
+        }
+
+        let note = if supervisor.is_in_safe_mode { " (off in safe mode)" } else { "" };
+        for (name, url) in &supervisor.api_urls {
+            std::io::stdout().write_all(format!("{name} {url}{note}\n").as_bytes())?;
+        }
     }
-    let note = if supervisor.is_in_safe_mode { " (off in safe mode)" } else { "" };
-    for (name, url) in supervisor.api_urls.iter().filter(|_| !prints_only_address) {
-        std::io::stdout().write_all(format!("{name} {url}{note}\n").as_bytes())?;
-    }
+
     let mut signals = match early_signals {
         Some(signals) => signals,
         None => {
@@ -62,18 +72,21 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
             StopSignals::install()?
         }
     };
-    let message = options.environment.get("OTTLA_READY_MESSAGE").filter(|_| !options.ephemeral);
+
+    let message = if options.ephemeral { None } else { options.environment.get("OTTLA_READY_MESSAGE") };
     let on_ready = |ready: Ready| {
-        // Closing the file ends the input of a reader if it is a pipe.
+        // The file is dropped after the write. If it is a pipe, its reader then sees the end of the input.
         if let (Some(mut file), Some((_, address))) = (address_file.take(), ready.listeners.first()) {
             file.write_all(format!("{address}\n").as_bytes())?;
         }
         if prints_only_address { Ok(()) } else { print_ready_line(&ready, message) }
     };
+
     supervisor.run(async || signals.next().await, on_ready)
 }
 
-/// Empties the file, so that a script cannot read the address of an earlier run.
+/// Opens the target of `--address-file`. A file is emptied, so that a script cannot read the address of an
+/// earlier run.
 fn open_address_file(path: &Path) -> anyhow::Result<Box<dyn Write>> {
     if path == STANDARD_OUTPUT {
         return Ok(Box::new(std::io::stdout()));
@@ -89,6 +102,8 @@ fn print_ready_line(ready: &Ready, message: Option<&str>) -> std::io::Result<()>
         ready.listeners.iter().map(|(name, address)| format!("{name}://{address}")).collect();
     let mut out = std::io::stdout().lock();
     writeln!(out, "ready {} after {} ms", addresses.join(","), ready.elapsed.as_millis())?;
-    message.iter().try_for_each(|message| writeln!(out, "{message}"))?;
+    if let Some(message) = message {
+        writeln!(out, "{message}")?;
+    }
     out.flush()
 }

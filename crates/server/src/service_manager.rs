@@ -46,12 +46,15 @@ pub(crate) fn report_readiness(sources: &Sources) {
     report_status(probes::readiness(sources).reasons.first().map_or(SERVING, |reason| &reason.message));
 }
 
+/// Sends `event` and `status`, unless notifications are disabled, or they would only repeat the last status.
 fn send(event: Option<NotifyState<'_>>, status: &str) {
     let mut last = LAST_STATUS.lock().unwrap_or_else(PoisonError::into_inner);
-    if last.as_ref().is_none_or(|last| event.is_none() && last == status) {
+    let Some(previous) = last.as_deref() else { return };
+    if event.is_none() && previous == status {
         return;
     }
     *last = Some(status.to_owned());
+
     // A status can quote another node, and a line break would start a new assignment.
     let line = status.replace(char::is_control, " ");
     let states: Vec<_> = event.into_iter().chain([NotifyState::Status(&line)]).collect();

@@ -19,11 +19,15 @@ use crate::security::{NodeSecurity, NodeTls};
 pub fn check_configuration(configuration: &Configuration) -> anyhow::Result<()> {
     check_startup(&configuration.layers())?;
     let config = configuration.resolve()?;
+
+    // Before a takeover, the credentials of a listener may be only in its dynamic configs in ZooKeeper. A
+    // start imports those, so the check is repeated with them.
     if let Err(error) = check_security(configuration) {
         let Some(ensemble) = ensemble_of(configuration)? else { return Err(error) };
         if !check_first_start(configuration, &config)? {
             return Err(error);
         }
+
         check_credentials(&ensemble)?;
         let mut imported = configuration.clone();
         import_listener_configs(&mut imported, config.node.id, NodeTls::is_loadable).map_err(|cause| {
@@ -31,9 +35,11 @@ pub fn check_configuration(configuration: &Configuration) -> anyhow::Result<()> 
         })?;
         check_security(&imported)?;
     }
+
     check_addresses(&config)?;
     remote_storage::check_config(configuration)?;
     check_storage(configuration, &config)?;
+
     match ensemble_of(configuration)? {
         Some(ensemble) if check_first_start(configuration, &config)? => check_credentials(&ensemble),
         _ => Ok(()),
@@ -52,12 +58,15 @@ pub(crate) fn check_storage(configuration: &Configuration, config: &BrokerConfig
     check_next_start(configuration, config)
 }
 
+/// Loads the listeners' credentials. If Kerberos lacks environment variables, the process executes itself
+/// again with them, and this function returns only if that fails.
 fn check_security(configuration: &Configuration) -> anyhow::Result<()> {
     let config = configuration.resolve()?;
     let layers = configuration.layers_at_start()?;
     let Err(error) = NodeSecurity::new(&config, &layers, &configuration.jvm_properties) else {
         return Ok(());
     };
+
     Err(match error.downcast_ref() {
         Some(EnvironmentError::Missing(missing)) => missing.restart_process().into(),
         _ => configuration.explain_security_error(error),

@@ -14,7 +14,7 @@ use rustix::process::{Flock, FlockType, fcntl_getlk};
 
 /// Maximum time to wait for a connection to a port of this machine.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// The name of a thread that every node has. The name of its executable may be any.
+/// The name of a thread that every node has. It identifies a node, whose executable may have any name.
 const NODE_THREAD: &str = "monitor";
 
 /// Removes the general finding of each locked directory, and returns those about the locks' holders.
@@ -31,9 +31,10 @@ pub(super) fn take_locks(diagnosis: &mut Diagnosis) -> Vec<Finding> {
 /// Returns a finding for each listener of a stopped node whose port is taken. Default listeners are not
 /// checked, because the node may run with options that the doctor was not given.
 pub(super) fn check_ports(configuration: &Configuration, config: &BrokerConfig) -> Vec<Finding> {
-    if !configuration.values().iter().any(|it| it.key == "listeners" && !it.source.is_default()) {
+    if !configuration.values().iter().any(|value| value.key == "listeners" && !value.source.is_default()) {
         return Vec::new();
     }
+
     let finding = |Listener { name, port, .. }: &Listener| {
         let description = format!("another process listens on port {port}, which the listener {name} needs");
         Finding::problem(Path::new(&config.node.metadata_log_dir), description)
@@ -43,14 +44,16 @@ pub(super) fn check_ports(configuration: &Configuration, config: &BrokerConfig) 
     config.node.listeners.iter().filter(|listener| is_taken(listener)).map(finding).collect()
 }
 
-/// Connects instead of binding the port, which could fail a node that is starting.
+/// Returns `true` if a process accepts connections on the listener's port. It connects instead of binding the
+/// port, because a bind could fail a node that is starting.
 fn is_taken(listener: &Listener) -> bool {
     let host = if listener.is_wildcard() { "localhost" } else { &listener.host };
     let mut addresses = (host, listener.port).to_socket_addrs().into_iter().flatten();
-    listener.port != 0 && addresses.any(|it| TcpStream::connect_timeout(&it, CONNECT_TIMEOUT).is_ok())
+    listener.port != 0
+        && addresses.any(|address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok())
 }
 
-/// Returns `None` if a running node holds the lock of `dir`.
+/// Returns a finding about the process that holds the lock of `dir`, or `None` if that is a running node.
 fn check_holder(dir: &Path) -> Option<Finding> {
     let foreign = |holder: &str| {
         Finding::problem(
@@ -60,28 +63,33 @@ fn check_holder(dir: &Path) -> Option<Finding> {
         .preventing_start()
         .with_remedy("stop that process")
     };
+
     // Ottla and Kafka both take a POSIX lock.
     let file = File::open(dir.join(LOCK)).ok();
     let lock = file.and_then(|file| fcntl_getlk(file, &Flock::from(FlockType::WriteLock)).ok()?);
     let Some(lock) = lock else { return Some(foreign("another process")) };
-    let Some((pid, process)) =
-        lock.pid.map(|pid| pid.as_raw_nonzero().get()).and_then(|it| Some((it, Process::read(it)?)))
-    else {
+
+    let pid = lock.pid.map(|pid| pid.as_raw_nonzero().get());
+    let (Some(pid), Some(process)) = (pid, pid.and_then(Process::read)) else {
         let note = "the directory is locked by a process that cannot be inspected from here, such as a broker in \
                     another container";
         return Some(Finding::note(dir, note));
     };
+
     if !process.is_node {
         return Some(foreign(&format!("process {pid} ({})", process.name)));
     }
-    process.is_stopped.then(|| {
-        let description =
-            format!("the broker, process {pid}, is stopped: it accepts connections but does not respond");
-        Finding::problem(dir, description)
-            .with_remedy(format!("resume it with `kill -CONT {pid}`, or restart it"))
-    })
+    if !process.is_stopped {
+        return None;
+    }
+
+    let description =
+        format!("the broker, process {pid}, is stopped: it accepts connections but does not respond");
+    let remedy = format!("resume it with `kill -CONT {pid}`, or restart it");
+    Some(Finding::problem(dir, description).with_remedy(remedy))
 }
 
+/// A process of this machine, as `/proc` describes it.
 struct Process {
     name: String,
     is_node: bool,
@@ -92,11 +100,14 @@ struct Process {
 impl Process {
     /// Returns `None` if `/proc` does not show the process.
     fn read(pid: i32) -> Option<Self> {
+        // The file starts like `42 (ottla) S ...`. The name may itself contain parentheses.
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
         let (name, state) = stat.split_once('(')?.1.rsplit_once(") ")?;
+
         let threads = fs::read_dir(format!("/proc/{pid}/task")).ok()?.flatten();
         let mut names = threads.filter_map(|thread| fs::read_to_string(thread.path().join("comm")).ok());
         let is_node = names.any(|name| name.trim_end() == NODE_THREAD);
+
         Some(Self { name: name.to_owned(), is_node, is_stopped: state.starts_with('T') })
     }
 }

@@ -24,9 +24,13 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
+    /// The lines that the thread has not taken yet.
     queue: String,
+    /// Numbers of the lines that were queued and written since the start. A caller waits until
+    /// `written_count` has reached its line.
     queued_count: u64,
     written_count: u64,
+    /// Number of dropped lines that have not been reported.
     dropped_count: u64,
     /// `true` from a caller's timeout until the queue is empty.
     is_blocked: bool,
@@ -41,20 +45,26 @@ impl Output {
         Ok(Self(shared))
     }
 
+    /// Queues `line`, and waits until it is written, unless the output is blocked. A full queue drops it.
     pub fn write(&self, line: &str) {
         let mut state = self.0.lock();
         if state.queue.len() + line.len() > QUEUE_SIZE_MAX {
             state.dropped_count += 1;
             return;
         }
+
         state.queue.push_str(line);
         state.queued_count += 1;
         self.0.queued.notify_one();
+
+        // After one timeout, no caller waits until the thread has caught up.
         let count = state.queued_count;
         let is_pending = |state: &mut State| !state.is_blocked && state.written_count < count;
         let waited = self.0.written.wait_timeout_while(state, WRITE_TIMEOUT, is_pending);
         let (mut state, wait) = waited.unwrap_or_else(PoisonError::into_inner);
-        state.is_blocked |= wait.timed_out();
+        if wait.timed_out() {
+            state.is_blocked = true;
+        }
     }
 
     /// Returns the number of dropped lines once, after the output has caught up.
@@ -72,11 +82,15 @@ impl Shared {
             let lines = std::mem::take(&mut state.queue);
             let count = state.queued_count;
             drop(state);
+
             // A failure cannot be reported anywhere.
             let _ = writer.write_all(lines.as_bytes());
+
             let mut state = self.lock();
             state.written_count = count;
-            state.is_blocked &= !state.queue.is_empty();
+            if state.queue.is_empty() {
+                state.is_blocked = false;
+            }
             self.written.notify_all();
         }
     }

@@ -13,6 +13,7 @@ pub(super) struct RateLimit(BTreeMap<&'static str, Window>);
 
 struct Window {
     ends_at: Instant,
+    /// Number of lines in this interval, including the suppressed ones.
     count: u64,
     /// The message of the first suppressed line.
     message: Option<String>,
@@ -23,10 +24,12 @@ impl RateLimit {
     pub fn admit(&mut self, statement: &'static str, message: impl FnOnce() -> String, now: Instant) -> bool {
         let new = || Window { ends_at: now + INTERVAL, count: 0, message: None };
         let window = self.0.entry(statement).or_insert_with(new);
+
         // An interval with suppressed lines lasts until they are reported.
         if window.ends_at <= now && window.message.is_none() {
             *window = new();
         }
+
         window.count += 1;
         if window.count > LINES_MAX {
             window.message.get_or_insert_with(message);

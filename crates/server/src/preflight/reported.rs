@@ -31,6 +31,8 @@ pub fn review_file(values: &ReportedValues) -> Vec<Problem> {
     let is_set = |key| config.get(key).is_some_and(|value| !value.trim().is_empty());
     let has_zookeeper = is_set("zookeeper.connect") && !is_set("process.roles");
     let mut problems = unsupported_elsewhere(config.iter());
+
+    // As at a start, a ZooKeeper configuration is translated first.
     if has_zookeeper {
         let translation = translate(&config);
         problems.extend(translation.problems);
@@ -40,6 +42,8 @@ pub fn review_file(values: &ReportedValues) -> Vec<Problem> {
             "Kafka's own migration to KRaft (KIP-866) is not finalized: finish it, and remove the key";
         problems.push(Problem::blocker(KRAFT_MIGRATION_ENABLE, reason));
     }
+
+    // Each key is checked alone, so that one rejected key does not hide the others.
     let mut accepted = StaticConfig::default();
     for (key, value) in config.iter() {
         let alone = Arc::new(StaticConfig::from_iter([(key, value)]));
@@ -49,12 +53,17 @@ pub fn review_file(values: &ReportedValues) -> Vec<Problem> {
             Err(error) => problems.push(Problem::blocker(key, error.to_string())),
         }
     }
+
+    // The checks between keys see only the accepted ones.
     let layers = ConfigLayers::of_static(Arc::new(accepted));
     problems.extend(validate::broker_errors(&layers).into_iter().map(conflict));
     problems.extend(sasl_problems(&layers));
     problems.extend(plugin_problem(&config));
+
+    // Last come the warnings about keys without an effect. A key that already has a problem gets none, and
+    // neither does one that the translation has handled.
     let plugin_keys = PluginKeys::of(&config);
-    let ignored = values.iter().filter(|(key, _)| !problems.iter().any(|it| it.subject == **key));
+    let ignored = values.iter().filter(|(key, _)| !problems.iter().any(|problem| problem.subject == **key));
     let ignored = ignored.filter(|(key, _)| !has_zookeeper || old_key(key).is_none());
     let ignored: Vec<_> = ignored
         .filter_map(|(key, value)| match plugin_keys.get(key) {
@@ -76,6 +85,7 @@ pub fn review_dynamic(
 ) -> Vec<Problem> {
     let ignore = file.get(IGNORE_DYNAMIC).cloned().flatten().map(|value| (IGNORE_DYNAMIC, value));
     let base = ConfigLayers::of_static(Arc::new(ignore.into_iter().collect()));
+
     let review = |(key, value): (&String, &Option<String>)| {
         // A node takes its own SASL configs from ZooKeeper.
         if has_zookeeper && is_per_broker && support::why_static_only(key).is_some() {
@@ -85,6 +95,7 @@ pub fn review_dynamic(
             let reason = "the dynamic config is not imported, so the file must have the same value";
             return Some(Problem::warning(key, reason));
         }
+
         let configs = [(key.as_str(), value.as_deref().unwrap_or_default())].into_iter().collect();
         match support::check(&base.with_dynamic(configs, is_per_broker)) {
             Err(error) => Some(Problem::blocker(key, error.to_string())),
@@ -100,13 +111,17 @@ pub fn review_dynamic(
 pub fn missing_at_start<'a>(file: &ReportedValues, dynamic: impl Iterator<Item = &'a str>) -> Vec<Problem> {
     let dynamic: Vec<_> = dynamic.collect();
     let listeners = file.get("listeners").cloned().flatten().unwrap_or_default().to_lowercase();
+
+    // The result is `None` for a key that does not belong to a listener.
     let is_needed = |key: &str| {
         let (listener, name) = key.strip_prefix("listener.name.")?.split_once('.')?;
         let scoped = |name: &str| format!("listener.name.{listener}.{name}");
         let in_file = |name: &str| file.contains_key(name) || file.contains_key(&scoped(name));
         let stores = ["ssl.keystore.location", "ssl.keystore.key"];
         let has_store = stores.into_iter().any(in_file);
-        // The password of a store that replaces the file's own is needed only once that store is known.
+
+        // If a dynamic config replaces the file's store, the start loads the file's, and needs no dynamic
+        // password.
         let is_replaced = stores.into_iter().any(|store| dynamic.contains(&scoped(store).as_str()));
         let is_password = ["ssl.keystore.password", "ssl.key.password"].contains(&name);
         let is_missing = if has_store {
@@ -114,8 +129,12 @@ pub fn missing_at_start<'a>(file: &ReportedValues, dynamic: impl Iterator<Item =
         } else {
             is_password || stores.contains(&name)
         };
-        Some(is_missing && listeners.split(',').any(|it| it.trim().starts_with(&format!("{listener}:"))))
+
+        Some(
+            is_missing && listeners.split(',').any(|entry| entry.trim().starts_with(&format!("{listener}:"))),
+        )
     };
+
     let reason = "the value is only a dynamic config, but Ottla needs it to start: set it in the file too";
     dynamic
         .iter()
@@ -158,7 +177,11 @@ fn no_effect_warning(key: &str, reason: &str) -> Problem {
 /// Returns a blocker for a plug-in of tiered storage that is not built in. Kafka hides the plug-in's values.
 fn plugin_problem(config: &StaticConfig) -> Option<Problem> {
     let is_enabled = config.get("remote.log.storage.system.enable").is_some_and(validate::is_true);
-    let class = config.get(CLASS_KEY).filter(|_| is_enabled && config.get(URL_KEY).is_none())?;
+    if !is_enabled || config.get(URL_KEY).is_some() {
+        return None;
+    }
+
+    let class = config.get(CLASS_KEY)?;
     Some(Problem::blocker(CLASS_KEY, check_class(Some(class)).err()?.to_string()))
 }
 
@@ -168,10 +191,13 @@ fn sasl_problems(layers: &ConfigLayers) -> Vec<Problem> {
     let protocols = support::listener_protocols(layers).unwrap_or_default();
     let listeners = config.get("listeners").unwrap_or_default().split(',');
     let names = listeners.filter_map(|listener| Some(listener.trim().split_once(':')?.0.to_uppercase()));
+
     let mut problems = Vec::new();
     for name in names.filter(|name| protocols.get(name).copied().is_some_and(uses_sasl)) {
         let missing = NodeSasl::missing_mechanisms(config, &name).into_iter();
         problems.extend(missing.map(|reason| Problem::blocker("sasl.enabled.mechanisms", reason)));
+
+        // Only Kafka's own callback handlers have equivalents.
         let prefix = format!("listener.name.{}.", name.to_lowercase());
         let handlers = config.iter().filter(|(key, _)| {
             key.starts_with(&prefix) && key.ends_with(".sasl.server.callback.handler.class")

@@ -70,19 +70,28 @@ pub(super) fn read_znodes(
 ) -> anyhow::Result<Option<Tree>> {
     let config = configuration.resolve()?;
     let ensemble = if is_complete(&config) { None } else { ensemble_of(configuration)? };
-    let tree = ensemble
-        .and_then(|it| read_tree(&it).map_err(|error| problems.push(blocker("ZooKeeper", &error))).ok());
-    if let Some(tree) = tree.as_ref().filter(|_| configuration.is_node_id_known()) {
-        problems.extend(adopt_znodes(configuration, tree, config.node.id, NodeTls::is_loadable).err());
+    let Some(ensemble) = ensemble else { return Ok(None) };
+
+    let tree = match read_tree(&ensemble) {
+        Ok(tree) => tree,
+        Err(error) => {
+            problems.push(blocker("ZooKeeper", &error));
+            return Ok(None);
+        }
+    };
+
+    if configuration.is_node_id_known() {
+        problems.extend(adopt_znodes(configuration, &tree, config.node.id, NodeTls::is_loadable).err());
     }
-    Ok(tree)
+    Ok(Some(tree))
 }
 
 fn is_complete(config: &BrokerConfig) -> bool {
     directory_paths(config).completed_state(&PosixDisk).is_ok_and(|state| state.is_some())
 }
 
-/// Returns `None` unless this is a ZooKeeper configuration. `tree` is the result of [`read_znodes`].
+/// Returns the node's state, and adds the problems that its takeover would have. Returns `None` unless this
+/// is a ZooKeeper configuration. `tree` is the result of [`read_znodes`].
 pub(super) fn inspect(
     configuration: &Configuration,
     config: &BrokerConfig,
@@ -92,24 +101,30 @@ pub(super) fn inspect(
 ) -> Option<ZooKeeperState> {
     // Invalid settings have already failed the loading of the configuration.
     let ensemble = ensemble_of(configuration).ok()??;
+
     let controller = Configuration::controller_endpoint(config);
     let mut state = ZooKeeperState {
         connect: ensemble.to_string(),
-        controller: controller.as_ref().map(|it| Address::new(it.host.clone(), it.port)),
+        controller: controller.as_ref().map(|endpoint| Address::new(endpoint.host.clone(), endpoint.port)),
         progress: Progress::Unknown,
         kafka_brokers: Vec::new(),
         registered: Vec::new(),
         cluster_id: None,
         summary: None,
     };
+
     if is_complete(config) {
         return Some(ZooKeeperState { progress: Progress::Complete, ..state });
     }
-    // `check_storage` has reported an error.
+
+    // An error is not reported here, because `check_storage` has done so. A node with a state file has begun
+    // its first start, and may hold the controller's port itself.
     let dirs = Directories::read(&PosixDisk, &directory_paths(config)).ok();
     if dirs.as_ref().is_none_or(|dirs| dirs.state.is_none()) {
         problems.extend(check_controller_port(configuration, config));
     }
+
+    // The import is made as if Kafka had stopped, so its ephemeral znodes are removed first.
     let Some(mut tree) = tree else { return Some(state) };
     state.registered = registered_addresses(&tree, config);
     state.kafka_brokers = remove_running_kafka(&mut tree, &config.node.inter_broker_listener, problems);
@@ -118,15 +133,20 @@ pub(super) fn inspect(
     let encoder = PasswordEncoder::from_config(&file);
     let import = import::import(&tree, import::LocalNode { id, config: &file, encoder: &encoder });
     state.cluster_id = Some(import.cluster_id.clone()).filter(|id| !id.is_empty());
+
     state.progress = match Claim::read(&tree).ok().flatten() {
         None => Progress::Unclaimed,
         Some(claim) if claim.state == ClaimState::Running => Progress::Claimed,
         Some(_) => Progress::RollingBack,
     };
+
+    // The import matters only until a node has claimed the cluster.
     if state.progress == Progress::Unclaimed {
         problems.extend(import.problems.iter().cloned());
         state.summary = Some(import.summary.clone());
     }
+
+    // Decide the first step, as `ottla serve` would.
     if let (Some(dirs), Some(controller), Some(inter_broker)) = (dirs, controller, inter_broker) {
         let candidate = Candidate {
             id: configuration.is_node_id_set().then_some(config.node.id),
@@ -147,8 +167,11 @@ fn judge(step: Result<Step, Vec<Problem>>, config: &BrokerConfig, import: &Impor
     let subject = format!("node {}", config.node.id);
     let lacks_logs = "the directories lack logs that ZooKeeper lists as in sync, so the node would wait \
                       until other brokers lead those partitions. Are all disks of log.dirs mounted?";
+
     match step {
         Err(problems) => problems,
+
+        // A wait blocks the takeover only if this node is one of Kafka's brokers.
         Ok(Step::Wait(reason)) if import.summary.brokers.contains_key(&id.0) => {
             vec![Problem::blocker(subject, format!("the node would wait: {reason}"))]
         }
@@ -176,10 +199,14 @@ fn read_tree(config: &EnsembleConfig) -> anyhow::Result<Tree> {
 fn registered_addresses(tree: &Tree, config: &BrokerConfig) -> Vec<Address> {
     let path = format!("{}/{}", paths::BROKER_IDS, config.node.id);
     let broker = znodes::read::<BrokerZnode>(tree, &path).ok().flatten().unwrap_or_default();
-    let is_advertised =
-        |name: &str| config.node.advertised_listeners.iter().any(|it| it.name.eq_ignore_ascii_case(name));
+    let is_advertised = |name: &str| {
+        config.node.advertised_listeners.iter().any(|listener| listener.name.eq_ignore_ascii_case(name))
+    };
     let endpoints = broker.endpoints.iter().filter_map(|endpoint| endpoint.split_once("://"));
-    endpoints.filter(|(name, _)| is_advertised(name)).filter_map(|(_, it)| it.parse().ok()).collect()
+    endpoints
+        .filter(|(name, _)| is_advertised(name))
+        .filter_map(|(_, address)| address.parse().ok())
+        .collect()
 }
 
 /// Removes the znodes that disappear when Kafka stops. Returns the address of `listener` on each of its
@@ -195,8 +222,12 @@ fn remove_running_kafka(tree: &mut Tree, listener: &str, problems: &mut Vec<Prob
             let found = endpoints.find(|(name, _)| name.eq_ignore_ascii_case(listener));
             anyhow::Ok(found.with_context(|| format!("the broker has no listener {listener}"))?.1.parse()?)
         };
-        addresses.extend(address().map_err(|error| problems.push(blocker(&path, &error))));
+        match address() {
+            Ok(address) => addresses.push(address),
+            Err(error) => problems.push(blocker(&path, &error)),
+        }
     }
+
     tree.znodes.retain(|_, znode| !znode.is_ephemeral);
     addresses
 }
@@ -205,18 +236,23 @@ fn remove_running_kafka(tree: &mut Tree, listener: &str, problems: &mut Vec<Prob
 /// of binding, so that it never takes the port from a node that is starting.
 fn check_controller_port(configuration: &Configuration, config: &BrokerConfig) -> Option<Problem> {
     let name = config.node.controller_listener_names.first()?;
-    let listener = config.node.listeners.iter().find(|it| it.name == *name && it.port != 0)?;
+    let listener =
+        config.node.listeners.iter().find(|listener| listener.name == *name && listener.port != 0)?;
+
     // Kafka itself listens on its control plane listener, which becomes the controller listener.
     if matches!(configuration.source("controller.listener.names"), Some(Source::Translated(..))) {
         return None;
     }
-    let hosts = match listener.is_wildcard() {
-        true => vec!["localhost".to_owned(), Configuration::controller_endpoint(config)?.host],
-        false => vec![listener.host.clone()],
+
+    let hosts = if listener.is_wildcard() {
+        vec!["localhost".to_owned(), Configuration::controller_endpoint(config)?.host]
+    } else {
+        vec![listener.host.clone()]
     };
     let mut addresses =
         hosts.iter().flat_map(|host| (host.as_str(), listener.port).to_socket_addrs()).flatten();
     let used = addresses.find(|address| TcpStream::connect_timeout(address, PROBE_TIMEOUT).is_ok())?;
+
     let reason = format!("{used} is in use: select another port with --controller-listen PORT");
     Some(Problem::blocker("controller listener", reason))
 }
