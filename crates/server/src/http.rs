@@ -67,7 +67,8 @@ impl HttpServer {
 
     /// Reports that the node is alive and not ready, until the future is dropped. It needs no monitor.
     pub async fn serve_probes(&mut self) -> Infallible {
-        // A connection keeps its router, so it must not be reused.
+        // A connection keeps the router with which it was accepted. So it is closed after each response, or
+        // it would still report "starting" after the start.
         let router = health::startup_routes(self.wait_reason.clone())
             .fallback(async || starting())
             .layer(map_response(async |response: Response| ([(CONNECTION, "close")], response)))
@@ -86,6 +87,7 @@ impl HttpServer {
     ) -> anyhow::Result<()> {
         let gate = Arc::new(Gate::new(monitor, workers, &self.endpoint, connection_count_max)?);
         let router = router(&gate);
+
         tokio::select! {
             never = self.connections.serve(&router, connection_count_max) => match never {},
             never = gate.clusters.close_idle() => match never {},
@@ -93,6 +95,7 @@ impl HttpServer {
     }
 }
 
+/// Returns all routes, each behind the checks that the module's table lists.
 fn router(gate: &Arc<Gate>) -> Router {
     let state = || Arc::clone(gate);
     let console = login_pages::routes()
@@ -100,6 +103,7 @@ fn router(gate: &Arc<Gate>) -> Router {
         .fallback_service(ottla_console::routes().layer(from_fn_with_state(state(), gate::add_session)))
         .layer(from_fn_with_state(state(), gate::check_request))
         .layer(from_fn(view::error_pages));
+
     Router::new()
         .merge(health::routes().route_layer(from_fn_with_state(state(), gate::check_probe)))
         .merge(metrics::routes().route_layer(from_fn_with_state(state(), gate::check_scrape)))

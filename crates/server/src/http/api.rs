@@ -116,6 +116,7 @@ impl Listener for ApiListener {
             let mut connections = Connections::new(sockets, Arc::clone(&self.policies))?;
             let logins = Logins::new(&monitor.sources, self.name)?;
             let hosts = AllowedHosts::new(&monitor.sources.config);
+
             let router = Router::new().fallback(respond).with_state(Arc::new(Gate {
                 listener: self,
                 api,
@@ -128,6 +129,7 @@ impl Listener for ApiListener {
     }
 }
 
+/// The checks between a connection and the handler of one API.
 struct Gate {
     listener: Arc<ApiListener>,
     api: Arc<dyn Api>,
@@ -136,6 +138,7 @@ struct Gate {
     hosts: AllowedHosts,
 }
 
+/// Handles a request, adds the headers that its status calls for, and counts the response.
 async fn respond(
     State(gate): State<Arc<Gate>>,
     Extension(peer): Extension<Peer>,
@@ -144,6 +147,7 @@ async fn respond(
     let mut response =
         gate.handle(&peer, request).await.unwrap_or_else(|error| to_http(error.into(), "application/json"));
     let status = response.status();
+
     let added = match status {
         StatusCode::UNAUTHORIZED => Some((WWW_AUTHENTICATE, "Basic realm=\"Ottla\", charset=\"UTF-8\"")),
         StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => Some((RETRY_AFTER, "1")),
@@ -151,27 +155,29 @@ async fn respond(
     };
     response.headers_mut().extend(added.map(|(name, value)| (name, HeaderValue::from_static(value))));
     response.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
-    *gate
-        .listener
-        .responses
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .entry(status.as_u16() / 100)
-        .or_default() += 1;
+
+    let mut responses = gate.listener.responses.lock().unwrap_or_else(PoisonError::into_inner);
+    *responses.entry(status.as_u16() / 100).or_default() += 1;
     response
 }
 
 impl Gate {
+    /// Runs the steps in the module's diagram. The request's memory stays reserved until a large response has
+    /// been sent.
     async fn handle(self: &Arc<Self>, peer: &Peer, request: Request) -> Result<Response, ApiError> {
         let sources = &self.monitor.sources;
         let memory = self.api.memory();
         let policy = self.listener.policies.current();
+
+        // A page of another site must not use the API through a user's browser. Without a login, only the
+        // `Host` header reveals a page whose name resolves to this node (DNS rebinding).
         if browser::is_from_browser(&request) {
             if matches!(policy.access, Access::Open) {
                 self.hosts.check(&request).map_err(to_api)?;
             }
             browser::check_site(&request).map_err(to_api)?;
         }
+
         let (head, body) = request.into_parts();
         let user = authenticate(&self.logins, sources, policy, peer, &head.headers).await.map_err(to_api)?;
         let user = user.as_deref().unwrap_or(Principal::ANONYMOUS_NAME);
@@ -185,16 +191,23 @@ impl Gate {
 
         let admit = |size| memory.grow(&mut reserved, RequestMemory::BODY_FACTOR * size).map_err(to_console);
         let body = read_body(body, self.api.body_size_max(), admit).await.map_err(to_api)?;
-        // Until here a new connection may replace this one, so slow senders cannot hold them all.
+
+        // A busy connection is not evicted. It becomes busy only after its body has arrived, because slow
+        // senders could otherwise hold all connections.
         let busy = peer.activity.busy();
+
         let is_read = head.method == "GET";
         let (response, media_type) =
             Arc::clone(&self.api).handle(ApiRequest { head, body, requester }, &mut reserved).await;
         drop(busy);
+
+        // The reservation of every request already covers a small response.
         if response.body.len() <= RequestMemory::BASE_SIZE {
             return Ok(to_http(response, media_type));
         }
-        // The result of a change must not be replaced with an error.
+
+        // A read fails if there is no memory for its response. A change has already taken effect, so its
+        // result is sent even if it exceeds the budget.
         if is_read {
             memory.grow(&mut reserved, response.body.len())?
         } else {

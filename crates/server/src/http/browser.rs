@@ -49,11 +49,14 @@ impl AllowedHosts {
     pub fn check(&self, request: &Request) -> Result<(), HttpError> {
         // Every browser sends the header.
         let Some(value) = request.headers().get(header::HOST) else { return Ok(()) };
+
+        // DNS rebinding needs a name that the attacker resolves, so addresses and `localhost` are safe.
         let host = host_of(&String::from_utf8_lossy(value.as_bytes()));
         let is_local = host.parse::<IpAddr>().is_ok() || host == "localhost" || host.ends_with(".localhost");
         if is_local || self.0.contains(&host) || self.0.contains("*") {
             return Ok(());
         }
+
         let message = format!(
             "`{host}` is not a name of this node; use its IP address, or add the name to \
              ottla.http.allowed.hosts"
@@ -62,8 +65,9 @@ impl AllowedHosts {
     }
 }
 
-/// Returns `true` if the request has one of the headers that only browsers send. Without TLS there is no
-/// `Sec-Fetch-Site`, and a script can replace the values of the others, but not remove `Accept-Language`.
+/// Returns `true` if the request has one of the headers that only browsers send. Several are checked, because
+/// browsers send `Sec-Fetch-Site` only with TLS, and a script can hide most of the others. It cannot remove
+/// `Accept-Language`.
 pub(super) fn is_from_browser(request: &Request) -> bool {
     let names = ["sec-fetch-site", "origin", "referer", "accept-language"];
     names.into_iter().any(|name| request.headers().contains_key(name))
@@ -80,13 +84,16 @@ pub(super) fn is_change(request: &Request) -> bool {
 /// Errors: the request comes from another origin, or is a change without [`CHANGE_HEADER`].
 pub(super) fn check_origin(request: &Request) -> Result<(), HttpError> {
     check_site(request)?;
-    // A form cannot send the header, but browsers send `Origin` with every POST.
+
+    // The login page is a form, which cannot send the header. `Origin` takes its place there: browsers send
+    // it with every POST, and `check_site` has accepted it.
     let is_marked = request.headers().contains_key(CHANGE_HEADER)
         || (request.uri().path() == LOGIN_PATH && request.headers().contains_key(header::ORIGIN));
     if is_change(request) && !is_marked {
         let message = "a request that changes something needs the header `X-Ottla-Console: 1`";
         return Err(HttpError::new(StatusCode::FORBIDDEN, message));
     }
+
     Ok(())
 }
 
@@ -95,14 +102,17 @@ pub(super) fn check_origin(request: &Request) -> Result<(), HttpError> {
 ///
 /// Errors: the request comes from another origin.
 pub(super) fn check_site(request: &Request) -> Result<(), HttpError> {
+    // `Sec-Fetch-Site` is the browser's own verdict; `none` means that the user has entered the URL. Without
+    // it, the authority of `Origin`, such as `node:8080` in `http://node:8080`, must equal `Host`.
     let is_foreign = match (text(request, "sec-fetch-site"), text(request, "origin")) {
         (Some(site), _) => !matches!(site, "same-origin" | "none"),
         (None, Some(origin)) => {
             let authorities = origin.split_once("://").zip(text(request, "host"));
-            !authorities.is_some_and(|((_, own), host)| own.eq_ignore_ascii_case(host))
+            !authorities.is_some_and(|((_, authority), host)| authority.eq_ignore_ascii_case(host))
         }
         (None, None) => false,
     };
+
     let is_link = !is_change(request) && text(request, "sec-fetch-dest") == Some("document");
     if is_foreign && !is_link {
         let message = "requests from other web sites are not allowed; a reverse proxy must pass the Host header unchanged";

@@ -77,7 +77,7 @@ impl Activity {
     }
 }
 
-/// See [`Activity::busy`].
+/// The guard that [`Activity::busy`] returns. The connection's idle time starts when it is dropped.
 pub(super) struct Busy(Arc<Activity>);
 
 impl Drop for Busy {
@@ -86,11 +86,18 @@ impl Drop for Busy {
     }
 }
 
+/// An accepted connection.
+struct OpenConnection {
+    activity: Arc<Activity>,
+    /// The task that serves the connection, and owns its socket.
+    task: JoinHandle<()>,
+}
+
 /// The listening sockets and their open connections. Dropping it closes them all.
 pub(super) struct Connections {
     sockets: Vec<TcpListener>,
     policies: Arc<Policies>,
-    open: Vec<(Arc<Activity>, JoinHandle<()>)>,
+    open: Vec<OpenConnection>,
     accept_failures: Throttle,
     handshake_failures: Arc<Throttle>,
 }
@@ -116,14 +123,17 @@ impl Connections {
     pub async fn serve(&mut self, router: &Router, count_max: usize) -> Infallible {
         loop {
             let accepted = self.accept().await;
-            self.open.retain(|(_, task)| !task.is_finished());
+            self.open.retain(|connection| !connection.task.is_finished());
+
             match accepted {
                 Ok((stream, address)) => {
+                    // At the limit, the new connection replaces an idle one. If all are busy, it is closed.
                     let is_full = self.open.len() >= count_max;
                     let evicted = if is_full { self.evict() } else { None };
                     if !is_full || evicted.is_some() {
                         self.spawn(stream, address, router.clone());
                     }
+
                     if let Some(task) = evicted {
                         // Its descriptor must be closed before the next one is accepted.
                         let _ = task.await;
@@ -134,6 +144,7 @@ impl Connections {
                     if let Some(suppressed) = self.accept_failures.allow() {
                         tracing::warn!(%error, suppressed, "failed to accept an HTTP connection; retrying");
                     }
+
                     // The usual cause is a lack of descriptors.
                     drop(self.evict());
                     sleep(ACCEPT_BACKOFF).await;
@@ -154,9 +165,12 @@ impl Connections {
 
     /// Aborts the connection that has been idle for the longest time, and returns its task.
     fn evict(&mut self) -> Option<JoinHandle<()>> {
-        let idle = self.open.iter().enumerate().filter_map(|(index, it)| Some((it.0.idle_since()?, index)));
+        let connections = self.open.iter().enumerate();
+        let idle =
+            connections.filter_map(|(index, connection)| Some((connection.activity.idle_since()?, index)));
         let (_, index) = idle.min()?;
-        let (_, task) = self.open.swap_remove(index);
+
+        let task = self.open.swap_remove(index).task;
         task.abort();
         Some(task)
     }
@@ -167,6 +181,7 @@ impl Connections {
         let peer = Peer { address, is_tls: false, certificate_user: None, activity: Arc::clone(&activity) };
         let policies = Arc::clone(&self.policies);
         let failures = Arc::clone(&self.handshake_failures);
+
         let task = tokio::spawn(async move {
             if let Err(error) = serve_connection(&mut stream, peer, &policies, router).await
                 && error.kind() == io::ErrorKind::InvalidData
@@ -174,18 +189,23 @@ impl Connections {
             {
                 tracing::info!(peer = %address, %error, suppressed, "TLS handshake of an HTTP client failed");
             }
+
+            // Discard the remaining input, so that the close does not reset the connection
+            // (`LINGER_TIMEOUT`).
             let _ = stream.shutdown().await;
             let mut rest = stream.take(LINGER_SIZE_MAX);
             let mut sink = tokio::io::sink();
             let _ = timeout(LINGER_TIMEOUT, tokio::io::copy(&mut rest, &mut sink)).await;
         });
-        self.open.push((activity, task));
+        self.open.push(OpenConnection { activity, task });
     }
 }
 
 impl Drop for Connections {
     fn drop(&mut self) {
-        self.open.iter().for_each(|(_, task)| task.abort());
+        for connection in &self.open {
+            connection.task.abort();
+        }
     }
 }
 
@@ -199,21 +219,29 @@ async fn serve_connection(
     router: Router,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
+
+    // The first byte shows whether the client starts a TLS handshake.
     let deadline = Instant::now() + HEAD_TIMEOUT;
     let mut first = [0];
     timeout_at(deadline, stream.peek(&mut first)).await??;
     let policy = policies.current();
-    let Some(tls) = policy.tls.filter(|_| first == [TLS_HANDSHAKE]) else {
-        serve_requests(stream, peer, router).await;
-        return Ok(());
+    let tls = match policy.tls {
+        Some(tls) if first == [TLS_HANDSHAKE] => tls,
+        _ => {
+            serve_requests(stream, peer, router).await;
+            return Ok(());
+        }
     };
+
     let stream = timeout_at(deadline, TlsAcceptor::from(tls.config()).accept(stream)).await??;
     if matches!(policy.access, Access::Login(methods) if methods.has_certificates)
         && let Some(leaf) = stream.get_ref().1.peer_certificates().and_then(<[_]>::first)
     {
-        let user = tls.principal_name(leaf).map_err(|it| io::Error::new(io::ErrorKind::InvalidData, it))?;
+        let user =
+            tls.principal_name(leaf).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         peer.certificate_user = Some(user.into());
     }
+
     serve_requests(stream, Peer { is_tls: true, ..peer }, router).await;
     Ok(())
 }
@@ -223,10 +251,12 @@ async fn serve_requests(stream: impl AsyncRead + AsyncWrite + Unpin, peer: Peer,
     let address = peer.address;
     let router = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
+        // Each request restarts the idle time, so that a connection in use is evicted last.
         peer.activity.set_idle();
         request.extensions_mut().insert(peer.clone());
         router.call(request)
     });
+
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)

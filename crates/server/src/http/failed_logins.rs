@@ -31,7 +31,10 @@ impl FailedLogins {
     /// Uses one attempt of `address`.
     pub fn record(&self, address: IpAddr, now: Instant) {
         let mut table = self.lock();
+
+        // An address that has regained all its attempts needs no entry.
         table.retain(|_, restored_at| *restored_at > now);
+
         let key = key(&table, address);
         *table.entry(key).or_insert(now) += INTERVAL;
     }
@@ -41,13 +44,16 @@ impl FailedLogins {
     }
 }
 
+/// Returns the key of `address` in `table`: its own, or the shared one if the table is full.
 fn key(table: &Table, address: IpAddr) -> Option<IpAddr> {
     let own = Some(match address {
         IpAddr::V4(_) => address,
-        // One host can use every address of its network.
+        // One host can use every address of its /64 network, so those count as one.
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
     });
-    own.filter(|_| table.len() < ADDRESSES_MAX || table.contains_key(&own))
+
+    let has_room = table.len() < ADDRESSES_MAX;
+    if has_room || table.contains_key(&own) { own } else { None }
 }
 
 #[cfg(test)]

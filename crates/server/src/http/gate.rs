@@ -105,9 +105,12 @@ impl Gate {
         if sources.config.node.roles.broker {
             return Ok(());
         }
+
         let image = sources.image();
         let mut endpoints = image.cluster.brokers.values().flat_map(|broker| broker.endpoints.iter());
-        if endpoints.any(|it| uses_sasl(it.security_protocol) || uses_tls(it.security_protocol)) {
+        if endpoints
+            .any(|endpoint| uses_sasl(endpoint.security_protocol) || uses_tls(endpoint.security_protocol))
+        {
             return Err(forbidden("this node is only a controller; use the HTTP port of a broker instead"));
         }
         Ok(())
@@ -125,6 +128,7 @@ pub(super) async fn authenticate(
     headers: &HeaderMap,
 ) -> Result<Option<Arc<str>>, HttpError> {
     let Some(methods) = login_methods(policy, peer)? else { return Ok(None) };
+
     match logins.user(sources, &methods, peer, headers).await? {
         Some(user) => Ok(Some(user)),
         None if methods.has_certificates => Err(unauthorized("log in with a client certificate")),
@@ -141,6 +145,8 @@ pub(super) fn login_methods(policy: Policy, peer: &Peer) -> Result<Option<LoginM
             "this port needs TLS for everything but the probes; use https://",
         ));
     }
+
+    // Credentials are accepted only over TLS, or from this machine.
     match policy.access {
         Access::Open => Ok(None),
         Access::Closed(reason) => Err(forbidden(format!("the console is closed: {reason}"))),
@@ -162,7 +168,9 @@ pub(super) async fn check_request(
     gate.hosts.check(&request)?;
     browser::check_origin(&request)?;
     gate.check_started()?;
-    // Behind a proxy that ends TLS, the redirect would be a loop.
+
+    // A page that needs TLS is redirected to `https://`. A request from a proxy that ends TLS is not, because
+    // the proxy would forward it in plaintext again, in a loop.
     if !peer.is_tls
         && is_page(&request)
         && !request.headers().contains_key("x-forwarded-proto")
@@ -173,6 +181,7 @@ pub(super) async fn check_request(
         let text = "this port needs TLS; use https://\n";
         return Ok((StatusCode::TEMPORARY_REDIRECT, [(LOCATION, url)], text).into_response());
     }
+
     Ok(next.run(request).await)
 }
 
@@ -191,21 +200,26 @@ pub(super) async fn add_session(
     if user.is_none() {
         gate.check_brokers_are_open()?;
     }
+
+    // Unless it is configured, a console is read-only if other machines can reach it without a login.
     let is_read_only = sources.config.monitor.is_read_only.unwrap_or(user.is_none() && !gate.is_loopback);
-    let size_max = match browser::is_change(&request) {
-        true if is_read_only => {
-            return Err(forbidden("this console is read-only; ottla.http.read.only=false allows changes"));
-        }
-        true => BODY_SIZE_MAX,
-        false => 0,
-    };
+    let is_change = browser::is_change(&request);
+    if is_change && is_read_only {
+        return Err(forbidden("this console is read-only; ottla.http.read.only=false allows changes"));
+    }
+    let size_max = if is_change { BODY_SIZE_MAX } else { 0 };
+
+    // The console is a client of the cluster. It sends its requests in the name of the user, so that the
+    // brokers apply that user's ACLs.
     let impersonation = sources.config.authorizer.is_enabled.then(|| Impersonation {
         user: user.clone().unwrap_or_else(|| Principal::ANONYMOUS_NAME.into()),
         address: peer.address,
     });
+
     let handler = async {
         let (mut parts, body) = request.into_parts();
         let body = read_body(body, size_max, |_| Ok(())).await?;
+
         let connected = gate.clusters.get(sources, impersonation.clone()).await;
         let cluster =
             connected.map_err(|error| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
@@ -242,11 +256,13 @@ pub(super) async fn check_scrape(
     next: Next,
 ) -> Result<Response, HttpError> {
     gate.check_browser(&request)?;
+
     let sources = &gate.monitor.sources;
     let config = &sources.config.authorizer;
     let is_open = !config.is_enabled && matches!(gate.policies.current().access, Access::Open);
     let needs_login = sources.config.monitor.metrics_need_login;
     let mut user = None;
+
     if needs_login && !is_open {
         gate.check_started()?;
         user = match gate.authenticate(&peer, request.headers()).await {
@@ -254,6 +270,7 @@ pub(super) async fn check_scrape(
             Err(error) => return Ok(challenge(&gate, &request, error)),
         };
         let user = user.as_deref().unwrap_or(Principal::ANONYMOUS_NAME);
+
         let requester = Requester { user, address: peer.address };
         let image = sources.image();
         let operation = AclOperation::Describe;
@@ -265,10 +282,13 @@ pub(super) async fn check_scrape(
             return Err(forbidden(format!("User:{user} needs DESCRIBE on the cluster to read the metrics")));
         }
     }
-    // These series come from the brokers, which the node queries with its own rights.
+
+    // The series of `/metrics/cluster` come from the brokers, which the node queries with its own rights. So
+    // a request without a user gets them only if the brokers have no login either.
     if needs_login && user.is_none() && request.uri().path() == "/metrics/cluster" {
         gate.check_brokers_are_open()?;
     }
+
     gate.metrics_slots.run(&peer, async { Ok(next.run(request).await) }).await
 }
 
@@ -280,16 +300,21 @@ fn challenge(gate: &Gate, request: &Request, error: HttpError) -> Response {
         _ => None,
     };
     let Some(sasl) = sasl else { return error.into_response() };
+
     let is_browser = browser::is_from_browser(request);
     if is_browser && is_page(request) && !request.headers().contains_key("authorization") {
         let next = view::encode(path_and_query(request));
         return Redirect::to(&format!("{LOGIN_PATH}?next={next}")).into_response();
     }
-    // For `Basic`, a browser would show a dialog of its own, and resend the password after a logout.
-    let scheme = match sasl.accepts_passwords() && !is_browser {
-        true => "Basic realm=\"Ottla\", charset=\"UTF-8\"",
-        false => "Bearer realm=\"Ottla\"",
+
+    // A browser is not offered `Basic`. It would show a dialog of its own, and resend the password after a
+    // logout.
+    let scheme = if sasl.accepts_passwords() && !is_browser {
+        "Basic realm=\"Ottla\", charset=\"UTF-8\""
+    } else {
+        "Bearer realm=\"Ottla\""
     };
+
     ([(WWW_AUTHENTICATE, HeaderValue::from_static(scheme))], error).into_response()
 }
 

@@ -85,6 +85,7 @@ async fn in_sync(monitor: Arc<Monitor>, state: Arc<CatchUp>) -> Response {
     if !readiness.is_ok || state.is_complete.load(Ordering::Relaxed) {
         return respond(readiness);
     }
+
     let health = shared(&state.latest, on_blocking_thread(move || probes::catch_up(&monitor.sources))).await;
     state.is_complete.fetch_or(health.is_ok, Ordering::Relaxed);
     respond(health)
@@ -108,9 +109,12 @@ async fn safe_to_stop(monitor: Arc<Monitor>, latest: Arc<LatestCheck>) -> Respon
 async fn shared(latest: &LatestCheck, check: impl Future<Output = Health> + Send + 'static) -> Health {
     let mut receiver = {
         let mut latest = latest.lock().unwrap_or_else(PoisonError::into_inner);
-        latest.take_if(|check| check.borrow().as_ref().is_some_and(|(at, _)| at.elapsed() > RESULT_TTL));
+        latest.take_if(|check| {
+            check.borrow().as_ref().is_some_and(|(ended_at, _)| ended_at.elapsed() > RESULT_TTL)
+        });
         latest.get_or_insert_with(|| start_check(check)).clone()
     };
+
     let result = receiver.wait_for(Option::is_some).await.ok().and_then(|result| result.clone());
     result.map_or_else(stopping, |(_, health)| health)
 }

@@ -46,11 +46,14 @@ impl Slots {
             let message = "this node is serving too many requests; try again, or use another node";
             return Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, message));
         };
+
+        // Both guards live until the response has been sent, so a slow reader keeps its slot.
         let slot = (permit, peer.activity.busy());
         let Ok(response) = timeout(HANDLER_TIMEOUT, handler).await else {
             let message = "the cluster did not respond in time; a requested change may still take effect";
             return Err(HttpError::new(StatusCode::GATEWAY_TIMEOUT, message));
         };
+
         Ok(hold_until_sent(response?, slot))
     }
 }
@@ -72,9 +75,12 @@ pub(super) async fn read_body(
         let message = format!("the body of this request may have at most {size_max} bytes");
         HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, message)
     };
+
+    // A declared length is rejected before anything is read. A chunked body is checked as it arrives.
     if body.size_hint().lower() > size_max as u64 {
         return Err(too_large());
     }
+
     let reading = async {
         let mut chunks = body.into_data_stream();
         let mut bytes = Vec::new();
@@ -83,17 +89,19 @@ pub(super) async fn read_body(
             if chunk.len() > size_max - bytes.len() {
                 return Err(too_large());
             }
+
             admit(bytes.len() + chunk.len())?;
             bytes.extend_from_slice(&chunk);
         }
         Ok(bytes.into())
     };
+
     let timed_out = || HttpError::new(StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time");
     timeout(BODY_TIMEOUT, reading).await.map_err(|_| timed_out())?
 }
 
-/// The body of a response, with the slot of its request. hyper drops a body as soon as it has buffered the
-/// last frame, however large, so this one yields small frames.
+/// The body of a response, with the slot of its request. hyper drops a body, and so would free the slot, as
+/// soon as it has buffered the last frame, however large that is. This body therefore yields small frames.
 struct SlotBody {
     body: Body,
     /// The unsent part of the current frame of `body`.
@@ -115,8 +123,9 @@ impl HttpBody for SlotBody {
                 other => return Poll::Ready(other),
             }
         }
+
         let size = self.rest.len().min(PIECE_SIZE);
-        // A slice would keep the whole frame allocated.
+        // The piece is copied, because a slice would keep the whole frame allocated after the slot is freed.
         Poll::Ready(Some(Ok(Frame::data(Bytes::copy_from_slice(&self.rest.split_to(size))))))
     }
 

@@ -65,7 +65,8 @@ impl HttpListener {
         let (address, sockets) = bound.with_context(|| {
             format!("cannot listen on {text} (choose another with ottla.http.listener or --http-listen)")
         })?;
-        let is_local = |socket: &TcpListener| socket.local_addr().is_ok_and(|it| it.ip().is_loopback());
+
+        let is_local = |socket: &TcpListener| socket.local_addr().is_ok_and(|local| local.ip().is_loopback());
         let policies = Arc::new(Policies::new(config, Arc::clone(security)));
         let endpoint = HttpEndpoint { address, is_loopback: sockets.iter().all(is_local), policies };
         Ok(Some(Self { endpoint, sockets, wait_reason: watch::Sender::default() }))
@@ -78,11 +79,14 @@ pub(super) fn bind_or_fall_back(
     port: u16,
     is_default: bool,
 ) -> anyhow::Result<(SocketAddr, Vec<TcpListener>)> {
+    let may_change_port = is_default || port == 0;
+
     let mut bound = bind_host(host, port, BACKLOG);
     for _ in 0..FALLBACK_ATTEMPTS {
-        if (is_default || port == 0) && bound.as_ref().is_err_and(is_in_use) {
-            bound = bind_host(host, 0, BACKLOG);
+        if !may_change_port || !bound.as_ref().is_err_and(is_in_use) {
+            break;
         }
+        bound = bind_host(host, 0, BACKLOG);
     }
     bound
 }

@@ -48,6 +48,7 @@ async fn page(
     })
 }
 
+/// Verifies the form. It responds with a session cookie and a redirect, or with the form and an error.
 async fn log_in(
     State(gate): State<Arc<Gate>>,
     Extension(peer): Extension<Peer>,
@@ -55,16 +56,20 @@ async fn log_in(
 ) -> Result<Response, HttpError> {
     let sasl =
         mechanisms(&gate, &peer)?.ok_or_else(|| HttpError::not_found("this console has no login form"))?;
+
+    // The body is read here, so that the form's size and time limits apply.
     let (parts, body) = request.into_parts();
     let headers = parts.headers.clone();
     let request = Request::from_parts(parts, read_body(body, FORM_SIZE_MAX, |_| Ok(())).await?.into());
     let form = Form::from_request(request, &()).await;
     let Form(Fields { username, password, token, next }) =
         form.map_err(|rejection| HttpError::new(rejection.status(), rejection.body_text()))?;
+
     let credentials = match token.trim() {
         "" => Credentials::Password { user: username.clone(), password },
         token => Credentials::Token(token.to_owned()),
     };
+
     Ok(match gate.logins.log_in(&gate.monitor.sources, &sasl, &peer, &headers, credentials).await {
         Ok(cookie) => ([(SET_COOKIE, cookie)], Redirect::to(local_path(&next))).into_response(),
         Err(error) => (error.status, render(&sasl, &username, &next, Some(&error.message))).into_response(),

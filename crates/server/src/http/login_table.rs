@@ -45,6 +45,8 @@ impl LoginTable {
     pub fn insert(&self, secret: &str, login: Login, now: Instant) {
         let mut entries = self.entries();
         entries.retain(|_, entry| self.is_live(entry, now));
+
+        // A user at its own limit loses its own oldest login. Otherwise a full table loses anyone's.
         let is_own = |entry: &Entry| entry.login.user == login.user;
         let is_user_full = entries.values().filter(|entry| is_own(entry)).count() >= USER_LOGINS_MAX;
         if is_user_full || entries.len() >= LOGINS_MAX {
@@ -53,6 +55,7 @@ impl LoginTable {
                 entries.remove(&oldest);
             }
         }
+
         entries.insert(self.key(secret), Entry { login, created_at: now, used_at: now });
     }
 

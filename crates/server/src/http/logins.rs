@@ -47,7 +47,7 @@ pub(super) struct Logins {
     sessions: LoginTable,
     /// Verified `Authorization` headers.
     verified: LoginTable,
-    /// Cookies ignore ports, so each node on a host needs a name of its own.
+    /// The name of the session cookie. Cookies ignore ports, so each node on a host needs a name of its own.
     cookie_name: String,
     /// Allows one verification at a time, so that a flood of logins delays only other logins.
     verifier: Arc<Semaphore>,
@@ -83,24 +83,32 @@ impl Logins {
         headers: &HeaderMap,
     ) -> Result<Option<Arc<str>>, HttpError> {
         let Some(sasl) = &methods.sasl else { return Ok(peer.certificate_user.clone()) };
+
+        // A stored login is checked again for each request, because the user's credentials may have changed
+        // or expired since.
         let valid = |table: &LoginTable, secret: &str| {
             let login = table.get(secret, Instant::now())?;
             login.is_valid(&sources.image().scram, sources.host.now().wall).then_some(login.user)
         };
+
         let Some(header) = headers.get(AUTHORIZATION) else {
             return Ok(self.cookies(peer, headers).find_map(|cookie| valid(&self.sessions, cookie)));
         };
         let header = header.to_str().unwrap_or_default();
-        // The cache would otherwise confirm a correct guess.
+
+        // A blocked address is rejected before the cache is consulted. Otherwise it could keep guessing, and
+        // a hit in the cache would confirm a correct guess.
         self.check_attempts(peer)?;
         if let Some(user) = valid(&self.verified, header) {
             return Ok(Some(user));
         }
+
         let malformed = "the Authorization header must be `Basic BASE64(USER:PASSWORD)` or `Bearer TOKEN`";
         let Some(credentials) = parse_authorization(header) else {
             self.report_failure(sources, peer, headers, None, "malformed Authorization header");
             return Err(unauthorized(malformed));
         };
+
         let login = self.verify(sources, sasl, peer, headers, credentials).await?;
         self.verified.insert(header, login.clone(), Instant::now());
         Ok(Some(login.user))
@@ -132,6 +140,10 @@ impl Logins {
         self.set_cookie(peer, "", Duration::ZERO)
     }
 
+    /// Verifies `credentials` on a blocking thread, and audits the result. A failure uses one of the attempts
+    /// of the peer's address, and is reported only after the listener's failure delay.
+    ///
+    /// Errors: the address has no attempt left, the wait is too long, or the credentials are wrong.
     async fn verify(
         &self,
         sources: &Sources,
@@ -144,8 +156,10 @@ impl Logins {
         let Ok(Ok(permit)) = timeout(QUEUE_TIMEOUT, Arc::clone(&self.verifier).acquire_owned()).await else {
             return Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "too many logins; try again later"));
         };
+
         // The logins that were queued before this one may have used the last attempt.
         self.check_attempts(peer)?;
+
         let failed = Arc::clone(&self.failed);
         let address = peer.address;
         let message = match credentials {
@@ -154,7 +168,8 @@ impl Logins {
         };
         let image = sources.image();
 
-        // The name of a user that does not exist may be a password in the wrong field.
+        // A failure names the user only if it exists. An unknown name may be a password in the wrong field,
+        // which must not reach the log.
         let known_user = match &credentials {
             Credentials::Password { user, .. } if sasl.has_user(&image.scram, user) => Some(user.clone()),
             _ => None,
@@ -163,7 +178,7 @@ impl Logins {
         let listener = Arc::clone(sasl);
         let now = sources.host.now().wall;
         let checking = tokio::task::spawn_blocking(move || {
-            // The check continues if the client disconnects, so the permit must too.
+            // The check continues if the client disconnects, so it holds the permit, and counts the failure.
             let _permit = permit;
             let result = match credentials {
                 Credentials::Password { user, password } => {
@@ -173,6 +188,7 @@ impl Logins {
             };
             result.inspect_err(|_| failed.record(address, Instant::now()))
         });
+
         let reason = match checking.await.map_err(internal_error)? {
             Ok(login) => {
                 self.record_login(sources, peer, headers, Some(&login.user), None);
@@ -180,6 +196,7 @@ impl Logins {
             }
             Err(reason) => reason,
         };
+
         self.report_failure(sources, peer, headers, known_user.as_deref(), reason);
         sleep(sasl.failure_delay).await;
         Err(unauthorized(message))
@@ -248,14 +265,16 @@ impl Logins {
     fn set_cookie(&self, peer: &Peer, value: &str, lifetime: Duration) -> String {
         let name = self.cookie_name(peer);
         let secure = if peer.is_tls { "; Secure" } else { "" };
-        // With `Strict`, a link in an alert would lead to the login page.
+        // With `SameSite=Strict`, a browser would not send the cookie after a link from elsewhere, such as
+        // one in an alert, and the user would see the login page.
         format!("{name}={value}; Path=/; Max-Age={}; HttpOnly; SameSite=Lax{secure}", lifetime.as_secs())
     }
 
     /// Returns the values of the session cookie. Other programs' cookies need not be ASCII.
     fn cookies<'a>(&self, peer: &Peer, headers: &'a HeaderMap) -> impl Iterator<Item = &'a str> {
         let prefix = self.cookie_name(peer) + "=";
-        let cookies = headers.get_all(COOKIE).iter().flat_map(|all| all.as_bytes().split(|it| *it == b';'));
+        let cookies =
+            headers.get_all(COOKIE).iter().flat_map(|all| all.as_bytes().split(|byte| *byte == b';'));
         cookies.filter_map(move |cookie| str::from_utf8(cookie).ok()?.trim().strip_prefix(&prefix))
     }
 }
@@ -267,7 +286,8 @@ fn client_id(headers: &HeaderMap) -> Arc<str> {
     reported_client_id(product.map(Arc::from).as_ref())
 }
 
-/// Source: RFC 7617, RFC 6750.
+/// Parses the value of an `Authorization` header with the scheme `Basic` (RFC 7617) or `Bearer` (RFC 6750).
+/// Returns `None` if it is malformed or has another scheme.
 fn parse_authorization(header: &str) -> Option<Credentials> {
     let (scheme, value) = header.split_once(' ')?;
     match scheme.to_ascii_lowercase().as_str() {

@@ -66,8 +66,10 @@ async fn respond(
     // The thread holds the permit, because it keeps running if the client disconnects.
     let rendered = tokio::task::spawn_blocking(move || (render(), permit)).await;
     let Ok((chunks, permit)) = rendered else { return StatusCode::INTERNAL_SERVER_ERROR.into_response() };
+
     let size: usize = chunks.iter().map(String::len).sum();
     let body = if size <= SMALL_RESPONSE_SIZE { chunks.concat().into() } else { stream(chunks, permit) };
+
     // The length lets the client detect a response that has timed out.
     let headers =
         [(header::CONTENT_TYPE, CONTENT_TYPE.to_owned()), (header::CONTENT_LENGTH, size.to_string())];
@@ -80,7 +82,8 @@ fn stream(chunks: Vec<String>, permit: OwnedSemaphorePermit) -> Body {
     tokio::spawn(timeout(SEND_TIMEOUT, async move {
         let _permit = permit;
         for chunk in chunks {
-            // Small copies keep a stalled connection from holding a whole metric after the timeout.
+            // The connection gets small copies. If it owned a whole chunk, a stalled client would keep that
+            // in memory after the timeout.
             for piece in chunk.as_bytes().chunks(SMALL_RESPONSE_SIZE / 16) {
                 if sender.send(Ok::<_, Infallible>(piece.to_vec())).await.is_err() {
                     return;
@@ -88,6 +91,7 @@ fn stream(chunks: Vec<String>, permit: OwnedSemaphorePermit) -> Body {
             }
         }
     }));
+
     Body::from_stream(futures_util::stream::poll_fn(move |cx| receiver.poll_recv(cx)))
 }
 

@@ -89,17 +89,24 @@ impl Policies {
         }
     }
 
+    /// Returns the policy that follows from the listeners' current TLS and SASL settings.
     pub fn current(&self) -> Policy {
         let authenticates = self.listeners.iter().any(|listener| uses_sasl(listener.protocol))
             || self.security.tls.requests_certificates();
+
+        // Select the listener whose logins and certificate the HTTP listener uses.
         let selected = match &self.configured {
             Some(name) => self.listeners.iter().find(|listener| listener.name == *name),
             None if authenticates || self.has_authorizer => self.best_listener(),
             None => {
-                let tls = self.tls(None).filter(|_| !self.allows_plaintext && self.encrypts_clients());
+                // Without logins and ACLs, the console is open. It needs TLS if all clients do.
+                let needs_tls = !self.allows_plaintext && self.encrypts_clients();
+                let tls = if needs_tls { self.tls(None) } else { None };
                 return Policy { tls, exempts_loopback: true, access: Access::Open };
             }
         };
+
+        // Without a usable login, the console is open only if no listener has a login that it would bypass.
         let access = match (selected.and_then(|listener| self.methods(listener)), &self.configured) {
             (Some(methods), _) => Access::Login(methods),
             (None, Some(name)) if selected.is_none() => Access::Closed(format!(
@@ -110,20 +117,26 @@ impl Policies {
                 "this node authenticates its clients, but {} none of the logins that the console supports. \
                  Enable SCRAM, PLAIN, OAUTHBEARER or ssl.client.auth on a listener, and name it in \
                  ottla.http.security.listener.name",
-                name.as_ref().map_or("its client listeners have".into(), |it| format!("listener {it} has"))
+                name.as_ref()
+                    .map_or("its client listeners have".into(), |name| format!("listener {name} has"))
             )),
         };
+
         Policy { tls: self.tls(selected), exempts_loopback: false, access }
     }
 
-    /// Returns `true` if all client listeners use TLS. Without one, clients use the inter-broker listener.
+    /// Returns `true` if all client listeners use TLS. If the node has no listener only for clients, they use
+    /// the inter-broker listener, so that one counts.
     fn encrypts_clients(&self) -> bool {
-        let has_own = self.listeners.iter().any(|it| !it.is_for_nodes);
-        let is_for_clients = |it: &&Candidate| if has_own { !it.is_for_nodes } else { it.is_eligible };
-        self.listeners.iter().filter(is_for_clients).all(|it| uses_tls(it.protocol))
+        let has_client_listener = self.listeners.iter().any(|listener| !listener.is_for_nodes);
+        let is_for_clients = |listener: &&Candidate| {
+            if has_client_listener { !listener.is_for_nodes } else { listener.is_eligible }
+        };
+        self.listeners.iter().filter(is_for_clients).all(|listener| uses_tls(listener.protocol))
     }
 
-    /// Returns the first of the listeners that are the most likely to be used by people.
+    /// Returns the listener that people most likely use. In the order of importance, it has a usable login,
+    /// is not meant for nodes, has TLS, and has SASL. The first one wins a tie.
     fn best_listener(&self) -> Option<&Candidate> {
         self.listeners.iter().filter(|listener| listener.is_eligible).min_by_key(|listener| {
             let lacks_tls = self.security.tls.server(&listener.name).is_none();
@@ -132,23 +145,28 @@ impl Policies {
         })
     }
 
+    /// Returns the logins of `listener` that work over HTTP, or `None` if it has none.
     fn methods(&self, listener: &Candidate) -> Option<LoginMethods> {
         if uses_sasl(listener.protocol) {
             let sasl = self.security.sasl.listener(&listener.name)?;
             let is_usable = sasl.accepts_passwords() || sasl.accepts_bearer_tokens();
             return is_usable.then(|| LoginMethods { sasl: Some(Arc::clone(sasl)), has_certificates: false });
         }
+
         let has_certificates = self.security.tls.server(&listener.name)?.client_auth() != ClientAuth::None;
         has_certificates.then_some(LoginMethods { sasl: None, has_certificates })
     }
 
     /// Returns the settings of `selected`, or else the certificate of another listener.
     fn tls(&self, selected: Option<&Candidate>) -> Option<ServerTls> {
-        let of = |listener: &Candidate| self.security.tls.server(&listener.name);
-        selected.and_then(of).or_else(|| {
-            let others = self.listeners.iter().filter_map(|it| Some((it.is_for_nodes, of(it)?)));
-            let (_, tls) = others.min_by_key(|(is_for_nodes, _)| *is_for_nodes)?;
-            Some(tls.without_client_auth())
-        })
+        let tls_of = |listener: &Candidate| self.security.tls.server(&listener.name);
+        if let Some(tls) = selected.and_then(tls_of) {
+            return Some(tls);
+        }
+
+        // A listener for clients is preferred. Client certificates are no login here, so none is requested.
+        let others = self.listeners.iter().filter_map(|other| Some((other.is_for_nodes, tls_of(other)?)));
+        let (_, tls) = others.min_by_key(|(is_for_nodes, _)| *is_for_nodes)?;
+        Some(tls.without_client_auth())
     }
 }

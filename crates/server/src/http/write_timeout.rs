@@ -24,6 +24,8 @@ impl<S> WriteTimeout<S> {
         Self { stream, timer: None }
     }
 
+    /// Returns `poll` if it is ready. Otherwise starts the timer unless it is running, and fails once it
+    /// expires.
     fn limit<T>(&mut self, cx: &mut Context<'_>, poll: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if poll.is_ready() {
             return poll;

@@ -42,6 +42,8 @@ impl JsonObjects {
     /// Errors: the next value is not an object, or has more than `size_max` bytes.
     pub fn pop(&mut self, size_max: usize) -> Result<Option<Vec<u8>>, ApiError> {
         let mut unread = std::mem::take(&mut self.unread);
+
+        // Between two objects, only white space is allowed.
         if self.depth == 0 {
             unread = unread.slice_ref(unread.trim_ascii_start());
             if unread.first().is_some_and(|byte| *byte != b'{') {

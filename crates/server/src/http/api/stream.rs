@@ -39,11 +39,13 @@ const RECEIPT_COUNT_MAX: usize = 10_000;
 /// Estimated bytes for the state and the receipt of one object.
 const OBJECT_MEMORY: usize = 1_200;
 
-/// Many libraries send every body in chunks, and their users check only the status. If such a body ends
-/// within these limits, the status covers all of it.
+/// The limits of the first group, which decides the response's status. Many libraries send every body in
+/// chunks, and their users check only the status. If such a body ends within these limits, the status covers
+/// all of it.
 const FIRST_GROUP: GroupLimits =
     GroupLimits { linger: Duration::from_millis(250), count: RECEIPT_COUNT_MAX, size: usize::MAX };
-/// These are small, so that the handler finishes in time despite a quota or many invalid records.
+/// The limits of the later groups. They are small, so that the handler finishes in time despite a quota or
+/// many invalid records.
 const LATER_GROUP: GroupLimits =
     GroupLimits { linger: Duration::from_millis(5), count: 1_000, size: 256 << 10 };
 
@@ -57,6 +59,7 @@ struct GroupLimits {
     size: usize,
 }
 
+/// The state of one streaming request.
 pub(super) struct Stream {
     gate: Arc<Gate>,
     peer: Peer,
@@ -95,12 +98,14 @@ impl Stream {
     pub async fn respond(mut self) -> Response {
         self.handle_group(FIRST_GROUP).await;
 
-        // The cause is probably in the request's head, such as a wrong topic or a user without rights.
-        // But 422 is the fault of one record, which must not cost the later ones.
+        // If no record has succeeded, the stream ends, because the cause is probably in the request's head,
+        // such as a wrong topic or a user without rights. But 422 is the fault of one record, and the later
+        // ones must still be handled.
         if self.receipts.iter().all(|receipt| !matches!(receipt.status, 200 | 422)) {
             self.chunks = None;
         }
 
+        // The status of a stream that continues is 200, and the client finds its errors in the receipts.
         let status = match self.chunks {
             Some(_) => 200,
             None => combined_status(self.receipts.iter().map(|receipt| receipt.status)),
@@ -115,7 +120,7 @@ impl Stream {
             }
         });
 
-        // Some clients parse each line, and others each chunk, so a receipt is both.
+        // Some clients parse each line, and others each chunk, so each receipt is one line in its own chunk.
         let lines = unfold(receiver, |mut receiver| async move {
             let (line, _reserved) = receiver.recv().await?;
             Some((Ok::<_, Infallible>(line), receiver))
@@ -140,6 +145,8 @@ impl Stream {
     /// Sets `receipts` to those of the next group. There are none only if the stream has ended.
     async fn handle_group(&mut self, limits: GroupLimits) {
         assert!(self.receipts.is_empty());
+
+        // Release the memory of the previous group. Only the bytes that wait in `objects` remain.
         self.reserved.resize(RequestMemory::BASE_SIZE + RequestMemory::BODY_FACTOR * self.objects.size());
 
         // The objects before an error are handled, as they would be if they had arrived earlier.
@@ -166,6 +173,7 @@ impl Stream {
             && group.len() <= limits.count
             && size <= limits.size.min(size_max)
         {
+            // Reserve memory for the group and for the buffered bytes, before more are read.
             let needed =
                 RequestMemory::BODY_FACTOR * (size + self.objects.size()) + OBJECT_MEMORY * group.len();
             match self.gate.api.memory().grow(&mut self.reserved, needed) {
@@ -190,6 +198,8 @@ impl Stream {
                 continue;
             }
 
+            // The next object is incomplete. The deadline is the idle timeout for a group's first object, and
+            // the end of the linger time after it.
             match timeout_at(deadline, chunks.next()).await {
                 Ok(Some(Ok(chunk))) => self.objects.push(chunk),
                 Ok(Some(Err(error))) => return Err(Code::BadRequest.error(format!("invalid body: {error}"))),
@@ -208,6 +218,8 @@ impl Stream {
         Ok(())
     }
 
+    /// Passes a group to the handler, and stores its receipts. The login is checked again for each group.
+    ///
     /// Errors: the request's login is no longer valid, such as after its token has expired.
     async fn call_handler(&mut self, group: &[Vec<u8>]) -> Result<(), ApiError> {
         if group.is_empty() {
