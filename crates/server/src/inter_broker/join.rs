@@ -96,6 +96,8 @@ pub(crate) fn join(
     let resolved = resolve(config)?;
     let stored = format::stored_identity(&**local.disk, Path::new(&resolved.node.metadata_log_dir))?;
     let bootstrap_seed = seeds.iter().min().expect("the seed list is not empty").clone();
+
+    // Until the node has started, a responder serves the probes of the other seeds, and this node's own.
     let listener = &resolved.node.inter_broker_listener;
     let to_brokers = local.security.connection_options(listener);
     let is_open = to_brokers.tls.is_none() && to_brokers.sasl.is_none();
@@ -104,12 +106,14 @@ pub(crate) fn join(
         *bound.name == **listener || is_open && bound.protocol == SecurityProtocol::PLAINTEXT
     };
     let sockets: Vec<_> = local.bound.iter().filter(is_probed).flat_map(|bound| &bound.sockets).collect();
+
     let responder = Rc::new(Responder {
         tls: local.security.tls.server(listener),
         sasl: local.security.sasl.listener(listener).cloned(),
         identity: JoinIdentity { token: random_seed()?, bootstrap_seed },
         cluster_id: RefCell::new(stored.as_ref().map(|stored| stored.cluster_id.clone()).unwrap_or_default()),
     });
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     tokio::task::LocalSet::new().block_on(&runtime, async {
         let _tasks = responder.serve(&sockets)?;
@@ -125,6 +129,7 @@ pub(crate) fn join(
             log_origin: Instant::now(),
             wait_log: LogThrottle::default(),
         };
+
         match stored {
             Some(stored) => joiner.rejoin(&stored, config).await,
             None => joiner.join_as_new(config).await,
@@ -132,21 +137,27 @@ pub(crate) fn join(
     })
 }
 
-/// Returns the address at which the other voters reach this controller, if a node of its cluster responds
-/// there. Call it before the listeners are bound. A copy of a running voter would vote, and acknowledge
-/// records, in its name.
+/// Detects that this controller's directory is a copy of a running voter's. The copy would vote, and
+/// acknowledge records, in the original's name. Returns the address at which the other voters reach this
+/// controller, if a node of its cluster already responds there. Call it before the listeners are bound, so
+/// that the response cannot be this process's own.
 pub(crate) fn find_running_original(
     config: &BrokerConfig,
     security: &NodeSecurity,
     disk: &dyn Disk,
 ) -> Option<Address> {
-    let endpoint = Configuration::controller_endpoint(config).filter(|_| config.node.roles.controller)?;
+    let endpoint = Configuration::controller_endpoint(config)?;
+    if !config.node.roles.controller {
+        return None;
+    }
+
     let address = match config.quorum.voters.iter().find(|voter| voter.id == config.node.id) {
         Some(voter) => Address::new(&*voter.host, voter.port),
         None if config.quorum.bootstrap_servers.is_empty() => return None,
         None => Address::new(&*endpoint.host, endpoint.port),
     };
     let stored = format::stored_identity(disk, Path::new(&config.node.metadata_log_dir)).ok()??;
+
     let describe = async {
         let connection =
             Connection::connect(&address, security.connection_options(&endpoint.listener)).await.ok()?;
@@ -157,11 +168,15 @@ pub(crate) fn find_running_original(
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
     let response = runtime.block_on(async { tokio::time::timeout(OPTIONAL_PROBE_TIMEOUT, describe).await });
-    // A name lookup may still be running.
+
+    // Dropping the runtime would wait for a name lookup that is still running.
     runtime.shutdown_background();
-    (response.ok()??.cluster_id == stored.cluster_id).then_some(address)
+
+    let response = response.ok()??;
+    if response.cluster_id == stored.cluster_id { Some(address) } else { None }
 }
 
+/// The state of one start with `--join`.
 struct Joiner<'a> {
     seeds: &'a [Address],
     local: &'a LocalNode<'a>,
@@ -170,11 +185,14 @@ struct Joiner<'a> {
     to_brokers: ConnectionOptions,
     /// The configuration before the join has completed it.
     config: BrokerConfig,
+    /// `true` if the operator has set `initial.broker.registration.timeout.ms`. Only then does it limit the
+    /// waits for the other seeds, and for the partitions of a predecessor.
     is_timeout_set: bool,
     /// [`AUTO_JOIN`], if the configuration sets it. Otherwise the number of voters decides.
     auto_join: Option<bool>,
     /// Start of the interval that `initial.broker.registration.timeout.ms` limits.
     started_at: Instant,
+    /// Start of the join. Unlike `started_at`, it is never reset.
     log_origin: Instant,
     wait_log: LogThrottle,
 }
@@ -187,6 +205,8 @@ impl Joiner<'_> {
         // Booting rejects an explicit id that differs from the stored one.
         let node_id = self.local.node_id.unwrap_or(*node_id);
         config.set("node.id", node_id.to_string());
+
+        // Look for the node's cluster until a seed reports it, every seed has been probed, or the time is up.
         let has_metadata = has_metadata(Path::new(&self.config.node.metadata_log_dir));
         let timeout = if has_metadata { OPTIONAL_PROBE_TIMEOUT } else { PROBE_TIMEOUT };
         let mut prober = Prober::start(self.seeds, &self.to_brokers, self.responder.identity.token, timeout);
@@ -206,6 +226,7 @@ impl Joiner<'_> {
             prober.update(Instant::now() + RETRY_INTERVAL).await;
         }
         self.check_cluster_ids(&prober, cluster_id, node_id).await?;
+
         // A node that stopped before its first fetch of the metadata log can only learn the voters from a
         // seed. This never applies to the node that formed the cluster, whose directory has a bootstrap
         // snapshot.
@@ -213,6 +234,7 @@ impl Joiner<'_> {
             self.keep_waiting("no seed reports the controllers of this node's cluster")?;
             prober.update(Instant::now() + RETRY_INTERVAL).await;
         }
+
         if let Some(running) = own_cluster(&prober) {
             self.check_id_is_free(&running, node_id).await?;
             self.configure(config, &running, node_id);
@@ -225,18 +247,22 @@ impl Joiner<'_> {
         let address_of = |broker: &DescribeClusterBroker| {
             Address::new(&*broker.host, u16::try_from(broker.port).unwrap_or(0))
         };
-        let (own, others): (Vec<_>, Vec<_>) =
-            running.brokers.iter().filter(|it| !it.is_fenced).partition(|it| it.broker_id == node_id.0);
-        // The registration of a killed process outlives it, and another broker may have got its address.
-        let registered = own.first().map(|broker| address_of(broker));
-        let Some(address) = registered.filter(|it| others.iter().all(|other| address_of(other) != *it))
-        else {
+        let unfenced = running.brokers.iter().filter(|broker| !broker.is_fenced);
+        let (own, others): (Vec<_>, Vec<_>) = unfenced.partition(|broker| broker.broker_id == node_id.0);
+        let Some(address) = own.first().map(|broker| address_of(broker)) else { return Ok(()) };
+
+        // The registration of a killed process outlives it, and another broker may have got its address. A
+        // response from there would then prove nothing.
+        if others.iter().any(|other| address_of(other) == address) {
             return Ok(());
-        };
+        }
+
+        // The registration may also be that of this node's last run, so the address is probed.
         let addresses = [address.clone()];
         let token = self.responder.identity.token;
         let mut prober = Prober::start(&addresses, &self.to_brokers, token, OPTIONAL_PROBE_TIMEOUT);
         prober.update(Instant::now() + PROBE_TIMEOUT).await;
+
         if let Some(Some(SeedState::Running(other))) = prober.states.get(&address)
             && other.cluster_id == running.cluster_id
         {
@@ -264,6 +290,7 @@ impl Joiner<'_> {
             if other == cluster_id {
                 continue;
             }
+
             let node = ForeignNode::Seed(seed.to_string());
             tracing::error!(
                 event = LogEvent::ClusterIdMismatch { node, cluster_id: Some(other.to_owned()) }.as_field(),
@@ -272,6 +299,7 @@ impl Joiner<'_> {
                 other_cluster_id = other,
                 "cluster id mismatch: a seed belongs to another cluster"
             );
+
             if let Some(SeedState::Running(running)) = state {
                 // The controller rejects this registration, and logs the mismatch on its side.
                 let registration = self.register(running, cluster_id, node_id, Vec::new());
@@ -280,7 +308,10 @@ impl Joiner<'_> {
             }
             foreign.push((seed, other));
         }
-        if let Some((seed, other)) = foreign.first().filter(|_| foreign.len() == prober.states.len()) {
+
+        if let Some((seed, other)) = foreign.first()
+            && foreign.len() == prober.states.len()
+        {
             let dir = &self.config.node.metadata_log_dir;
             bail!("{dir} belongs to the cluster {cluster_id}, and {seed} to {other}: use another --data-dir");
         }
@@ -290,14 +321,18 @@ impl Joiner<'_> {
     /// Assigns a node id to a new node and formats its directories, unless the node is to form the cluster.
     async fn join_as_new(&mut self, config: &mut StaticConfig) -> anyhow::Result<()> {
         loop {
+            // The responder reports this node as new while it looks for the cluster, and as a member
+            // afterwards.
             self.responder.cluster_id.take();
             let Some(running) = self.find_cluster(config).await? else { return Ok(()) };
             if let Some(id) = self.local.cluster_id.filter(|id| *id != running.cluster_id) {
                 let RunningCluster { source, cluster_id, .. } = running;
                 bail!("{source} belongs to the cluster {cluster_id}, but the configured cluster id is {id}");
             }
+
             self.responder.cluster_id.replace(running.cluster_id.clone());
             check_reachable(self.local, &self.config.node.inter_broker_listener, &running)?;
+
             match self.try_join(&running, config).await? {
                 Ok(()) => return Ok(()),
                 Err(reason) => self.keep_waiting(&reason)?,
@@ -343,12 +378,15 @@ impl Joiner<'_> {
         }
     }
 
-    /// Formats the directories and claims a node id. The inner error is the reason for another attempt.
+    /// Chooses a node id, formats the directories, and claims the id. The inner error is the reason for
+    /// another attempt, and the outer one ends the start.
     async fn try_join(
         &mut self,
         running: &RunningCluster,
         config: &mut StaticConfig,
     ) -> anyhow::Result<Result<(), String>> {
+        // A predecessor is a registered broker at this node's address, such as this machine before it lost
+        // its disk. Its id cannot be judged until the controller has fenced it.
         let is_at_own_address = |host: &str, port: i32| {
             self.local
                 .listeners
@@ -363,6 +401,8 @@ impl Joiner<'_> {
                 broker.broker_id
             )));
         }
+
+        // Without a configured id, the node takes over its predecessor's, unless that could lose records.
         let predecessor = predecessors.map(|broker| BrokerId(broker.broker_id)).max();
         let node_id = match (self.local.node_id, predecessor) {
             (Some(id), _) => Ok(id),
@@ -391,6 +431,8 @@ impl Joiner<'_> {
             Ok(id) => id,
             Err(error) => return Ok(Err(format!("{error:#}"))),
         };
+
+        // The registration names the ids of the directories, so they are formatted first.
         self.configure(config, running, node_id);
         let options = format_options(&resolve(config)?, &running.cluster_id);
         let formatted = format::format(self.local.disk, &options, now(), random_seed()?)?;
@@ -400,7 +442,11 @@ impl Joiner<'_> {
             tracing::info!(cluster_id = running.cluster_id, %node_id, "joined a cluster");
             return Ok(Ok(()));
         }
+
+        // The id was not claimed, so the directories must not keep it.
         unformat(&**self.local.disk, &formatted)?;
+
+        // A configured id that another node has is an error. The predecessor's id may still become free.
         let is_id_fixed = self.local.node_id.is_some() && predecessor != Some(node_id);
         match registered {
             Ok(ErrorCode::DUPLICATE_BROKER_REGISTRATION) if is_id_fixed => {
@@ -423,12 +469,16 @@ impl Joiner<'_> {
     ///
     /// Errors: the seed is unreachable.
     async fn next_id(&self, running: &RunningCluster) -> anyhow::Result<BrokerId> {
+        // An id in an ISR is taken even if it is not registered: an empty node with that id could be elected.
         let in_sync = takeover::in_sync_ids(running, &self.to_brokers).await?;
         let taken = [&running.used_ids, &self.local.reserved_ids, &in_sync];
         let mut ids = (self.config.node.id.0..=i32::MAX).chain(0..).map(BrokerId);
-        Ok(ids.find(|id| !taken.iter().any(|ids| ids.contains(id))).expect("an unused node id exists"))
+        let is_taken = |id: &BrokerId| taken.iter().any(|set| set.contains(id));
+        Ok(ids.find(|id| !is_taken(id)).expect("an unused node id exists"))
     }
 
+    /// Sets the node's id and the cluster's controllers in `config`. Unless configured otherwise, the node
+    /// joins the quorum if it was a voter, or if there are too few.
     fn configure(&self, config: &mut StaticConfig, running: &RunningCluster, node_id: BrokerId) {
         let is_needed = running.voters.contains(&node_id) || running.voters.len() < TARGET_VOTER_COUNT;
         config.set("node.id", node_id.to_string());
@@ -447,11 +497,13 @@ impl Joiner<'_> {
         let incarnation = Uuid::from_u128(u128::from(random_seed()?) << 64 | u128::from(random_seed()?));
         let listeners = &self.local.listeners;
         let request = claim(&JoiningNode { cluster_id, node_id, incarnation, directories, listeners });
+
         let options = ConnectionOptions {
             connect_timeout: self.config.inter_node.connection_setup_timeout,
             request_timeout: self.config.inter_node.controller_request_timeout,
             ..self.local.security.connection_options(&self.config.node.controller_listener_names[0])
         };
+
         let connection = Connection::connect(&running.active_controller, options).await?;
         let response = connection.send(&request).await?;
         connection.close().await;
@@ -478,9 +530,11 @@ impl Joiner<'_> {
         if waited < RETRY_INTERVAL {
             return;
         }
+
         let status = format!("waiting for the cluster: {reason}");
         service_manager::report_status(&status);
         self.local.wait_reason.send_replace(Some(status));
+
         // Seeds rarely start at the same moment, so only a repeated message is a warning.
         match self.wait_log.allow(Monotonic(0) + waited) {
             Some(0) => tracing::info!(reason, "waiting for the cluster"),
@@ -510,7 +564,11 @@ fn check_reachable(
     inter_broker: &str,
     running: &RunningCluster,
 ) -> anyhow::Result<()> {
-    let own = local.listeners.iter().filter(|it| it.name == inter_broker).chain(local.controller_listeners);
+    let own = local
+        .listeners
+        .iter()
+        .filter(|listener| listener.name == inter_broker)
+        .chain(local.controller_listeners);
     let controller_host = &running.active_controller.host;
     match find_unreachable_host(own.map(|listener| &*listener.host), controller_host, &host_name()) {
         Some(host) => bail!(

@@ -88,7 +88,7 @@ impl PeerOptions {
             client_id: self.client_id.clone(),
             connect_timeout: timeouts.delay(failures),
             resolver: self.resolver.clone(),
-            receive_buffer_bytes: self.config.fetcher_receive_buffer_bytes.filter(|_| is_fetcher),
+            receive_buffer_bytes: if is_fetcher { self.config.fetcher_receive_buffer_bytes } else { None },
             configure_socket: Some(configure_keepalive),
             ..self.security.connection_options(listener)
         }
@@ -119,10 +119,12 @@ impl Peers {
             self.tasks.spawn_local(channel.run());
             queue
         });
+
         let mut requests = queue.requests.borrow_mut();
         if requests.len() == QUEUE_MAX {
             return Err(PeerResponse::to(&request, Err(PeerError::Overloaded)));
         }
+
         let now = Instant::now();
         requests.push_back(QueuedRequest { queued_at: now, deadline: now + request.timeout, request });
         if let Some(task) = queue.waker.take() {
@@ -225,17 +227,23 @@ impl Channel {
     /// Exchanges requests and responses until the connection closes, a request times out, or the idle timeout
     /// expires.
     async fn exchange(&mut self, mut pipeline: Pipeline) {
-        // Every request may have failed while the connection was set up.
+        // The old value may be in the past, and no request may be left to renew it: all of them can fail
+        // while the connection is set up.
         self.idle_at = Instant::now() + IDLE_MAX;
         let mut timer = pin!(sleep_until(self.idle_at));
+
         // Send the requests that caused this connection first, so that they fail with it even if it closes
         // immediately.
         self.send_queued(&mut pipeline, timer.as_mut());
+
         let ended = poll_fn(|cx| self.poll_exchange(&mut pipeline, timer.as_mut(), cx)).await;
+
+        // `ended` is `Ok` if a timer has expired. Without a request in flight, that was the idle timeout.
         if let Some(oldest) = self.in_flight.front() {
             let cause = ended.as_ref().map_or_else(ToString::to_string, |()| "timed out".to_owned());
             self.log_failure(&format_args!("no response to {}: {cause}", oldest.api_key));
         }
+
         let error = ended.map_or_else(|error| to_peer_error(&error), |()| PeerError::Disconnected);
         let now = Instant::now();
         while let Some(sent) = self.in_flight.pop_front() {
@@ -243,7 +251,8 @@ impl Channel {
         }
     }
 
-    /// Drives the connection. `timer` is never later than the earliest deadline, and is not reset while
+    /// Drives the connection. Returns `Ok` if a request or the idle time has timed out, and an error if the
+    /// connection has failed. `timer` is never later than the earliest deadline, and is not reset while
     /// responses arrive in time.
     fn poll_exchange(
         &mut self,
@@ -251,6 +260,7 @@ impl Channel {
         mut timer: Pin<&mut Sleep>,
         cx: &mut Context<'_>,
     ) -> Poll<Result<(), RequestError>> {
+        // The callbacks of responses queue requests. This task sends those itself, so they need not wake it.
         self.queue.waker.set(None);
         loop {
             // Read first, so that no request is sent on a connection that is known to be closed.
@@ -260,10 +270,13 @@ impl Channel {
                 break;
             }
         }
+
         if self.queue.poll_first(cx).is_ready() && self.in_flight.len() < IN_FLIGHT_MAX {
             // The callback of a rejected request has queued another one. The thread's other tasks run first.
             cx.waker().wake_by_ref();
         }
+
+        // The timer may be that of a request that has completed since. It then moves to the next deadline.
         loop {
             ready!(timer.as_mut().poll(cx));
             let due = self.in_flight.iter().map(|sent| sent.deadline).min().unwrap_or(self.idle_at);
@@ -290,12 +303,17 @@ impl Channel {
                 Ok(version) => self.in_flight.push_back(InFlightRequest { id, api_key, version, deadline }),
                 Err(error) => rejected.push((id, to_peer_error(&error))),
             }
+
             self.idle_at = deadline + IDLE_MAX;
             if deadline < timer.deadline() {
                 timer.as_mut().reset(deadline);
             }
         }
-        rejected.into_iter().for_each(|(id, error)| self.complete(id, Err(error)));
+
+        // The callbacks may queue more requests, so they run after the loop.
+        for (id, error) in rejected {
+            self.complete(id, Err(error));
+        }
         self.in_flight.len() > before
     }
 
@@ -309,6 +327,7 @@ impl Channel {
         (self.on_response)(PeerResponse { channel: self.kind, id, result });
     }
 
+    /// Makes one connection attempt after the backoff. Queued requests expire while it runs.
     async fn connect(&mut self) -> Result<Pipeline, PeerError> {
         let options = self.options.connection(self.kind, &self.listener, self.failures);
         let attempt = async {
@@ -321,15 +340,18 @@ impl Channel {
                 check_port(&self.address, &options).await.map(|()| None)
             }
         };
+
         let connected = tokio::select! {
             biased;
             connected = attempt => connected,
             never = self.expire_queued() => match never {},
         };
-        connected
-            .inspect(|_| self.failures = 0)
-            .map_err(|error| self.connect_failed(&error))?
-            .ok_or(PeerError::Disconnected)
+
+        let pipeline = connected.map_err(|error| self.connect_failed(&error))?;
+        self.failures = 0;
+
+        // Without credentials, only the port was checked. `Disconnected` reports that it is open.
+        pipeline.ok_or(PeerError::Disconnected)
     }
 
     /// Fails the queued requests that have waited too long for the connection. Runs until it is dropped.
@@ -343,10 +365,12 @@ impl Channel {
                 timer.as_mut().poll(cx)
             })
             .await;
+
             let now = Instant::now();
             let (expired, left): (VecDeque<_>, _) =
                 self.queue.requests.take().into_iter().partition(|queued| queued.connect_by() <= now);
             self.queue.requests.replace(left);
+
             self.log_failure(&"the name lookup or the connection setup is slow");
             for queued in expired {
                 self.complete(queued.request.id, Err(PeerError::Unreachable));
@@ -359,15 +383,18 @@ impl Channel {
     fn log_failure(&self, cause: &dyn Display) {
         static THROTTLES: Mutex<BTreeMap<Address, (std::time::Instant, LogThrottle)>> =
             Mutex::new(BTreeMap::new());
+
         let mut throttles = THROTTLES.lock().unwrap_or_else(PoisonError::into_inner);
         if throttles.len() >= LOGGED_ADDRESSES_MAX && !throttles.contains_key(&self.address) {
             throttles.pop_first();
         }
+
         let (origin, throttle) = throttles
             .entry(self.address.clone())
             .or_insert_with(|| (std::time::Instant::now(), LogThrottle::default()));
         let allowed = throttle.allow(Monotonic(0) + origin.elapsed());
         drop(throttles);
+
         if let Some(suppressed) = allowed {
             let address = &self.address;
             let channel = format!("{:?}", self.kind);
@@ -375,8 +402,11 @@ impl Channel {
         }
     }
 
+    /// Logs a failed connection attempt, schedules the next one, and returns the error for the queued
+    /// requests.
     fn connect_failed(&mut self, error: &ConnectError) -> PeerError {
         self.log_failure(&error.failure);
+
         let backoff = if error.failure.is_retriable() {
             ExponentialBackoff::new(RETRY_BACKOFF, RETRY_BACKOFF_MAX).delay(self.failures)
         } else {
@@ -384,6 +414,7 @@ impl Channel {
         };
         self.retry_at = Instant::now() + backoff;
         self.failures = self.failures.saturating_add(1);
+
         match &error.failure {
             ConnectFailure::Socket(error) if error.kind() == ErrorKind::ConnectionRefused => {
                 PeerError::Refused

@@ -60,15 +60,18 @@ impl FirstStart {
         if paths.completed_state(disk).map_err(refusal)?.is_some() {
             return Ok(None);
         }
+
         match ensemble.check_credentials() {
             // The caller of the supervisor executes the process again for this type.
             Err(EnsembleError::KerberosEnvironment(error)) => return Err(error.into()),
             checked => checked?,
         }
+
         let mut waiter = Waiter::new(config);
         while let Some(dir) = paths.find_locked(disk).map_err(refusal)? {
             waiter.wait_for_kafka(&format!("another broker has locked {}", dir.display()))?;
         }
+
         // A refusal that does not depend on ZooKeeper should not wait for it.
         Directories::read(disk, &paths).map_err(refusal)?;
         let listener_configs = import_listener_configs(configuration, config.node.id, NodeTls::is_loadable)?;
@@ -87,12 +90,17 @@ impl FirstStart {
     ) -> anyhow::Result<()> {
         let Self { ensemble, paths, mut waiter, listener_configs } = self;
         waiter.report_to(local.wait_reason.clone());
+
         let dirs = Directories::read(&**local.disk, &paths).map_err(refusal)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let ensemble = match dirs.all.iter().all(|dir| dir.properties.is_none()) {
-            true => runtime.block_on(Ensemble::connect_and_create_chroot(&ensemble))?,
-            false => runtime.block_on(Ensemble::connect(&ensemble))?,
+        // Only a node whose directories are all unformatted may be the first of a new cluster.
+        let is_empty = dirs.all.iter().all(|dir| dir.properties.is_none());
+        let ensemble = if is_empty {
+            runtime.block_on(Ensemble::connect_and_create_chroot(&ensemble))?
+        } else {
+            runtime.block_on(Ensemble::connect(&ensemble))?
         };
+
         let static_config = configuration.static_config();
         let encoder = PasswordEncoder::from_config(&static_config);
         let id = dirs.node_id().or(local.node_id);
@@ -115,8 +123,12 @@ impl FirstStart {
             locks: None,
             vacancy: None,
         };
+
+        // After a failure, the files that locking has created are removed.
         let result = driver.run(&mut observer);
-        if let Some(locks) = driver.locks.take().filter(|_| result.is_err()) {
+        if let Some(locks) = driver.locks.take()
+            && result.is_err()
+        {
             locks.revert(&**local.disk);
         }
         result
@@ -134,6 +146,7 @@ enum Vacancy {
     Open,
 }
 
+/// The loop of a first start: it reads ZooKeeper and the directories, and performs the next step.
 struct Driver<'a> {
     runtime: &'a Runtime,
     ensemble: Ensemble,
@@ -170,6 +183,8 @@ impl Driver<'_> {
         let dirs = Directories::read(disk, &self.paths).map_err(refusal)?;
         let step =
             takeover::next_step(&self.node, &dirs, tree, import).map_err(|problems| refusals(&problems))?;
+
+        // First the steps that only wait, which need no locks.
         match &step {
             Step::WaitForKafka(reason) => return self.waiter.wait_for_kafka(reason).map(|()| false),
             Step::Wait(reason) => return self.waiter.wait(reason).map(|()| false),
@@ -180,14 +195,18 @@ impl Driver<'_> {
             }
             Step::Claim(_) | Step::CreateMetadataLog(_) | Step::Complete(..) => {}
         }
+
         if let Step::Format(admission) = &step {
             return self.format(admission, tree, import).map(|()| false);
         }
+
+        // All other steps write, so they need the locks.
         if self.locks.is_none() {
             // The directories may have changed before they were locked, so the step is decided again.
             self.locks = Some(self.paths.lock(disk).map_err(refusal)?);
             return Ok(false);
         }
+
         let node = self.node.clone();
         let mut random = Random::new(self.random.next_u64());
         let mut actor =
@@ -212,9 +231,13 @@ impl Driver<'_> {
             }
             Step::WaitForKafka(_) | Step::Wait(_) | Step::Format(_) => unreachable!("handled above"),
         };
+
         match self.runtime.block_on(takeover::commit(&self.ensemble, &writes)) {
             Ok(true) => tracing::info!("{event}"),
             Ok(false) => self.waiter.wait("another node has changed the znodes at the same time")?,
+
+            // This start has written the state file, and ZooKeeper has rejected the step. Without the file,
+            // the node is as it was before.
             Err(error @ EnsembleError::NotAuthorized { .. }) if dirs.state.is_none() => {
                 disk.remove_file(&self.paths.metadata_dir().join(NODE_STATE_FILE))?;
                 return Err(error.into());
@@ -226,9 +249,14 @@ impl Driver<'_> {
 
     /// Returns the reason for which a node with missing or outdated logs must not start yet.
     fn obstacle(&self, admission: &Admission, step: &Step) -> Option<String> {
-        let node_id = admission.node_id.filter(|_| admission.needs_other_leaders())?;
+        let node_id = admission.node_id?;
+        if !admission.needs_other_leaders() {
+            return None;
+        }
+
         let options = self.local.security.connection_options(&self.config.node.inter_broker_listener);
-        // The registration that follows the formatting removes the node from the ISRs that have a leader.
+        // Before the formatting, it is enough that the partitions have leaders: the registration that follows
+        // it removes the node from the ISRs of those.
         let goal = if matches!(step, Step::Format(_)) { Goal::OtherLeaders } else { Goal::OutOfSync };
         self.runtime.block_on(leaders::obstacle(admission, node_id, goal, &options))
     }
@@ -237,21 +265,28 @@ impl Driver<'_> {
     fn format(&mut self, admission: &Admission, tree: &Tree, import: &Import) -> anyhow::Result<()> {
         // Formatting takes the locks itself.
         self.locks = None;
+
         let seeds = admission.others.iter().map(|other| other.inter_broker.parse::<Address>());
         let seeds =
             seeds.collect::<Result<Vec<_>, _>>().context("a znode under /ottla/nodes is malformed")?;
         let registered = NodeRegistration::read_all(tree).map_err(refusal)?;
-        // A broker that has not started since the takeover is not registered with the controller.
+
+        // A broker that has not started since the takeover is not registered with the controller, so its id
+        // must be reserved here.
         let imported = import.summary.brokers.keys().map(|id| BrokerId(*id));
         let reserved_ids = imported.chain(registered.iter().map(|(id, _)| *id)).collect_set();
+
         let local = LocalNode { cluster_id: Some(&admission.cluster_id), reserved_ids, ..self.local.clone() };
         let mut joined = self.static_config.clone();
         join::join(&seeds, &mut joined, &local)?;
+
+        // A join returns without formatting if it finds that this node is the only seed.
         ensure!(
             format::stored_identity(&**local.disk, self.paths.metadata_dir())?.is_some(),
             "the only node under /ottla/nodes has this node's address, but its directories are empty: \
              restore its disk, or use another chroot in zookeeper.connect"
         );
+
         self.vacancy = Some(match joined.get(join::AUTO_JOIN) {
             Some("true") if registered.len() < VOTER_COUNT => Vacancy::Contested,
             Some("true") => Vacancy::Open,
@@ -260,6 +295,8 @@ impl Driver<'_> {
         Ok(())
     }
 
+    /// Performs the last step: it converts the directories, and writes the state with which later starts
+    /// boot.
     fn complete(
         &mut self,
         mut actor: Actor<'_>,
@@ -269,6 +306,8 @@ impl Driver<'_> {
         let import = actor.import;
         let recorded = actor.dirs.state.clone().context("the state file is gone")?;
         let directories = actor.convert(claim)?;
+
+        // The claimant could not decrypt this broker's passwords, so the broker sends them itself.
         if claim.brokers_without_passwords.contains(&recorded.node_id) && !import.own_passwords.is_empty() {
             let request =
                 passwords::Request { state: &recorded, directories, passwords: &import.own_passwords };
@@ -280,6 +319,9 @@ impl Driver<'_> {
             }
             tracing::info!(key_count = import.own_passwords.len(), "imported this broker's passwords");
         }
+
+        // A node that has joined a running cluster knows better than the registrations whether a voter is
+        // needed.
         match self.vacancy {
             Some(Vacancy::None) => membership.auto_join = false,
             Some(Vacancy::Open) => membership.auto_join = true,
@@ -287,6 +329,7 @@ impl Driver<'_> {
         }
         let is_voter = membership.auto_join;
         let state = actor.complete(membership, self.listener_configs.clone())?;
+
         if claim.origin == Origin::Takeover && state.directory_id == claim.directory_id {
             log_import(import, claim);
         }
@@ -302,28 +345,31 @@ impl Driver<'_> {
 
 fn candidate(config: &BrokerConfig, local: &LocalNode<'_>) -> anyhow::Result<Candidate> {
     let controller = local.controller_listeners.first().context("this node has no controller listener")?;
-    let inter_broker = local.listeners.iter().find(|it| it.name == config.node.inter_broker_listener);
+    let inter_broker =
+        local.listeners.iter().find(|listener| listener.name == config.node.inter_broker_listener);
     let inter_broker = inter_broker.context("the inter-broker listener is not advertised")?;
-    let bound = config.node.listeners.iter().find(|it| it.name == controller.name);
-    let listener = controller.name.clone();
-    let host = controller.host.clone();
+    let bound = config.node.listeners.iter().find(|listener| listener.name == controller.name);
+
     let port = controller.port;
     Ok(Candidate {
         id: local.node_id,
         default_id: config.node.id,
         cluster_id: local.cluster_id.map(str::to_owned),
-        controller: VoterEndpoint { listener, host, port },
-        controller_port: bound.map(|it| it.port).filter(|port| *port != 0).unwrap_or(port),
+        controller: VoterEndpoint { listener: controller.name.clone(), host: controller.host.clone(), port },
+        controller_port: bound.map(|listener| listener.port).filter(|port| *port != 0).unwrap_or(port),
         inter_broker: Address::new(inter_broker.host.clone(), inter_broker.port).to_string(),
     })
 }
 
+/// Logs the differences from ZooKeeper, the size of the import, and the partitions that wait for a broker.
 fn log_import(import: &Import, claim: &Claim) {
     /// Maximum number of partitions that are named for each broker.
     const NAMED_MAX: usize = 10;
+
     for Problem { subject, reason, .. } in &import.problems {
         tracing::warn!(subject, reason, "the import differs from ZooKeeper");
     }
+
     let summary = &import.summary;
     tracing::info!(
         topic_count = summary.topic_count,
@@ -334,9 +380,10 @@ fn log_import(import: &Import, claim: &Claim) {
         delegation_token_count = summary.delegation_token_count,
         "imported the metadata from ZooKeeper"
     );
+
     for id in summary.brokers.keys().filter(|id| **id != claim.node_id) {
         let waiting = import.image.topics.iter().flat_map(|topic| {
-            let only = topic.partitions.iter().filter(move |(_, it)| it.isr == [BrokerId(*id)]);
+            let only = topic.partitions.iter().filter(move |(_, partition)| partition.isr == [BrokerId(*id)]);
             only.map(move |(index, _)| format!("{}-{index}", topic.name))
         });
         let waiting: Vec<String> = waiting.collect();

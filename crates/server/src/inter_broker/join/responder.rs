@@ -98,6 +98,8 @@ impl Responder {
                 sleep(RETRY_INTERVAL).await;
                 continue;
             };
+
+            // Remove the connections that have ended. At the limit, the new one is dropped, which closes it.
             while connections.try_join_next().is_some() {}
             if connections.len() < CONNECTIONS_MAX {
                 connections
@@ -115,16 +117,21 @@ impl Responder {
         }
     }
 
+    /// Serves the login, if the listener has SASL, and then the probes. Any error closes the connection.
     async fn serve_frames(&self, mut stream: impl AsyncRead + AsyncWrite + Unpin) -> Option<()> {
         let seed = crate::seed::secret_seed().ok()?;
         let mut login = self.sasl.clone().map(|listener| StandaloneLogin::new(listener, seed));
+
         loop {
             let size_max =
                 login.as_ref().and_then(StandaloneLogin::frame_size_max).unwrap_or(REQUEST_SIZE_MAX);
-            let size =
-                usize::try_from(stream.read_u32().await.ok()?).ok().filter(|size| *size <= size_max)?;
+            let size = usize::try_from(stream.read_u32().await.ok()?).ok()?;
+            if size > size_max {
+                return None;
+            }
             let mut frame = vec![0; size];
             stream.read_exact(&mut frame).await.ok()?;
+
             // No session expires within `CONNECTION_TIMEOUT`, so the monotonic clock may stand still.
             let now = Now { mono: Monotonic(0), wall: super::now() };
             let response = match login.as_mut().map_or(LoginStep::Serve, |login| login.receive(&frame, now)) {
@@ -136,6 +143,7 @@ impl Responder {
                     return stream.shutdown().await.ok();
                 }
             };
+
             stream.write_all(&response).await.ok()?;
             stream.flush().await.ok()?;
         }
@@ -150,6 +158,7 @@ impl Responder {
         if !is_supported || head.client_id.as_deref() != Some(CLIENT_ID) {
             return None;
         }
+
         let mut writer = Writer::new();
         let start = begin_response(&mut writer, api, version, head.correlation_id);
         match api {

@@ -30,8 +30,11 @@ pub(super) struct RunningCluster {
     /// The voters' listeners, as `host:port`.
     pub(super) controllers: Vec<String>,
     pub(super) active_controller: Address,
+    /// The ids of the current voters.
     pub(super) voters: BTreeSet<BrokerId>,
+    /// The registered brokers, including the fenced ones.
     pub(super) brokers: Vec<DescribeClusterBroker>,
+    /// The ids of all voters, observers and registered brokers.
     pub(super) used_ids: BTreeSet<BrokerId>,
 }
 
@@ -87,11 +90,14 @@ pub(super) fn decide(states: &SeedStates) -> Decision<'_> {
             members().map(|(seed, id)| format!("{seed} belongs to the cluster {id}")).collect();
         return Decision::Conflict(members.join(", "));
     }
+
     for state in states.values() {
         if let Some(SeedState::Running(running)) = state {
             return Decision::Join(running);
         }
     }
+
+    // No cluster is running. One may be formed only if every seed is known to be new.
     let (first, first_state) = states.first_key_value().expect("the seed list is not empty");
     let obstacle = |(seed, state): (&Address, &Option<SeedState>)| match state {
         None => Some(format!("{seed} has not responded yet")),
@@ -105,10 +111,13 @@ pub(super) fn decide(states: &SeedStates) -> Decision<'_> {
         }
     };
     let obstacles: Vec<String> = states.iter().filter_map(obstacle).collect();
+    if !obstacles.is_empty() {
+        return Decision::Wait(obstacles.join("; "));
+    }
+
     match first_state {
-        _ if !obstacles.is_empty() => Decision::Wait(obstacles.join("; ")),
         Some(SeedState::Local) => {
-            // A list may name a node twice, by different names.
+            // A list may name a node twice, by different names, so the nodes are counted by their tokens.
             let others = states.values().filter_map(|state| match state {
                 Some(SeedState::New(identity)) => Some(identity.token),
                 _ => None,
@@ -140,6 +149,7 @@ impl Prober {
         let (sender, results) = mpsc::channel(states.len());
         let options = ConnectionOptions { client_id: CLIENT_ID.to_owned(), ..options.clone() };
         let probe = Probe { options, local_token, timeout, is_only_seed: states.len() == 1 };
+
         let mut tasks = JoinSet::new();
         for seed in states.keys() {
             let seed = seed.clone();
@@ -172,6 +182,7 @@ impl Prober {
     }
 }
 
+/// The settings of the probes of one [`Prober`].
 #[derive(Clone)]
 struct Probe {
     options: ConnectionOptions,
@@ -187,9 +198,12 @@ impl Probe {
             Ok(addresses) => addresses,
             Err(error) => return SeedState::Unknown(error.to_string()),
         };
+
         let mut probes: JoinSet<_> =
             addresses.into_iter().map(|to| self.clone().address(seed.clone(), to)).collect();
         let mut results = Vec::new();
+
+        // One running broker is enough, so the other addresses are not awaited.
         while let Some(Ok((to, state))) = probes.join_next().await {
             if matches!(state, SeedState::Running(_)) {
                 return state;
@@ -208,20 +222,28 @@ impl Probe {
             match state {
                 SeedState::Member(_) | SeedState::Running(_) => return state,
                 SeedState::Unknown(reason) => {
-                    // In a list, each entry is one node. A single name may resolve to the whole cluster.
+                    // An address that does not respond may hide a node of an existing cluster. In a list,
+                    // each entry is one node, so another address can answer for it. But a single name may
+                    // resolve to the whole cluster.
                     may_hide_a_node |= self.is_only_seed && !to.ip().is_loopback();
                     failure = reason;
                 }
                 SeedState::Local | SeedState::New(_) => responses.push(state),
             }
         }
+
         responses.dedup();
         if responses.len() > 1 {
             return SeedState::Unknown("the name resolves to several nodes; list each one".to_owned());
         }
-        responses.pop().filter(|_| !may_hide_a_node).unwrap_or(SeedState::Unknown(failure))
+
+        match responses.pop() {
+            Some(state) if !may_hide_a_node => state,
+            _ => SeedState::Unknown(failure),
+        }
     }
 
+    /// Probes `to`, which is one address of `seed`.
     async fn address(self, seed: Address, to: SocketAddr) -> (SocketAddr, SeedState) {
         let deadline = Instant::now() + self.timeout;
         let described = timeout_at(deadline, describe_cluster(&seed, pinned(&self.options, to))).await;
@@ -229,6 +251,8 @@ impl Probe {
             Ok(described) => described,
             Err(error) => return (to, SeedState::Unknown(format!("{error:#}"))),
         };
+
+        // A node that has not started responds with its identity, and a started one describes its cluster.
         let cluster_id = cluster.cluster_id.clone();
         let state = match JoinIdentity::from_response(&cluster) {
             Some(identity) if identity.token == self.local_token => SeedState::Local,
@@ -271,12 +295,14 @@ async fn describe_cluster(
         "the seed may be starting"
     };
     let connection = Connection::connect(address, options).await.map_err(|error| error.failure)?;
+
     let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
     let cluster = connection.send(&request).await;
     let cluster = cluster.context(hint)?;
     Ok((connection, cluster))
 }
 
+/// Completes the description of `cluster` with its controllers.
 async fn describe_quorum(
     connection: &Connection,
     source: Address,
@@ -290,6 +316,7 @@ async fn describe_quorum(
     let Some(partition) = partition.filter(|partition| partition.error_code == 0) else {
         bail!("the cluster has no active controller");
     };
+
     let mut controllers = Vec::new();
     let mut active_controller = None;
     for node in &quorum.nodes {
@@ -300,7 +327,9 @@ async fn describe_quorum(
             active_controller = Some(address);
         }
     }
-    let replicas = partition.current_voters.iter().chain(&partition.observers).map(|it| it.replica_id);
+
+    let replicas =
+        partition.current_voters.iter().chain(&partition.observers).map(|replica| replica.replica_id);
     let brokers = cluster.brokers.iter().map(|broker| broker.broker_id);
     Ok(RunningCluster {
         cluster_id: cluster.cluster_id,

@@ -33,15 +33,17 @@ pub(super) async fn check(
 ) -> anyhow::Result<Takeover> {
     let connection =
         Connection::connect(&running.source, seeds::pinned(options, running.source_addr)).await?;
+
     let mut request = DescribeTopicPartitionsRequest::default();
     let mut result = Takeover::Safe;
     loop {
         let response = connection.send(&request).await?;
         for topic in &response.topics {
             let name = topic.name.as_deref().unwrap_or_default();
-            let results = topic.partitions.iter().map(|it| check_partition(name, it, previous));
+            let results = topic.partitions.iter().map(|partition| check_partition(name, partition, previous));
             result = results.fold(result, Takeover::max);
         }
+
         let Some(next) = response.next_cursor else { return Ok(result) };
         request.cursor = Some(Cursor { topic_name: next.topic_name, partition_index: next.partition_index });
     }
@@ -63,6 +65,7 @@ pub(super) async fn in_sync_ids(
     Ok(partitions.flat_map(|partition| &partition.isr_nodes).map(|id| BrokerId(*id)).collect_set())
 }
 
+/// Decides whether an empty node may become the replica `previous` of one partition.
 fn check_partition(
     topic: &str,
     partition: &DescribeTopicPartitionsResponsePartition,
@@ -71,6 +74,7 @@ fn check_partition(
     if partition.leader_id >= 0 || !partition.replica_nodes.contains(&previous.0) {
         return Takeover::Safe;
     }
+
     // The controller elects only from the first of these sets that is not empty.
     let sets = [
         Some(&partition.isr_nodes),
@@ -78,6 +82,9 @@ fn check_partition(
         partition.last_known_elr.as_ref(),
     ];
     let electable = sets.into_iter().flatten().find(|set| !set.is_empty());
+
+    // If another broker is electable, its return gives the partition a leader. Otherwise the empty node would
+    // be elected, and the partition would restart empty.
     match electable.into_iter().flatten().find(|id| **id != previous.0) {
         Some(other) => Takeover::Wait(format!(
             "{topic}-{} has no leader until broker {other} returns, so this node cannot take over the id \

@@ -49,10 +49,13 @@ pub(super) async fn obstacle(
             check(&connection, admission, node_id, goal).await
         })
     });
+
     // A node that has no others has the metadata log itself.
     if admission.others.is_empty() {
         return None;
     }
+
+    // All other nodes are asked at once, and the first that responds decides.
     match select_ok(checks).await {
         Ok((obstacle, _)) => obstacle,
         Err(error) => Some(format!(
@@ -62,6 +65,7 @@ pub(super) async fn obstacle(
     }
 }
 
+/// Asks the node at `connection` for the reason for which `node_id` must not start yet.
 async fn check(
     connection: &Connection,
     admission: &Admission,
@@ -73,11 +77,13 @@ async fn check(
     if cluster.brokers.iter().any(|broker| broker.broker_id == node_id.0) {
         return Ok(Some(format!("the session of another process with the id {node_id} has not expired")));
     }
-    let missing = admission.missing.iter().map(|it| (&*it.topic, it.partition)).collect_set();
+
+    let missing = admission.missing.iter().map(|replica| (&*replica.topic, replica.partition)).collect_set();
     let names: BTreeSet<&str> = missing.iter().map(|(topic, _)| *topic).collect_set();
     // A request without names describes all topics.
     let topics = names.into_iter().map(|name| TopicRequest { name: name.to_owned() }).collect();
     let mut request = DescribeTopicPartitionsRequest { topics, ..Default::default() };
+
     loop {
         let response = connection.send(&request).await?;
         for topic in &response.topics {
@@ -88,10 +94,13 @@ async fn check(
                      brokers' principal Describe on it"
                 )));
             }
+
             let is_affected = |index| admission.is_replacement || missing.contains(&(name, index));
-            let affected = topic.partitions.iter().filter(|it| is_affected(it.partition_index));
-            let mut electable = affected.filter(|it| is_electable(it, node_id));
-            if let Some(partition) = electable.clone().find(|it| it.leader_id < 0) {
+            let affected = topic.partitions.iter().filter(|partition| is_affected(partition.partition_index));
+            let mut electable = affected.filter(|partition| is_electable(partition, node_id));
+
+            // A partition without a leader would elect this node as soon as it is unfenced.
+            if let Some(partition) = electable.clone().find(|partition| partition.leader_id < 0) {
                 return Ok(Some(format!(
                     "{name}-{} has no leader, and node {node_id} would be elected although its log is \
                      missing or may be outdated. Start the partition's other in-sync replicas, or restore \
@@ -100,13 +109,17 @@ async fn check(
                     partition.partition_index
                 )));
             }
-            if let Some(partition) = electable.next().filter(|_| goal == Goal::OutOfSync) {
+
+            if goal == Goal::OutOfSync
+                && let Some(partition) = electable.next()
+            {
                 let index = partition.partition_index;
                 return Ok(Some(format!(
                     "node {node_id} lacks its log of {name}-{index}, but is still in the ISR"
                 )));
             }
         }
+
         let Some(next) = response.next_cursor else { return Ok(None) };
         request.cursor = Some(Cursor { topic_name: next.topic_name, partition_index: next.partition_index });
     }

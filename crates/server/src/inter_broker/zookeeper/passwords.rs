@@ -45,6 +45,7 @@ impl Request<'_> {
         local: &LocalNode<'_>,
     ) -> anyhow::Result<Option<String>> {
         let options = local.security.connection_options(&config.node.controller_listener_names[0]);
+
         let mut failures = Vec::new();
         for controller in controllers {
             let attempt =
@@ -66,9 +67,11 @@ impl Request<'_> {
             };
             failures.push(format!("{controller}: {failure}"));
         }
+
         Ok(Some(format!("no active controller accepts this broker's passwords ({})", failures.join("; "))))
     }
 
+    /// Registers the broker with `controller`, and sets the passwords. Returns the first error code.
     async fn attempt(
         &self,
         controller: &str,
@@ -76,6 +79,7 @@ impl Request<'_> {
         local: &LocalNode<'_>,
     ) -> anyhow::Result<ErrorCode> {
         let connection = Connection::connect(&controller.parse::<Address>()?, options).await?;
+
         // The controller accepts configs only for a registered broker. It stays fenced.
         let registration = claim(&JoiningNode {
             cluster_id: &self.state.cluster_id,
@@ -85,6 +89,7 @@ impl Request<'_> {
             listeners: &local.listeners,
         });
         let mut code = connection.send(&registration).await?.error_code;
+
         if ErrorCode::from(code) == ErrorCode::NONE {
             let config = |(name, value): (&String, &String)| AlterableConfig {
                 name: name.clone(),
@@ -98,8 +103,11 @@ impl Request<'_> {
             }];
             let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
             let responses = connection.send(&request).await?.responses;
-            code = responses.first().map_or(ErrorCode::UNKNOWN_SERVER_ERROR.into(), |it| it.error_code);
+            code = responses
+                .first()
+                .map_or(ErrorCode::UNKNOWN_SERVER_ERROR.into(), |response| response.error_code);
         }
+
         connection.close().await;
         Ok(ErrorCode::from(code))
     }

@@ -60,10 +60,12 @@ impl Waiter {
              changed",
             limit.as_secs()
         );
+
         if self.is_log_due(reason) {
             tracing::info!(reason, remaining_s = remaining.as_secs(), "waiting for Kafka to stop");
         }
-        // Clients are waiting as soon as Kafka has stopped.
+
+        // The pause does not grow, because the cluster is down from the moment at which Kafka has stopped.
         self.pause(format!("waiting for Kafka to stop: {reason}"), PAUSE_MIN * 4);
         Ok(())
     }
@@ -78,16 +80,20 @@ impl Waiter {
             "no cluster to join within {} ms (initial.broker.registration.timeout.ms): {reason}",
             self.timeout.as_millis()
         );
+
         if waited >= SILENT_WAIT_MAX && self.is_log_due(reason) {
             tracing::info!(reason, "waiting for the cluster");
         }
+
         self.pause(format!("waiting for the cluster: {reason}"), (waited / 20).clamp(PAUSE_MIN, PAUSE_MAX));
         Ok(())
     }
 
+    /// Returns `true` if `reason` differs from the last one, or if it is time to repeat it.
     fn is_log_due(&mut self, reason: &str) -> bool {
         let is_repeat_due = self.log.allow(Monotonic(0) + self.started_at.elapsed()).is_some();
-        std::mem::replace(&mut self.last_logged, reason.to_owned()) != reason || is_repeat_due
+        let previous = std::mem::replace(&mut self.last_logged, reason.to_owned());
+        previous != reason || is_repeat_due
     }
 
     fn pause(&self, status: String, duration: Duration) {
