@@ -40,8 +40,9 @@ type Lookup = dyn Fn(&str) -> Option<IpAddr> + Send + Sync;
 struct HostNames {
     /// Results of the latest lookups.
     resolved: BTreeMap<String, IpAddr>,
-    /// The configuration whose names are to be resolved next.
+    /// The configuration whose names are to be resolved next. A newer one replaces it.
     pending: Option<(BrokerConfig, ConfigLayers)>,
+    /// `true` while the lookup thread runs. There is at most one.
     is_resolving: bool,
 }
 
@@ -97,17 +98,21 @@ impl Admission {
     /// their previous addresses until another thread has resolved them.
     pub(crate) fn configure(self: &Arc<Self>, config: &BrokerConfig, layers: &ConfigLayers) {
         self.rates().configure(config, layers);
+
+        // The new limits apply at once, with the addresses that are already known.
         let mut names = self.names();
         let has_names = Cell::new(false);
         self.set_limits(ConnectionLimits::new(config, layers, |host| {
             has_names.set(true);
             names.resolved.get(host).copied()
         }));
+
         // A lookup in progress must detect that its configuration is outdated, even if the new one has no
         // host names.
         if has_names.get() || names.is_resolving {
             names.pending = Some((config.clone(), layers.clone()));
         }
+
         if has_names.get() && !names.is_resolving {
             let admission = Arc::clone(self);
             let builder = std::thread::Builder::new().name("name lookup".to_owned());
@@ -147,17 +152,22 @@ impl Admission {
         self.rates.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Runs on the lookup thread, and resolves the names of `pending` until no configuration is left.
     fn resolve_pending(&self) {
         let mut names = self.names();
         while let Some((config, layers)) = names.pending.take() {
+            // A lookup can block, and `configure` must not wait for it.
             drop(names);
             let (limits, resolved) = resolve_limits(&config, &layers, &self.lookup);
             names = self.names();
             names.resolved = resolved;
+
+            // If the configuration has changed during the lookup, these limits are outdated.
             if names.pending.is_none() {
                 self.set_limits(limits);
             }
         }
+
         names.is_resolving = false;
     }
 
@@ -174,6 +184,7 @@ impl Admission {
     /// `ip` is at its limit.
     pub(crate) async fn admit(self: &Arc<Self>, listener: &Arc<str>, ip: IpAddr) -> Option<Admitted> {
         let descriptor = self.descriptors.acquire(listener).await;
+
         loop {
             let mut freed = std::pin::pin!(self.slot_is_free.notified());
             // Register before the check, so that a slot released in between is not missed.
@@ -196,6 +207,7 @@ impl Admission {
                     return None;
                 }
             }
+
             freed.await;
         }
     }

@@ -46,16 +46,12 @@ impl BrokerListeners {
         admission: &Arc<Admission>,
         security: &Arc<NodeSecurity>,
     ) -> Self {
-        let is_advertised = |name| config.node.advertised_listeners.iter().any(|it| it.name == name);
+        let is_advertised = |listener: &&Listener| {
+            config.node.advertised_listeners.iter().any(|advertised| advertised.name == listener.name)
+        };
         let mut listeners = Self {
             running: Vec::new(),
-            advertised: config
-                .node
-                .listeners
-                .iter()
-                .filter(|it| is_advertised(it.name.as_str()))
-                .cloned()
-                .collect(),
+            advertised: config.node.listeners.iter().filter(is_advertised).cloned().collect(),
             tasks: JoinSet::new(),
             is_ready: watch::Sender::new(false),
             is_stopped: false,
@@ -64,6 +60,7 @@ impl BrokerListeners {
             admission: Arc::clone(admission),
             security: Arc::clone(security),
         };
+
         for listener in &config.node.listeners {
             if let Some(bound) = bound.iter_mut().find(|bound| *bound.name == *listener.name) {
                 listeners.open(listener.clone(), std::mem::take(&mut bound.sockets));
@@ -88,30 +85,39 @@ impl BrokerListeners {
         if self.is_stopped || !config.node.roles.broker {
             return;
         }
+
+        // Remove the tasks that have ended.
         while self.tasks.try_join_next().is_some() {}
+
         let mut desired = config.node.listeners.clone();
         desired.retain(|listener| !config.node.controller_listener_names.contains(&listener.name));
-        // A change that was sent directly to a controller has not been validated by this broker.
+
+        // An advertised listener stays as it is, because clients and other brokers depend on it. The
+        // exception is a change from PLAINTEXT to a secured protocol. This is checked here, because a change
+        // that was sent directly to a controller has not been validated by this broker.
         for listener in &self.advertised {
-            let is_secured = |it: &Listener| {
-                it.name == listener.name
+            let is_secured = |changed: &Listener| {
+                changed.name == listener.name
                     && listener.security_protocol == SecurityProtocol::PLAINTEXT
-                    && it.security_protocol != SecurityProtocol::PLAINTEXT
+                    && changed.security_protocol != SecurityProtocol::PLAINTEXT
             };
             if !desired.contains(listener) && !desired.iter().any(is_secured) {
                 tracing::error!(
                     listener = listener.name,
                     "an advertised listener cannot be changed; it stays open"
                 );
-                desired.retain(|it| it.name != listener.name);
+                desired.retain(|other| other.name != listener.name);
                 desired.push(listener.clone());
             }
         }
-        for listener in desired.extract_if(.., |it| {
-            let is_static = self.security.sasl.listener(&it.name).is_some()
-                && self.security.protocol(&it.name) == Some(it.security_protocol);
-            uses_sasl(it.security_protocol) && !is_static
-        }) {
+
+        // The SASL settings are loaded only at the start, so a SASL listener must have existed then.
+        let lacks_sasl_settings = |listener: &mut Listener| {
+            let is_static = self.security.sasl.listener(&listener.name).is_some()
+                && self.security.protocol(&listener.name) == Some(listener.security_protocol);
+            uses_sasl(listener.security_protocol) && !is_static
+        };
+        for listener in desired.extract_if(.., lacks_sasl_settings) {
             let protocol = listener.security_protocol.name();
             tracing::error!(
                 listener = listener.name,
@@ -119,6 +125,8 @@ impl BrokerListeners {
                 "a SASL listener must be in the configuration file: the listener is closed"
             );
         }
+
+        // A listener that has changed is closed here, and opened again below.
         for (listener, task) in self.running.extract_if(.., |(listener, _)| !desired.contains(listener)) {
             tracing::info!(listener = listener.name, port = listener.port, "closing listener");
             task.abort();
@@ -126,6 +134,7 @@ impl BrokerListeners {
                 send(ListenerEvent::Closed(listener.name.clone()));
             }
         }
+
         desired.retain(|listener| self.running.iter().all(|(running, _)| running != listener));
         for listener in desired {
             self.open(listener, Vec::new());
@@ -141,6 +150,7 @@ impl BrokerListeners {
             to_shards: self.to_shards.clone(),
             admission: Arc::clone(&self.admission),
         };
+
         let config = listener.clone();
         let network = self.network;
         let mut is_ready = self.is_ready.subscribe();
@@ -154,10 +164,12 @@ impl BrokerListeners {
                 tracing::error!(listener = config.name, %error, "cannot accept connections");
             }
         });
+
         self.running.push((listener, task));
     }
 }
 
+/// Binds `listener`, and retries until that succeeds. Only the first failure is logged.
 async fn bind_with_retries(listener: &Listener, network: NetworkConfig) -> Vec<std::net::TcpListener> {
     let mut has_failed = false;
     loop {
@@ -176,6 +188,7 @@ async fn bind_with_retries(listener: &Listener, network: NetworkConfig) -> Vec<s
                 tracing::error!(listener = listener.name, error, "cannot open listener; retrying");
             }
         }
+
         tokio::time::sleep(BIND_RETRY_BACKOFF).await;
     }
 }
@@ -187,6 +200,7 @@ async fn accept(acceptor: Acceptor, sockets: Vec<std::net::TcpListener>) -> std:
         socket.set_nonblocking(true)?;
         loops.push(Box::pin(acceptor.clone().run(TcpListener::from_std(socket)?)));
     }
+
     poll_fn(|cx| {
         let has_ended = loops.iter_mut().any(|accepting| accepting.as_mut().poll(cx).is_ready());
         if has_ended { Poll::Ready(Ok(())) } else { Poll::Pending }

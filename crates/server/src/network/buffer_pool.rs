@@ -19,8 +19,9 @@ pub(crate) struct BufferPool {
 }
 
 struct FreeList {
-    /// Other shards may still hold batches in some of them.
+    /// The released buffers. Other shards may still hold batches in some of them, which are not reused yet.
     buffers: Vec<Bytes>,
+    /// Sum of the lengths of `buffers`.
     bytes: usize,
     created_at: Instant,
 }
@@ -61,6 +62,7 @@ impl BufferPool {
         if free.created_at.elapsed() >= LIFETIME {
             *free = FreeList::default();
         }
+
         if !buffer.is_empty() && free.bytes + buffer.len() <= self.bytes_max {
             free.bytes += buffer.len();
             free.buffers.push(buffer);

@@ -49,8 +49,11 @@ impl DescriptorPool {
     /// Waits for a descriptor for a new connection on `listener`.
     pub(crate) async fn acquire(&self, listener: &str) -> Descriptor {
         let common = || async { Descriptor { _permit: permit(&self.common).await, contended: None } };
-        let reserve = self.reserves.iter().find(|it| it.listeners.iter().any(|name| name == listener));
+        let reserve =
+            self.reserves.iter().find(|reserve| reserve.listeners.iter().any(|name| name == listener));
         let Some(reserve) = reserve else { return common().await };
+
+        // A common descriptor is preferred, so that the reserve lasts.
         loop {
             tokio::select! {
                 biased;
@@ -58,7 +61,9 @@ impl DescriptorPool {
                 _permit = permit(&reserve.permits) => {
                     return Descriptor { _permit, contended: Some(Arc::clone(&reserve.contended)) };
                 }
-                // Clients may share the inter-broker listener, and this connection may be a follower's.
+                // Both are exhausted. Clients may share the inter-broker listener and hold its reserve, while
+                // this connection may be a follower's. So the holders that are not inter-broker are told to
+                // close.
                 () = async { tokio::time::sleep(RESERVE_GRACE).await } => {
                     tracing::warn!(listener, "out of descriptors for connections: raise ulimit -n");
                     reserve.contended.notify_waiters();

@@ -25,11 +25,12 @@ impl Listeners {
             .into_iter()
             .map(|listener| listener::bind_configured(listener, &config.network))
             .collect::<anyhow::Result<Vec<_>>>()?;
+
         let mut controllers = Vec::new();
         let mut advertised_controllers = Vec::new();
         for listener in controller {
             let bound = listener::bind_configured(listener, &config.network).map_err(|error| {
-                // The general hint names the flag of the client listener.
+                // The hint of `bind_configured` names `--listen`, which is the wrong flag for this listener.
                 if !listener::is_in_use(&error) {
                     return error;
                 }
@@ -39,13 +40,18 @@ impl Listeners {
                     listener.port
                 )
             })?;
-            let configured =
-                config.node.advertised_controller_listeners.iter().find(|it| it.name == listener.name);
+
+            let configured = config
+                .node
+                .advertised_controller_listeners
+                .iter()
+                .find(|advertised| advertised.name == listener.name);
             let configured = configured.unwrap_or(listener);
             let port = if configured.port == 0 { bound.address.port() } else { configured.port };
             advertised_controllers.push(advertised(configured, port));
             controllers.push(bound);
         }
+
         Ok(Self { clients, controllers, advertised_controllers })
     }
 

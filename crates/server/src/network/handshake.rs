@@ -94,6 +94,7 @@ impl Handshakes {
             })?;
             threads.push((started.recv().map_err(io::Error::other)??, stop));
         }
+
         let failures = Arc::new(FailureLog { origin: Instant::now(), throttle: Mutex::default() });
         Ok(Self { tasks: JoinSet::new(), started: VecDeque::new(), threads, next_thread: 0, failures })
     }
@@ -101,14 +102,20 @@ impl Handshakes {
     /// Starts `handshake`, which passes the connection to its shard if it succeeds. Waits while the maximum
     /// number of handshakes is in progress.
     pub async fn spawn(&mut self, handshake: Handshake) {
+        // Remove the handshakes that have ended.
         while self.tasks.try_join_next().is_some() {}
         self.started.retain(|(_, task)| !task.is_finished());
-        if let Some((since, oldest)) = self.started.front().filter(|_| self.tasks.len() >= HANDSHAKES_MAX)
+
+        // At the limit, wait for any handshake to end. If none ends before the oldest has reached
+        // `EVICTION_AGE`, that one is aborted.
+        if let Some((since, oldest)) = self.started.front()
+            && self.tasks.len() >= HANDSHAKES_MAX
             && timeout_at(*since + EVICTION_AGE, self.tasks.join_next()).await.is_err()
         {
             oldest.abort();
             self.tasks.join_next().await;
         }
+
         self.next_thread = (self.next_thread + 1) % self.threads.len();
         let running = handshake.run(Arc::clone(&self.failures));
         let task = self.tasks.spawn_on(running, &self.threads[self.next_thread].0);
@@ -122,10 +129,14 @@ impl Handshake {
         let Ok(mut stream) = stream.set_nodelay(true).and_then(|()| TcpStream::from_std(stream)) else {
             return;
         };
+
+        // A connection in its handshake has not shown that it is inter-broker, so it gives up a reserved
+        // descriptor that another connection waits for.
         let result = tokio::select! {
             result = timeout(HANDSHAKE_TIMEOUT, establish(&mut stream, &tls, maps_principal)) => result,
             () = admitted.descriptor.contended() => return,
         };
+
         match result.unwrap_or_else(|_| Err(io::Error::other("the handshake timed out"))) {
             Ok(established) => {
                 if let Principal::User(user) = &established.principal {
@@ -151,6 +162,7 @@ impl Handshake {
                     admitted.record_login(Err(&reason));
                 }
 
+                // Discard the remaining input, so that the client can read the alert (`LINGER_TIMEOUT`).
                 let _ = stream.shutdown().await;
                 let mut rest = stream.take(HANDSHAKE_BYTES_MAX);
                 let mut sink = tokio::io::sink();
@@ -160,6 +172,7 @@ impl Handshake {
     }
 }
 
+/// Runs a handshake of at most [`HANDSHAKE_BYTES_MAX`], and derives the client's principal.
 async fn establish(stream: &mut TcpStream, tls: &ServerTls, maps_principal: bool) -> io::Result<Established> {
     let (reader, mut writer) = stream.split();
     let mut limited = reader.take(HANDSHAKE_BYTES_MAX);
@@ -169,10 +182,14 @@ async fn establish(stream: &mut TcpStream, tls: &ServerTls, maps_principal: bool
         }
         result => result?,
     };
-    let principal = match session.peer_certificates().and_then(<[_]>::first).filter(|_| maps_principal) {
-        Some(leaf) => Principal::User(tls.principal_name(leaf).map_err(io::Error::other)?.into()),
-        None => Principal::Anonymous,
+
+    let principal = match session.peer_certificates().and_then(<[_]>::first) {
+        Some(leaf) if maps_principal => {
+            Principal::User(tls.principal_name(leaf).map_err(io::Error::other)?.into())
+        }
+        _ => Principal::Anonymous,
     };
+
     let expiry = session.peer_certificates().and_then(|chain| tls.first_expiry(chain));
     let certificate = expiry.map(monitored).map(Arc::new);
     Ok(Established { session: Box::new(session), principal, certificate })
@@ -224,19 +241,22 @@ async fn accept(
     let mut record = read_record(reader).await?;
     let config = hide_server_name(&mut record).map_or_else(|| tls.config(), |name| tls.config_for(name));
     let mut session = ServerConnection::new(config).map_err(io::Error::other)?;
+
     loop {
         let mut unread = &record[..];
         let mut result = Ok(());
         while result.is_ok() && !unread.is_empty() && session.read_tls(&mut unread)? > 0 {
             result = process_handshake(&mut session);
         }
-        // After an error the output is an alert.
+
+        // After an error the output is an alert, which is sent before the error is returned.
         let mut output = Vec::new();
         while session.wants_write() {
             session.write_tls(&mut output)?;
         }
         let written = writer.write_all(&output).await;
         result.map_err(io::Error::other).and(written)?;
+
         if !session.is_handshaking() {
             return Ok(session);
         }
@@ -249,10 +269,13 @@ async fn accept(
 async fn read_record(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let mut header = [0; 5];
     reader.read_exact(&mut header).await?;
+
+    // The header has the content type (20 to 23), the version (3.x), and the size of the rest.
     let size = match header {
         [20..=23, 3, _, high, low] => usize::from(u16::from_be_bytes([high, low])),
         _ => 0,
     };
+
     let mut record = header.to_vec();
     match reader.take(size as u64).read_to_end(&mut record).await? {
         read if read == size => Ok(record),

@@ -23,6 +23,7 @@ pub(crate) struct BoundListener {
 pub(crate) fn bind_configured(listener: &Listener, network: &NetworkConfig) -> anyhow::Result<BoundListener> {
     let bound = bind(listener, network.listen_backlog)?;
     let size = |bytes: Option<i32>| bytes.and_then(|bytes| usize::try_from(bytes).ok());
+
     for socket in &bound.sockets {
         // Keepalive detects clients that disappear while one of their requests is in the purgatory.
         sockopt::set_socket_keepalive(socket, true)?;
@@ -33,6 +34,7 @@ pub(crate) fn bind_configured(listener: &Listener, network: &NetworkConfig) -> a
             sockopt::set_socket_recv_buffer_size(socket, bytes).context("socket.receive.buffer.bytes")?;
         }
     }
+
     Ok(bound)
 }
 
@@ -48,6 +50,7 @@ fn bind(listener: &Listener, backlog: i32) -> anyhow::Result<BoundListener> {
         };
         error.context(format!("cannot listen on {shown}{hint}"))
     })?;
+
     let name = listener.name.as_str().into();
     let protocol = listener.security_protocol;
     Ok(BoundListener { name, protocol, address, sockets })
@@ -67,10 +70,12 @@ pub(crate) fn bind_host(
 ) -> anyhow::Result<(SocketAddr, Vec<TcpListener>)> {
     let name = if host.is_empty() { "0.0.0.0" } else { host };
     let addresses = (name, port).to_socket_addrs().with_context(|| format!("cannot resolve {name}"))?;
+
     // A name that is listed twice in `/etc/hosts` resolves to the same address twice, which cannot be bound
     // twice.
     let mut seen = std::collections::BTreeSet::new();
     let addresses = addresses.filter(|address| seen.insert(*address));
+
     let mut sockets = Vec::new();
     let mut failure = None;
     for mut address in addresses {
@@ -86,17 +91,23 @@ pub(crate) fn bind_host(
                 port = socket.local_addr()?.port();
                 sockets.push(socket);
             }
+
+            // A taken port is always an error. Other failures are ignored if one of the addresses can be
+            // bound.
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error.into()),
             Err(error) => failure = Some(error),
         }
     }
+
     let Some(first) = sockets.first() else {
         return Err(failure.map_or_else(|| anyhow!("no address"), anyhow::Error::from));
     };
     let address = first.local_addr()?;
+
+    // `0.0.0.0` covers only IPv4, so IPv6 needs a second socket.
     let prefers_ipv4 = jvm::of_process().get("java.net.preferIPv4Stack");
     if address.ip() == Ipv4Addr::UNSPECIFIED
-        && !prefers_ipv4.is_some_and(|it| it.eq_ignore_ascii_case("true"))
+        && !prefers_ipv4.is_some_and(|value| value.eq_ignore_ascii_case("true"))
     {
         match bind_ipv6_wildcard(port, backlog) {
             Ok(socket) => sockets.push(socket),
@@ -105,6 +116,7 @@ pub(crate) fn bind_host(
             Err(_) => {}
         }
     }
+
     Ok((address, sockets))
 }
 

@@ -38,12 +38,15 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// All shards share one budget, because one request per [`QueueKind`] may exceed it. The queues are locked
 /// only under pressure.
 pub(crate) struct MemoryBudget {
+    /// The size of the budget.
     max: u64,
+    /// The memory that all connections hold. The holders of permits may take it above `max`.
     held: AtomicU64,
     /// `held` by tenant.
     usage: Budget,
     /// The part of `held` that was granted as shares. At most half of `max`, except for concurrent grants.
     shared: AtomicU64,
+    /// Number of open connections, among which the shares are divided.
     connections: AtomicU64,
     /// Indexed by [`QueueKind`].
     queues: [Mutex<Queue>; 2],
@@ -76,14 +79,18 @@ pub(crate) enum WaitingFor {
 struct Queue {
     /// Bytes that each request would have received so far under concurrent reading.
     virtual_time: u64,
+    /// Number of requests that have entered the queue. It breaks ties in favor of the earlier request.
     arrivals: u64,
+    /// The one request that may be read beyond the budget.
     permit_holder: Option<Ticket>,
     /// Invariant: empty if `permit_holder` is `None`.
     waiting: BTreeMap<Ticket, Waker>,
 }
 
+/// A request's place in a [`Queue`]. The fields are in the order in which tickets are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Ticket {
+    /// The `virtual_time` at which the request would be complete.
     virtual_end: u64,
     arrival: u64,
     size: u64,
@@ -108,6 +115,7 @@ impl MemoryBudget {
         }
     }
 
+    /// Returns the memory that each connection may hold under pressure without a permit.
     fn share(&self) -> u64 {
         (self.max / 2 / self.connections.load(Relaxed).max(1)).max(SHARE_MIN)
     }
@@ -122,24 +130,36 @@ impl MemoryBudget {
 }
 
 impl Queue {
+    /// Adds a request of `size` bytes. It gets the permit at once if that is free.
     fn enqueue(&mut self, size: u64, waker: &Waker) -> Ticket {
         self.arrivals += 1;
         let ticket = Ticket { virtual_end: self.virtual_time + size, arrival: self.arrivals, size };
-        if *self.permit_holder.get_or_insert(ticket) != ticket {
+
+        if self.permit_holder.is_none() {
+            debug_assert!(self.waiting.is_empty(), "a request waits although the permit is free");
+            self.permit_holder = Some(ticket);
+        } else {
             self.waiting.insert(ticket, waker.clone());
         }
         ticket
     }
 
+    /// Removes a request. If it held the permit, the waiting request that would finish first gets it.
     fn dequeue(&mut self, ticket: Ticket) {
         if self.waiting.remove(&ticket).is_some() {
             return;
         }
+        debug_assert_eq!(self.permit_holder, Some(ticket), "a ticket that does not wait holds the permit");
+
+        // Under concurrent reading, the holder's bytes would have been divided among all requests. For
+        // example, after a request of 90 bytes with two others waiting, each would have received 30.
         self.virtual_time += ticket.size.div_ceil(self.waiting.len() as u64 + 1);
-        self.permit_holder = self.waiting.pop_first().map(|(next, waker)| {
+
+        self.permit_holder = None;
+        if let Some((next, waker)) = self.waiting.pop_first() {
+            self.permit_holder = Some(next);
             waker.wake();
-            next
-        });
+        }
     }
 }
 
@@ -151,6 +171,7 @@ pub(crate) struct Allocation {
     usage: Reservation,
     /// This connection's part of [`MemoryBudget::shared`].
     shared: u64,
+    /// The connection's place in a queue, while it waits for the permit or holds it.
     queue_entry: Option<(QueueKind, Ticket)>,
     waiting_for: WaitingFor,
     stall: Stall,
@@ -160,7 +181,9 @@ pub(crate) struct Allocation {
 #[derive(Default)]
 struct Stall {
     transferred: u64,
+    /// The elapsed time, whichever party the connection has waited for.
     time: Duration,
+    /// The part of `time` in which it has waited for the client.
     client_time: Duration,
 }
 
@@ -192,20 +215,25 @@ impl Allocation {
     /// Sets the number of bytes that the connection holds, and the party that it is waiting for.
     pub(crate) fn set(&mut self, bytes: u64, waiting_for: WaitingFor) {
         self.waiting_for = waiting_for;
-        // A muted connection does not read, so it must not keep others waiting for the permit. Only memory
-        // that the permit has granted keeps it: the budget would have no bound otherwise.
+
+        // A muted connection does not read, so it must not keep others waiting for the permit. It keeps the
+        // permit only if it holds more than its share. Otherwise each holder in turn could exceed the budget
+        // and be muted, and the budget would have no bound.
         if waiting_for == WaitingFor::Quota && (bytes <= self.budget.share() || !self.has_permit()) {
             self.dequeue();
         }
+
         if bytes == self.held {
             return;
         }
+
         // Atomic addition wraps, so one operation serves both directions.
         let was_under_pressure =
             self.budget.held.fetch_add(bytes.wrapping_sub(self.held), Relaxed) > self.budget.max / 2;
         self.held = bytes;
         self.usage.resize(bytes as usize);
         self.set_shared(self.shared.min(bytes));
+
         if was_under_pressure && !self.budget.is_under_pressure() {
             self.budget.wake_all();
         }
@@ -220,6 +248,8 @@ impl Allocation {
     /// connection then leaves its queue.
     pub(crate) fn try_reserve_share(&mut self, more: u64) -> bool {
         let total = self.held + more;
+
+        // Up to `SHARE_MIN` always fits, and does not count as a share.
         if total > SHARE_MIN {
             // Other connections may still hold the larger shares that were granted when there were fewer
             // connections.
@@ -230,6 +260,7 @@ impl Allocation {
             }
             self.set_shared(total);
         }
+
         self.dequeue();
         true
     }
@@ -255,14 +286,19 @@ impl Allocation {
             && self.waiting_for != WaitingFor::Quota
             && self.is_under_pressure();
         let blocks_others = is_over_share || self.has_permit();
+
+        // The stall ends if the connection blocks no others, or has transferred half of its memory.
         if !blocks_others || self.stall.transferred >= self.held / 2 {
             self.stall = Stall::default();
             return false;
         }
+
         self.stall.time += elapsed;
         if self.waiting_for == WaitingFor::Client {
             self.stall.client_time += elapsed;
         }
+
+        // Without waiting requests there is no hurry: only a budget that is exceeded closes a connection.
         if self.budget.has_waiters() {
             self.stall.client_time >= CLIENT_STALL_TIMEOUT || self.stall.time >= STALL_TIMEOUT
         } else {

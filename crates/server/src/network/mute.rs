@@ -17,7 +17,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 pub(super) struct Mute {
     /// End of the latest throttle time, which may have passed.
     until: Cell<Monotonic>,
-    /// Set until [`Self::poll_end`] has reached `until`, so that other connections need not read the clock.
+    /// Set until [`Self::poll_end`] has reached `until`. A connection that is not muted thus reads no clock.
     is_active: Cell<bool>,
     timer: RefCell<Option<Pin<Box<Sleep>>>>,
     /// The quota of the latest throttle time.
@@ -63,13 +63,19 @@ impl Mute {
         if !self.is_active() {
             return;
         }
+
         let now = now();
-        self.since.set(self.since.get().or(Some(now)));
+        if self.since.get().is_none() {
+            self.since.set(Some(now));
+        }
+
+        // The timer is replaced at each poll, because `extend` may have moved the end.
         let remaining = self.until() - now;
         let mut timer = self.timer.borrow_mut();
-        if remaining.is_zero()
-            || timer.insert(Box::pin(sleep_until(Instant::now() + remaining))).as_mut().poll(cx).is_ready()
-        {
+        let is_over = remaining.is_zero()
+            || timer.insert(Box::pin(sleep_until(Instant::now() + remaining))).as_mut().poll(cx).is_ready();
+
+        if is_over {
             self.is_active.set(false);
             self.earlier_time.set(self.total_time(self.until()));
             self.since.set(None);

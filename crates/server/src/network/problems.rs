@@ -37,7 +37,8 @@ pub(crate) fn on_closed(mailbox: &Mailbox, admitted: &Admitted, now: Monotonic) 
         return;
     }
 
-    // Each run of a command opens a few connections, and a script may poll `ottla diagnose` itself.
+    // Ottla's own commands do not count as churn. Each run opens a few short connections, and a script that
+    // polls `ottla diagnose` would otherwise cause a finding itself.
     let is_own_tool = state.software().name() == "ottla-client" && peer.client_id.starts_with("ottla");
     if now.since(mailbox.counters.opened_at) < SHORT_LIFETIME && !is_own_tool {
         let peer = Peer { client_id: without_number(&peer.client_id), ..peer };

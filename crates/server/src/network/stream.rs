@@ -103,6 +103,8 @@ impl TlsSession {
         Ok(sent)
     }
 
+    /// Reads plaintext into `into`. It reads the socket until there is some, or the stream has ended, because
+    /// an empty result would mean the end.
     fn poll_read(
         &mut self,
         socket: &mut ReadHalf<'_>,
@@ -111,14 +113,17 @@ impl TlsSession {
     ) -> Poll<io::Result<()>> {
         let filled_before = into.filled().len();
         let mut is_open = self.take_plaintext(into)?;
+
         while is_open && into.filled().len() == filled_before {
             let polled = CIPHERTEXT.with_borrow_mut(|buffer| {
-                // Plaintext is shorter than its ciphertext, so only a record that began earlier can overflow.
+                // The read is limited to the room in `into`. Plaintext is shorter than its ciphertext, so
+                // only a record that began in an earlier read can leave plaintext behind in the session.
                 let size = into.remaining().clamp(READ_SIZE_MIN, buffer.len());
                 let mut ciphertext = ReadBuf::new(&mut buffer[..size]);
                 ready!(Pin::new(&mut *socket).poll_read(cx, &mut ciphertext))?;
                 Poll::Ready(self.decrypt(ciphertext.filled(), into))
             });
+
             if polled.is_pending() {
                 self.shrink_input_buffer();
             }
@@ -130,12 +135,17 @@ impl TlsSession {
     /// Decrypts `ciphertext` into `into`. Returns `false` at the end of the stream.
     fn decrypt(&mut self, mut ciphertext: &[u8], into: &mut ReadBuf<'_>) -> io::Result<bool> {
         self.received = self.received.saturating_add(ciphertext.len());
+
         loop {
             let count = self.session.read_tls(&mut ciphertext)?;
             let state = self.session.process_new_packets().map_err(io::Error::other)?;
+
+            // rustls does not report how much of an incomplete record it holds, so that is estimated.
             let has_record = state.plaintext_bytes_to_read() > 0;
             self.undecrypted = if has_record { 0 } else { (self.undecrypted + count).min(TLS_CHUNK_SIZE) };
             self.unread = state.plaintext_bytes_to_read();
+
+            // A count of 0 means that the socket has reached its end.
             let is_open = self.take_plaintext(into)? && count > 0;
             if !is_open || ciphertext.is_empty() {
                 return Ok(is_open);
@@ -155,6 +165,7 @@ impl TlsSession {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(false),
                 Err(error) => return Err(error),
             };
+
             let count = plaintext.len().min(into.remaining());
             into.put_slice(&plaintext[..count]);
             reader.consume(count);

@@ -17,6 +17,7 @@ use super::connection::Mailbox;
 const PAGE_CONNECTIONS_MAX: usize = 1024;
 /// Maximum number of closed connections that a shard keeps until the next sample.
 const CLOSED_CONNECTIONS_MAX: usize = 512;
+
 /// The counters of one connection since it was opened. Each costs a request one addition.
 pub(super) struct Counters {
     pub request_count: Cell<u64>,
@@ -50,19 +51,29 @@ impl Sampler {
         if is_first {
             self.remaining = mailboxes.keys().copied().collect();
         }
+
+        // A connection that has closed since the sample started is no longer in `mailboxes`.
         let ids = self.remaining.drain(self.remaining.len().saturating_sub(PAGE_CONNECTIONS_MAX)..);
         let open = ids.filter_map(|id| Some(sample(mailboxes.get(&id)?, shard, now))).collect();
-        let end = self.remaining.is_empty().then(|| SampleEnd {
-            closed: std::mem::take(&mut self.closed),
-            telemetry: shard.take_telemetry(),
-        });
+
+        let mut end = None;
+        if self.remaining.is_empty() {
+            let closed = std::mem::take(&mut self.closed);
+            end = Some(SampleEnd { closed, telemetry: shard.take_telemetry() });
+        }
         ConnectionPage { open, end }
     }
 
     /// Keeps the last usage of a connection, so that short connections count too.
     pub fn on_closed(&mut self, mailbox: &Mailbox, shard: &Shard, now: Monotonic) {
-        if self.closed.len() < CLOSED_CONNECTIONS_MAX {
-            self.closed.extend(Some(sample(mailbox, shard, now)).filter(|it| it.principal.is_some()));
+        if self.closed.len() >= CLOSED_CONNECTIONS_MAX {
+            return;
+        }
+
+        // A connection has no principal if it has sent no request, or has not completed its login.
+        let last = sample(mailbox, shard, now);
+        if last.principal.is_some() {
+            self.closed.push(last);
         }
     }
 }
@@ -91,6 +102,7 @@ impl Counters {
     }
 }
 
+/// Returns the connection's usage, in total and since its previous sample, which this one replaces.
 fn sample(mailbox: &Mailbox, shard: &Shard, now: Monotonic) -> ConnectionSample {
     let state = mailbox.state.borrow();
     let counters = &mailbox.counters;
@@ -101,6 +113,7 @@ fn sample(mailbox: &Mailbox, shard: &Shard, now: Monotonic) -> ConnectionSample 
         throttle_time: mailbox.mute.total_time(now),
     };
     let previous = counters.sampled.replace(total);
+
     ConnectionSample {
         client_id: reported_client_id(state.client_id()),
         principal: (total.request_count > 0 && !state.is_logging_in()).then(|| state.principal().clone()),
