@@ -55,6 +55,7 @@ impl Backend {
         let retry = retry_config(config);
         let options = client_options(config)?;
         let mut options = options.iter();
+
         match config.provider {
             Provider::S3 => Self::of_bucket(s3_builder(config)?.build()),
             Provider::Gcs => {
@@ -70,7 +71,8 @@ impl Backend {
                 })?;
                 Self::of_bucket(builder.with_container_name(&config.bucket).with_retry(retry).build())
             }
-            // A client with a root would access it now, and the mount may hang.
+            // `LocalFileSystem` gets no root, because it would access that now, and the mount may hang.
+            // `Self::path` adds the root to each key instead.
             Provider::Directory => Ok(Self {
                 objects: Arc::new(LocalFileSystem::new().with_fsync(true)),
                 kind: Kind::Directory(config.bucket.clone()),
@@ -105,11 +107,12 @@ impl Backend {
         if let Kind::Directory(root) = &self.kind {
             let path = root.clone();
             let is_absent =
-                |it: &io::Error| matches!(it.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory);
+                |error: &io::Error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory);
             let exists = move || match fs::metadata(path) {
                 Err(error) if is_absent(&error) => Ok(false),
                 metadata => Ok(metadata?.is_dir()),
             };
+
             if !blocking(exists).await? {
                 let source = "the directory does not exist".into();
                 return Err(Error::PermissionDenied { path: root.clone(), source });
@@ -126,8 +129,9 @@ impl Backend {
         }
     }
 
-    /// Creates the staged file in a directory, where another object must exist beside `path`. A part must
-    /// not create it: after a late abort, the file would have holes in place of the earlier parts.
+    /// Creates the staged file of an upload to a directory. Its parent must exist, so the caller has already
+    /// written another object beside `path`. `put_part` must not create the file: if a late abort had removed
+    /// it, the new file would have holes in place of the earlier parts.
     pub(super) async fn prepare_parts(&self, path: &Path) -> Result<()> {
         if let Kind::Bucket(_) = self.kind {
             return Ok(());
@@ -170,12 +174,15 @@ impl Backend {
         if let Kind::Bucket(bucket) = &self.kind {
             return bucket.complete_multipart(path, id, parts).await.map(drop);
         }
+
         let staged = staged_file(path, 1);
         let file = file_of(path);
         blocking(move || {
+            // An abort may have removed the staged file, and a retry created it again without all parts.
             if fs::metadata(&staged)?.len() != size {
                 return Err(io::Error::other("the upload was aborted"));
             }
+
             fs::rename(staged, &file)?;
             file.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())
         })
@@ -205,17 +212,20 @@ impl Backend {
             }
             return Ok(());
         };
+
         let root = PathBuf::from(root);
         blocking(move || {
             for path in paths {
                 let file = file_of(&path);
                 remove_file(file.clone())?;
+
                 let mut number = 1;
                 while remove_file(staged_file(&path, number))? {
                     number += 1;
                 }
+
+                // The errors are ignored: the first directory that is not empty ends the removal.
                 let mut dirs = file.ancestors().skip(1).take_while(|dir| *dir != root);
-                // The first directory that is not empty ends the removal.
                 let _ = dirs.try_for_each(fs::remove_dir);
             }
             Ok(())
@@ -257,14 +267,17 @@ fn client_options(config: &StoreConfig) -> anyhow::Result<Vec<(String, String)>>
                 options.push(("allow_http".to_owned(), "true".to_owned()));
             }
         }
+
         // The parser's error would quote a key that is encoded as a JSON string.
         ensure!(
             name != "google_service_account_key" || value.trim_start().starts_with('{'),
             "the service account key must be a JSON object, without quotes around it"
         );
+
         let has_lines = ["google_service_account_key", "proxy_ca_certificate"].contains(&name.as_str());
         ensure!(has_lines || is_header_value(value), "the value of {name} contains a control character");
     }
+
     options.extend(config.options.clone());
     Ok(options)
 }

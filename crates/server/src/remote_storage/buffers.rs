@@ -33,16 +33,20 @@ impl Buffers {
         if !SIZES.contains(&size) || !matches!(response.payload, GetResultPayload::Stream(_)) {
             return response.bytes().await;
         }
-        // The cache counts only the length of a buffer.
+
+        // The cache counts only the length of a buffer, so a spare one is used only if its capacity is exact.
         let spare = self.lock().pop().filter(|spare| spare.capacity() == size);
         let mut download =
             Download { bytes: spare.unwrap_or_else(|| Vec::with_capacity(size)), pool: self.clone() };
+
+        // The loop stops as soon as the body is too long, so that its memory is bounded.
         let mut chunks = response.into_stream();
         while download.bytes.len() <= size
             && let Some(chunk) = chunks.try_next().await?
         {
             download.bytes.extend_from_slice(&chunk);
         }
+
         if download.bytes.len() != size {
             let source = format!("expected {size} bytes, got {}", download.bytes.len()).into();
             return Err(Error::Generic { store: "download", source });

@@ -46,7 +46,11 @@ impl Calls {
             .thread_name("remote-io")
             .enable_all()
             .build()?;
-        Ok(Self { runtime: Some(runtime), timeout, is_cancelled: cancellation.map(|it| it.0.subscribe()) })
+        Ok(Self {
+            runtime: Some(runtime),
+            timeout,
+            is_cancelled: cancellation.map(|switch| switch.0.subscribe()),
+        })
     }
 
     /// Runs an operation on `key` on the calling thread, until it completes or is cancelled. The operation
@@ -58,10 +62,11 @@ impl Calls {
     ) -> Result<T, RemoteError> {
         let cancelled = async {
             match self.is_cancelled.clone() {
-                Some(mut is_cancelled) => drop(is_cancelled.wait_for(|it| *it).await),
+                Some(mut is_cancelled) => drop(is_cancelled.wait_for(|is_set| *is_set).await),
                 None => std::future::pending().await,
             }
         };
+
         self.runtime.as_ref().expect("the runtime exists").block_on(async {
             tokio::select! {
                 biased;

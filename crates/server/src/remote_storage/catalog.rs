@@ -187,7 +187,7 @@ impl OAuth {
             expires_in: Option<u64>,
         }
 
-        // The lock stays during a request, so that all tables share its token.
+        // The lock is held during the request, so that all tables wait for one token and share it.
         let mut cached = self.token.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((token, _)) = cached.as_ref().filter(|(_, until)| Instant::now() < *until) {
             return Ok(token.clone());

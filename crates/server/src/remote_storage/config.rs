@@ -86,11 +86,14 @@ impl StoreConfig {
                 "the bucket must be a name of letters, digits, `.`, `_` and `-`"
             );
         }
+
+        // Parsing would strip a leading slash, so a sample key must come back unchanged.
         let key = format!("{prefix}key");
         ensure!(
             Path::parse(&key).is_ok_and(|path| path.as_ref() == key),
             "the key prefix must not begin with a slash, or contain `//`, `./`, `../` or a control character"
         );
+
         Ok(Self {
             provider,
             bucket: bucket.trim_end_matches('/').to_owned(),
@@ -115,11 +118,13 @@ impl StoreConfig {
         if !remote.is_enabled || !config.node.roles.broker {
             return Ok(None);
         }
+
         plugin::check_supported(remote, &settings)?;
         let store = match &remote.url {
             Some(url) => url::parse_url(url, remote.call_timeout)?,
             None => plugin::translate(remote, &settings)?,
         };
+
         let is_inside = |dir: &&String| {
             let keys = format!("{}/{}", store.bucket, store.prefix);
             std::path::absolute(dir).is_ok_and(|dir| std::path::Path::new(&keys).starts_with(dir))
@@ -131,6 +136,7 @@ impl StoreConfig {
                  a directory outside, on storage that all brokers share"
             );
         }
+
         Ok(Some(store.with_environment(configuration.environment())))
     }
 
@@ -147,15 +153,20 @@ impl StoreConfig {
         };
         let has_credentials = self.options.keys().any(|name| is_credential(name));
         let has_endpoint = self.options.contains_key("aws_endpoint");
+
         for (variable, _) in environment.iter().filter(|(name, _)| is_variable_of(self.provider, name)) {
-            // These variables would be combined with the configured values, or take precedence over them.
-            let name = canonical_option(self.provider, &variable.to_lowercase()).filter(|name| {
-                !(has_credentials && is_credential(name) || has_endpoint && variable == "AWS_ENDPOINT_URL_S3")
-            });
-            if let (Some(name), Some(value)) = (name, environment.get(variable)) {
+            let Some(name) = canonical_option(self.provider, &variable.to_lowercase()) else { continue };
+
+            // These variables would be combined with the configured values, or take precedence over them. For
+            // example, a session token of the environment does not belong to a configured access key.
+            let conflicts =
+                has_credentials && is_credential(&name) || has_endpoint && variable == "AWS_ENDPOINT_URL_S3";
+            if !conflicts && let Some(value) = environment.get(variable) {
                 self.options.entry(name).or_insert_with(|| value.to_owned());
             }
         }
+
+        // Without another source of credentials, S3 uses the shared file of AWS's tools.
         let sources = ["aws_access_key_id", "aws_web_identity_token_file"];
         if self.provider == Provider::S3 && !sources.iter().any(|name| self.options.contains_key(*name)) {
             self.credentials_file = self.credentials_file.or_else(|| CredentialsFile::shared(environment));

@@ -26,8 +26,10 @@ impl CredentialsFile {
         let path = environment.get("AWS_SHARED_CREDENTIALS_FILE").map(PathBuf::from).or_else(default)?;
         let profile = environment.get("AWS_PROFILE");
         let file = Self::Shared(path, profile.unwrap_or("default").to_owned());
-        // A profile that is named must not fall back to another identity.
-        (profile.is_some() || file.read().is_ok()).then_some(file)
+
+        // A profile that is named is used even if it is unreadable, so that the node fails and does not fall
+        // back to another identity.
+        if profile.is_some() || file.read().is_ok() { Some(file) } else { None }
     }
 
     /// Errors: the file is unreadable, or lacks the key.
@@ -35,6 +37,8 @@ impl CredentialsFile {
         let (Self::Plugin(path) | Self::Shared(path, _)) = self;
         let described = format!("the credentials file {}", path.display());
         let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {described}"))?;
+
+        // Of a shared file, only the lines between `[PROFILE]` and the next section count.
         let (text, scope) = match self {
             Self::Plugin(_) => (text, String::new()),
             Self::Shared(_, profile) => {
@@ -44,14 +48,18 @@ impl CredentialsFile {
                 (section.join("\n"), format!(" for the profile {profile}"))
             }
         };
+
+        // Both formats then have the same keys: `rsm.config.storage.aws.access.key.id` becomes
+        // `aws_access_key_id`.
         let properties = parse_properties(&text).ok().with_context(|| format!("{described} is malformed"))?;
         let normalized = |(key, value): (String, String)| {
             (key.trim_start_matches("rsm.config.storage.").replace('.', "_"), value.trim().to_owned())
         };
         let mut values = properties.into_iter().map(normalized).collect_map();
+
         let [key_id, secret_key, token] =
             ["aws_access_key_id", "aws_secret_access_key", "aws_session_token"].map(|key| values.remove(key));
-        ensure!(key_id.iter().chain(&token).all(|it| is_header_value(it)), "{described} is malformed");
+        ensure!(key_id.iter().chain(&token).all(|value| is_header_value(value)), "{described} is malformed");
         let missing = || format!("{described} has no access key{scope}");
         let (key_id, secret_key) = key_id.zip(secret_key).with_context(missing)?;
         Ok(AwsCredential { key_id, secret_key, token })

@@ -9,14 +9,20 @@ use ottla_storage::remote::{RemoteError, RemoteErrorKind};
 const REASON_LENGTH_MAX: usize = 600;
 const STATUS: &str = "status code: ";
 
-/// Converts the error of a call for the object `key`.
+/// Converts the error of a call for the object `key`. `Denied` stands for a mistake in the configuration,
+/// which a retry does not cure, and `Unavailable` for an outage.
 pub(super) fn convert(key: &str, error: &Error) -> RemoteError {
     let text = full_text(error);
     let has_any = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
+
+    // The first matching rule applies. A missing bucket also has the status 404, but must not look like a
+    // missing object.
     let kind = match (error, status(&text)) {
         _ if has_any(&["<Code>NoSuchBucket<", "<Code>ContainerNotFound<"]) => RemoteErrorKind::Denied,
         (Error::NotFound { .. }, _) => RemoteErrorKind::Missing,
         (Error::PermissionDenied { .. } | Error::Unauthenticated { .. }, _) => RemoteErrorKind::Denied,
+
+        // S3 reports this timeout with the status 400, which the next rule would count as a denial.
         _ if has_any(&["<Code>RequestTimeout<"]) => RemoteErrorKind::Unavailable,
         // The region is wrong, a token is invalid, or the service that issues tokens has rejected the node.
         (_, Some(400 | 401 | 403 | 404)) => RemoteErrorKind::Denied,
@@ -26,6 +32,7 @@ pub(super) fn convert(key: &str, error: &Error) -> RemoteError {
         _ if has_any(&["Permission denied", "Read-only file system"]) => RemoteErrorKind::Denied,
         _ => RemoteErrorKind::Unavailable,
     };
+
     RemoteError::new(kind, key, without_body(&text).chars().take(REASON_LENGTH_MAX).collect::<String>())
 }
 
@@ -53,7 +60,14 @@ pub(super) fn status(text: &str) -> Option<u16> {
 /// Returns the message of `error`, and those of its causes that it does not include.
 fn full_text(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(error.source(), |cause| cause.source()).map(ToString::to_string);
-    causes.fold(error.to_string(), |text, it| if text.contains(&it) { text } else { format!("{text}: {it}") })
+
+    let mut text = error.to_string();
+    for cause in causes {
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    text
 }
 
 /// Reduces an XML response to its code and message. The rest may repeat the request, with its session token.
@@ -61,6 +75,7 @@ fn without_body(text: &str) -> String {
     let Some(start) = ["<?xml", "<Error"].iter().filter_map(|tag| text.find(tag)).min() else {
         return text.replace('\n', " ");
     };
+
     let element = |tag: &str| text[start..].split_once(tag)?.1.split(['<', '\n']).next();
     let parts = [
         Some(text[..start].trim_end_matches([' ', ':', '\u{feff}'])),

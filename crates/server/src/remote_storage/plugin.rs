@@ -59,12 +59,14 @@ pub(super) fn translate(
         let known = Provider::ALL.map(Provider::backend).join(", ");
         format!("{} is not supported: the backends in {BACKEND_PACKAGE}* are {known}", values.key(BACKEND))
     })?;
+
     ensure!(
         values.get("storage.proxy.host").is_none(),
         "{} is not supported: Ottla cannot use a SOCKS proxy. Remove the key, and name an HTTP proxy in the \
          variable HTTPS_PROXY",
         values.key("storage.proxy.host")
     );
+
     let (bucket_key, timeout) = match provider {
         Provider::S3 => {
             ("storage.s3.bucket.name", values.number("storage.s3.api.call.timeout", 1..=u64::MAX)?)
@@ -77,10 +79,12 @@ pub(super) fn translate(
     if provider == Provider::Directory {
         bucket = std::path::absolute(&bucket)?.to_string_lossy().into_owned();
     }
+
     let timeout = timeout.map_or(config.call_timeout, Duration::from_millis);
     let mut store =
         StoreConfig::new(provider, &bucket, values.get("key.prefix").unwrap_or_default(), timeout)
             .with_context(|| format!("invalid {} or {}", values.key(bucket_key), values.key("key.prefix")))?;
+
     match provider {
         Provider::S3 => s3(&values, &mut store)?,
         Provider::Gcs => gcs(&values, &mut store)?,
@@ -90,6 +94,7 @@ pub(super) fn translate(
     Ok(store)
 }
 
+/// Translates the keys of the plug-in's S3 backend.
 fn s3(values: &Values<'_>, store: &mut StoreConfig) -> anyhow::Result<()> {
     values.copy(
         store,
@@ -100,9 +105,10 @@ fn s3(values: &Values<'_>, store: &mut StoreConfig) -> anyhow::Result<()> {
             ("storage.aws.session.token", "session_token"),
         ],
     );
+
     values.at_most_one(&["storage.aws.access.key.id", "storage.aws.credentials.file"])?;
     store.credentials_file =
-        values.get("storage.aws.credentials.file").map(|it| CredentialsFile::Plugin(it.into()));
+        values.get("storage.aws.credentials.file").map(|path| CredentialsFile::Plugin(path.into()));
     let provider_key = "storage.aws.credentials.provider.class";
     ensure!(
         values.get(provider_key).is_none_or(|class| class.starts_with(AWS_CREDENTIALS_PACKAGE)),
@@ -111,13 +117,18 @@ fn s3(values: &Values<'_>, store: &mut StoreConfig) -> anyhow::Result<()> {
         values.key(provider_key),
         values.key("storage.aws.credentials.file")
     );
+
+    // A request names its bucket either in the host (`BUCKET.example.com/KEY`) or in the path
+    // (`example.com/BUCKET/KEY`).
     let is_path_style = values.boolean("storage.s3.path.style.access.enabled")?;
     let endpoint =
         values.get("storage.s3.endpoint.url").map(|url| url.split_once("://").unwrap_or(("", url)));
     let is_address = |rest: &str| {
-        rest.starts_with('[') || rest.split([':', '/']).next().is_some_and(|it| it.parse::<IpAddr>().is_ok())
+        rest.starts_with('[')
+            || rest.split([':', '/']).next().is_some_and(|host| host.parse::<IpAddr>().is_ok())
     };
-    // Like AWS's SDK, name the bucket in the host if that gives a valid host name.
+    // Like AWS's SDK, name the bucket in the host if that gives a valid host name, and the path style is not
+    // requested.
     let is_in_host = is_path_style != Some(true)
         && store.bucket.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
         && !endpoint.is_some_and(|(_, rest)| is_address(rest));
@@ -126,17 +137,21 @@ fn s3(values: &Values<'_>, store: &mut StoreConfig) -> anyhow::Result<()> {
         store.set("endpoint", format!("{scheme}://{bucket}{}", rest.trim_end_matches('/')));
         store.set("virtual_hosted_style_request", is_in_host.to_string());
     } else if is_path_style == Some(false) {
-        // Without the key, the path style also works with an endpoint from the environment.
+        // If the key is not set, the option keeps its default. That is the path style, which also works with
+        // an endpoint from the environment.
         store.set("virtual_hosted_style_request", is_in_host.to_string());
     }
+
     if values.boolean("storage.aws.certificate.check.enabled")? == Some(false) {
         store.set("allow_invalid_certificates", "true");
     }
     if let Some(ms) = values.number("storage.s3.api.call.attempt.timeout", 1..=u64::MAX)? {
         store.set("timeout", format!("{ms}ms"));
     }
+
     let part_size = values.number("storage.s3.multipart.upload.part.size", 5 << 20..=2 << 30)?;
     store.part_size = part_size.map_or(store.part_size, |size| size as usize);
+
     store.storage_class = values.get("storage.s3.storage.class").map(str::to_owned);
     let is_usable = |class: &str| {
         class.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_')
@@ -150,10 +165,12 @@ fn s3(values: &Values<'_>, store: &mut StoreConfig) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Translates the keys of the plug-in's backend for Google Cloud Storage.
 fn gcs(values: &Values<'_>, store: &mut StoreConfig) -> anyhow::Result<()> {
     let [json, path, default] =
         ["storage.gcs.credentials.json", "storage.gcs.credentials.path", "storage.gcs.credentials.default"];
     values.at_most_one(&[json, path, default])?;
+
     let endpoint = ("storage.gcs.endpoint.url", "base_url");
     values.copy(store, &[(json, "service_account_key"), (path, "application_credentials"), endpoint]);
     if values.boolean(default)? == Some(false) {
@@ -162,22 +179,29 @@ fn gcs(values: &Values<'_>, store: &mut StoreConfig) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Translates the keys of the plug-in's Azure backend.
 fn azure(values: &Values<'_>, store: &mut StoreConfig) -> anyhow::Result<()> {
     const CONNECTION: &str = "storage.azure.connection.string";
-    // The key, the field of a connection string, and the option.
+    // Each row has the plug-in's key, the field of a connection string, and the option of `object_store`.
     const FIELDS: [(&str, &str, &str); 4] = [
         ("storage.azure.account.name", "AccountName", "account_name"),
         ("storage.azure.account.key", "AccountKey", "account_key"),
         ("storage.azure.sas.token", "SharedAccessSignature", "sas_token"),
         ("storage.azure.endpoint.url", "BlobEndpoint", "endpoint"),
     ];
+
+    // The values come either from a connection string, such as `AccountName=a;AccountKey=k`, or from keys.
     let connection = values.get(CONNECTION).unwrap_or_default().split(';');
     let mut fields = connection.filter_map(|field| field.trim().split_once('=')).collect_map();
     for (key, field, option) in FIELDS {
         values.at_most_one(&[CONNECTION, key])?;
         fields.extend(values.get(key).map(|value| (field, value)));
-        fields.get(field).into_iter().for_each(|value| store.set(option, *value));
+        if let Some(value) = fields.get(field) {
+            store.set(option, *value);
+        }
     }
+
+    // The account and the endpoint can each be derived from the other.
     let field = |name: &str| fields.get(name).copied();
     match (field("AccountName"), field("BlobEndpoint")) {
         _ if field("UseDevelopmentStorage") == Some("true") => store.set("use_emulator", "true"),
@@ -193,10 +217,12 @@ fn azure(values: &Values<'_>, store: &mut StoreConfig) -> anyhow::Result<()> {
         (Some(_), Some(_)) => {}
         (None, None) => bail!("{} is required", values.key("storage.azure.account.name")),
     }
+
     if field("SharedAccessSignature").is_some() && field("AccountKey").is_none() {
         // Otherwise an identity in the environment would take precedence.
         store.set("credential_type", "sas_token");
     }
+
     let block_size = values.number("storage.azure.upload.block.size", 100 << 10..=2 << 30)?;
     store.part_size = block_size.map_or(store.part_size, |size| size as usize);
     Ok(())
@@ -222,20 +248,22 @@ impl Values<'_> {
     }
 
     fn boolean(&self, name: &str) -> anyhow::Result<Option<bool>> {
-        let parsed = self.get(name).map(|value| value.to_lowercase().parse().ok());
-        parsed.map(|it| it.with_context(|| format!("{} must be true or false", self.key(name)))).transpose()
+        let Some(value) = self.get(name) else { return Ok(None) };
+        let parsed = value.to_lowercase().parse::<bool>().ok();
+        parsed.with_context(|| format!("{} must be true or false", self.key(name))).map(Some)
     }
 
     fn number(&self, name: &str, range: RangeInclusive<u64>) -> anyhow::Result<Option<u64>> {
-        let parsed = self.get(name).map(|value| value.parse().ok().filter(|number| range.contains(number)));
-        let invalid =
-            || format!("{} must be a number from {} to {}", self.key(name), range.start(), range.end());
-        parsed.map(|number| number.with_context(invalid)).transpose()
+        let Some(value) = self.get(name) else { return Ok(None) };
+        match value.parse::<u64>() {
+            Ok(number) if range.contains(&number) => Ok(Some(number)),
+            _ => bail!("{} must be a number from {} to {}", self.key(name), range.start(), range.end()),
+        }
     }
 
     fn at_most_one(&self, names: &[&str]) -> anyhow::Result<()> {
         let set: Vec<_> =
-            names.iter().filter(|name| self.get(name).is_some()).map(|it| self.key(it)).collect();
+            names.iter().filter(|name| self.get(name).is_some()).map(|name| self.key(name)).collect();
         ensure!(set.len() <= 1, "{} exclude each other: keep one of them", set.join(" and "));
         Ok(())
     }
@@ -243,7 +271,9 @@ impl Values<'_> {
     /// Copies the values that are set to the options with which they are paired.
     fn copy(&self, store: &mut StoreConfig, pairs: &[(&str, &str)]) {
         for (name, option) in pairs {
-            self.get(name).into_iter().for_each(|value| store.set(option, value));
+            if let Some(value) = self.get(name) {
+                store.set(option, value);
+            }
         }
     }
 }

@@ -19,7 +19,8 @@ use crate::seed::random_seed;
 
 /// Maximum duration of each of the check's calls. The first that fails is the last.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
-/// It leaves time for the connect timeouts of a metadata service that does not exist.
+/// Time after which the check does not retry a request. It leaves time within [`CALL_TIMEOUT`] for the
+/// connect timeouts of a metadata service that does not exist.
 const RETRY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Parts of the URLs of the providers' metadata services, which are the last source of credentials.
 const METADATA_SERVICES: [&str; 3] = ["/latest/api/token", "/computeMetadata/", "/metadata/identity/"];
@@ -32,11 +33,13 @@ const METADATA_SERVICES: [&str; 3] = ["/latest/api/token", "/computeMetadata/", 
 pub(crate) fn check_access(configuration: &Configuration) -> anyhow::Result<Option<Owner>> {
     let Some(config) = StoreConfig::of_node(configuration)? else { return Ok(None) };
     let awaits_restore = configuration.resolve()?.remote_storage.is_restore_enabled;
-    let owner = read_owner(&config)?;
-    if owner.is_some() && !awaits_restore {
+    let Some(owner) = read_owner(&config)? else { return Ok(None) };
+
+    // A node that waits for a restore writes nothing, because the store still belongs to the old cluster.
+    if !awaits_restore {
         check_writable(&config)?;
     }
-    Ok(owner.flatten())
+    Ok(owner)
 }
 
 /// Checks that a node's store can be read, if it has one and it is available.
@@ -77,6 +80,7 @@ fn check_writable(config: &StoreConfig) -> anyhow::Result<()> {
         tracing::info!(location = %config, "remote storage is accessible");
         return Ok(());
     };
+
     let remedy = match config.provider {
         Provider::Directory => {
             "make the directory writable for this user. Under systemd, add it to ReadWritePaths; in a \
@@ -102,17 +106,21 @@ fn on_read_failed(config: &StoreConfig, error: &RemoteError) -> anyhow::Result<(
         Provider::Azure => "AZURE_STORAGE_ACCOUNT_KEY",
         Provider::Directory => "",
     };
-    // A metadata service that responds with these statuses exists, and is overloaded.
+
+    // The metadata service is the last source of credentials, so its failure means that there are none. But
+    // one that responds with these statuses exists, and is only overloaded.
     let is_overloaded = matches!(errors::status(reason), Some(429 | 500 | 503));
     ensure!(
         is_overloaded || !METADATA_SERVICES.iter().any(|part| reason.contains(part)),
         "found no credentials for the remote storage {config}: set {variables}, or give this machine a role \
          with access to the bucket. The last source, the machine's metadata service, failed: {reason}"
     );
+
     if error.kind != RemoteErrorKind::Denied {
         tracing::warn!(location = %config, %error, "remote storage is unavailable; starting without the check");
         return Ok(());
     }
+
     let remedy = match config.provider {
         Provider::Directory => "create or mount the directory, and give this user access to it".to_owned(),
         _ if ["NoSuchBucket", "ContainerNotFound"].iter().any(|code| reason.contains(code)) => {
@@ -136,6 +144,7 @@ pub(crate) fn check_owner(
     let Some(owner) = owner.map(|owner| owner.cluster_id).filter(|id| id != cluster_id) else {
         return Ok(());
     };
+
     ensure!(
         config.is_restore_enabled,
         "the remote storage belongs to cluster {owner}, and this is cluster {cluster_id}: give each cluster its \

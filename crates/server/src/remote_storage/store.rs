@@ -89,9 +89,11 @@ impl Store {
     async fn read(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, RemoteError> {
         let objects = &self.backend.objects;
         self.call(key, async |path| {
+            // A request cannot have an empty range. The call must still fail if the object is missing.
             if range.as_ref().is_some_and(Range::is_empty) {
                 return objects.head(&path).await.map(|_| Bytes::new());
             }
+
             match objects.get_opts(&path, GetOptions::new().with_range(range)).await {
                 Err(error) if errors::is_beyond_end(&error) => Ok(Bytes::new()),
                 result => self.buffers.collect(result?).await,
@@ -117,15 +119,18 @@ impl Store {
     }
 
     async fn upload_in_parts(&self, key: &str, size: u64, read: Read<'_>) -> Result<(), RemoteError> {
-        // An outage fails both an attempt and its abort, and the new marker would replace that attempt's id.
-        // A missing permission to abort must not stop the uploads.
+        // First abort an earlier attempt. An outage may have failed both that attempt and its abort, and the
+        // new marker would replace the only record of its id. A missing permission to abort is ignored,
+        // because it must not stop the uploads.
         match self.abort_marked(key).await {
             Err(error) if error.kind != RemoteErrorKind::Denied => return Err(error),
             _ => {}
         }
+
         let id = self.call(key, async |path| self.backend.begin_upload(&path, self.attributes.clone()).await);
         let id = id.await?;
         let result = self.write_parts(key, &id, size, read).await;
+
         // After a failure here the marker remains, until the next attempt or the segment's deletion.
         let _ = match result {
             Ok(()) => self.remove(&[marker_of(key)]).await,
@@ -134,6 +139,7 @@ impl Store {
         result
     }
 
+    /// Writes the marker and then the parts of the upload `id`, and completes it.
     async fn write_parts(
         &self,
         key: &str,
@@ -143,6 +149,7 @@ impl Store {
     ) -> Result<(), RemoteError> {
         self.write(&marker_of(key), id.clone().into(), PutOptions::default()).await?;
         self.call(key, async |path| self.backend.prepare_parts(&path).await).await?;
+
         let put_part = async |index: u64| {
             let _memory = self.parts.acquire().await;
             let start = index * self.part_size;
@@ -152,13 +159,16 @@ impl Store {
             })
             .await
         };
-        // After an error, the parts in flight are awaited: the store keeps one that arrives after the abort.
+
+        // After an error, no further part starts, but those in flight are awaited. The store would keep a
+        // part that arrives after the abort.
         let has_failed = Cell::new(false);
         let indexes = (0..size.div_ceil(self.part_size)).take_while(|_| !has_failed.get());
         let parts = stream::iter(indexes)
             .map(async |index| put_part(index).await.inspect_err(|_| has_failed.set(true)));
         let parts: Vec<_> = parts.buffered(PARTS_IN_FLIGHT).collect().await;
         let parts = parts.into_iter().collect::<Result<_, _>>()?;
+
         self.call(key, async |path| self.backend.complete_upload(&path, id, parts, size).await).await
     }
 
@@ -200,12 +210,15 @@ impl ObjectStore for Store {
     }
 
     fn upload(&self, key: &str, size: u64, read: Read<'_>) -> Result<(), RemoteError> {
-        // `read` may call this store, which cannot enter the runtime twice.
+        // `read` may itself call this store, and a thread cannot enter the runtime twice. So it leaves the
+        // runtime for the call.
         let read: Read<'_> = &|range| tokio::task::block_in_place(|| read(range));
+
         self.calls.run(key, async {
             if size > self.part_size {
                 return self.upload_in_parts(key, size, read).await;
             }
+
             let _memory = self.parts.acquire().await;
             self.write(key, read(0..size)?, self.attributes.clone().into()).await
         })
@@ -226,7 +239,8 @@ impl ObjectStore for Store {
             }
             Ok(objects)
         });
-        // Only the bucket can be missing.
+
+        // A directory without objects gives an empty listing. So `Missing` means that the bucket is missing.
         listed.map_err(|error| match error.kind {
             RemoteErrorKind::Missing => RemoteError { kind: RemoteErrorKind::Denied, ..error },
             _ => error,

@@ -39,12 +39,14 @@ pub fn parse_url(url: &str, call_timeout: Duration) -> anyhow::Result<StoreConfi
     parse_parts(url.trim(), call_timeout).with_context(|| format!("invalid {URL_KEY}"))
 }
 
-/// A general URL parser would remove `..` from the path, and so select another prefix.
+/// Parses a store's URL by hand. A general URL parser would remove `..` from the path, and so select another
+/// prefix.
 pub(super) fn parse_parts(url: &str, call_timeout: Duration) -> anyhow::Result<StoreConfig> {
     let (scheme, rest) = url.split_once("://").unwrap_or_default();
-    let Some(provider) = Provider::ALL.into_iter().find(|it| it.scheme() == scheme) else {
+    let Some(provider) = Provider::ALL.into_iter().find(|provider| provider.scheme() == scheme) else {
         bail!("it must begin with s3://, gs://, az:// or file://");
     };
+
     let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
     let mut config = if provider == Provider::Directory {
         ensure!(location.starts_with('/'), "a directory is written with three slashes, as file:///mnt/kafka");
@@ -59,17 +61,20 @@ pub(super) fn parse_parts(url: &str, call_timeout: Duration) -> anyhow::Result<S
         }
         StoreConfig::new(provider, bucket, &prefix, call_timeout)?
     };
+
     for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
         let (given, value) = parameter.split_once('=').context("an option must have the form NAME=VALUE")?;
         let name = canonical_option(provider, given)
             .with_context(|| format!("{scheme}:// has no option `{given}`"))?;
         let value = decode(value)?;
+
         let has_password = value.contains("://") && value.contains('@');
         ensure!(!is_secret(&name) && !has_password, NO_SECRETS);
         let names_bucket = ["aws_bucket", "google_bucket", "azure_container_name"].contains(&name.as_str());
         ensure!(!names_bucket, "the bucket follows {scheme}://, and cannot be an option");
         config.options.insert(name, value);
     }
+
     Ok(config)
 }
 

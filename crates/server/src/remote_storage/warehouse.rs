@@ -42,6 +42,7 @@ struct NodeWarehouse {
     is_default: bool,
     catalog: Option<CatalogClient>,
     store: Mutex<Option<Arc<Store>>>,
+    /// `true` once the store is known to honor conditional writes. A directory always does.
     has_conditional_writes: AtomicBool,
 }
 
@@ -96,6 +97,8 @@ pub(crate) fn check_warehouse(configuration: &Configuration) -> anyhow::Result<(
     CatalogClient::new(&node.catalog, configuration.environment()).map(drop)
 }
 
+/// Returns the store that `ottla.iceberg.warehouse.url` names, after checking it. Returns `None` if the key
+/// is not set, or the node is not a broker.
 fn configured_store(
     configuration: &Configuration,
     node: &BrokerConfig,
@@ -123,7 +126,8 @@ fn configured_store(
         bail!("{WAREHOUSE_URL} is inside the log directory {dir}: use a directory outside");
     }
 
-    // Each of the two deletes objects that the other could own.
+    // The warehouse and the remote storage must not overlap, because each deletes objects that it takes for
+    // its own.
     if let Some(remote) = StoreConfig::of_node(configuration)? {
         let tables = format!("{config}{namespace}/");
         let segments = remote.to_string();
@@ -164,6 +168,7 @@ fn location_of(config: &StoreConfig) -> anyhow::Result<String> {
 }
 
 impl NodeWarehouse {
+    /// Returns the store, which is opened at the first call. A directory is checked at every call.
     fn store(&self) -> anyhow::Result<Arc<Store>> {
         let directory = Path::new(&self.config.bucket);
         if self.config.provider == Provider::Directory && !directory.exists() {
@@ -195,7 +200,8 @@ impl NodeWarehouse {
             return Ok(());
         }
 
-        // The object stays, because another broker may be in the middle of the same test.
+        // The test creates an object that exists, which must fail. The object is never deleted, because
+        // another broker may be in the middle of the same test.
         let key = self.full_key(&format!("{}/{PROBE_NAME}", self.warehouse.namespace));
         store.put(&key, Bytes::new())?;
         ensure!(
@@ -236,6 +242,7 @@ impl WarehouseAccess for NodeWarehouse {
     }
 
     fn get(&self, key: &str, size_max: usize) -> anyhow::Result<Option<Bytes>> {
+        // One more byte is requested, to detect an object that is too large.
         match self.store()?.get(&self.full_key(key), Some(0..size_max as u64 + 1)) {
             Ok(bytes) if bytes.len() > size_max => bail!("{key} has more than {size_max} bytes"),
             Ok(bytes) => Ok(Some(bytes)),
