@@ -28,6 +28,7 @@ pub(super) fn schedule(booted: &mut Booted, config: &BrokerConfig, topics: &[Cre
 
 /// Creates the `topics` that do not exist, with this node's credentials for other brokers.
 pub(super) async fn create(monitor: Arc<Monitor>, mut topics: Vec<CreatableTopic>) {
+    // A restore may bring these topics back, so they are created only after the service hold has ended.
     while !topics.is_empty() && monitor.sources.budgets.service_hold.check_creation().is_err() {
         sleep(RETRY_INTERVAL_MIN).await;
     }
@@ -41,17 +42,21 @@ pub(super) async fn create(monitor: Arc<Monitor>, mut topics: Vec<CreatableTopic
         if topics.is_empty() {
             return;
         }
+
         if start.elapsed() > TIMEOUT {
             let topics = topics.iter().map(|topic| &*topic.name).collect::<Vec<_>>().join(", ");
             return tracing::error!(topics, "gave up creating topics of KAFKA_CREATE_TOPICS");
         }
+
+        // A failure is logged only after the quiet period, and each different one only once.
         if let Err(error) = attempt(&monitor.sources, &mut topics).await.map_err(|error| format!("{error:#}"))
             && start.elapsed() > QUIET_PERIOD
             && reported.insert(error.clone())
         {
             tracing::warn!(error, "cannot create topics of KAFKA_CREATE_TOPICS yet; retrying");
         }
-        // Each rejection is logged, so the attempts become rare.
+
+        // Each rejection is logged, so the pause grows with the time spent.
         sleep(RETRY_INTERVAL_MIN.max(start.elapsed() / 4)).await;
     }
 }
@@ -61,11 +66,15 @@ async fn attempt(sources: &Sources, topics: &mut Vec<CreatableTopic>) -> anyhow:
     let admin = sources.connect(|_| {}).await?.admin();
     let mut result = Ok(());
     for topic in std::mem::take(topics) {
-        let new = NewTopic::new(&topic.name).partitions(topic.num_partitions);
-        let configs = topic.configs.iter().filter_map(|it| Some((&it.name, it.value.as_ref()?)));
-        let new = configs.fold(new.replication_factor(topic.replication_factor), |it, (name, value)| {
-            it.config(name, value)
-        });
+        let mut new = NewTopic::new(&topic.name)
+            .partitions(topic.num_partitions)
+            .replication_factor(topic.replication_factor);
+        for config in &topic.configs {
+            if let Some(value) = &config.value {
+                new = new.config(&config.name, value);
+            }
+        }
+
         if let Err(error) = admin.create_topic(&new).await {
             result = Err(error.into());
             topics.push(topic);

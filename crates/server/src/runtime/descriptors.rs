@@ -43,14 +43,17 @@ impl Descriptors {
         limit.current = limit.maximum;
         // If the limit cannot be raised, the lower one is divided.
         let _ = setrlimit(Resource::Nofile, limit);
+
         let limit = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
         let limit = limit.unwrap_or(LIMIT_DEFAULT);
+
         let fixed = FIXED + PER_SHARD * (usize::from(shard_count) + 1);
         let needed = fixed + SHARED_MIN;
         ensure!(
             limit >= needed,
             "the limit of open files is {limit}: raise it to at least {needed} (ulimit -n)"
         );
+
         let inter_broker = vec![config.node.inter_broker_listener.clone()];
         let reserved_for = [config.node.controller_listener_names.clone(), inter_broker];
         let count = limit - fixed;

@@ -27,8 +27,8 @@ const DELETION_THREADS: usize = 2;
 const METADATA_THREADS: usize = 2;
 /// Maximum number of threads for work that belongs to no log directory.
 const GENERAL_THREADS_MAX: usize = 8;
-/// Such threads per CPU. Their work is CPU-bound, so more would use up a cgroup's quota early in each period,
-/// which pauses the shards too. With fewer, one long job would delay all others.
+/// Number of general threads per CPU. Their work is CPU-bound, so more would use up a cgroup's quota early in
+/// each period, which pauses the shards too. With fewer, one long job would delay all others.
 const GENERAL_THREADS_PER_CPU: usize = 2;
 /// Maximum number of threads that wait for a schema worker. A shard has one such job for each tenant, and the
 /// workers' scheduler can be fair only among the jobs that have a thread.
@@ -90,10 +90,11 @@ impl JobPools {
                 });
             }
         }
+
         let metadata = Pool::new("metadata-sync", METADATA_THREADS);
         let general = Pool::new("job", (cpu_count * GENERAL_THREADS_PER_CPU).min(GENERAL_THREADS_MAX));
         let [read, copy, expiration] =
-            ["remote-read", "remote-copy", "remote-expire"].map(|it| Pool::new(it, 1));
+            ["remote-read", "remote-copy", "remote-expire"].map(|name| Pool::new(name, 1));
         let schemas = Pool::new("schema-job", SCHEMA_THREADS);
         Ok(Self { dirs, metadata, general, schemas, remote: RemotePools { read, copy, expiration } })
     }
@@ -131,9 +132,14 @@ impl JobPools {
     /// Ends all threads, so that an embedded broker leaves none behind.
     pub(crate) fn close(&self) {
         let RemotePools { read, copy, expiration } = &self.remote;
-        [read, copy, expiration].into_iter().for_each(|pool| pool.abandon());
+        for pool in [read, copy, expiration] {
+            pool.abandon();
+        }
+
         let of_dirs = self.dirs.iter().flat_map(|dir| [&dir.sync, &dir.read, &dir.bulk, &dir.deletion]);
-        of_dirs.chain([&self.metadata, &self.general, &self.schemas]).for_each(|pool| pool.close());
+        for pool in of_dirs.chain([&self.metadata, &self.general, &self.schemas]) {
+            pool.close();
+        }
     }
 
     /// Returns the innermost log directory that contains `path`. One log directory may be mounted inside
@@ -154,6 +160,8 @@ pub(crate) struct Pool {
 #[derive(Default)]
 struct State {
     queue: VecDeque<Work>,
+    /// Number of threads. It exceeds `threads_max` after a resize, until the excess threads have ended.
+    /// Invariant: each thread counts in either `idle` or `running`.
     threads: usize,
     threads_max: usize,
     /// Threads that are not running a job.
@@ -184,6 +192,7 @@ impl Pool {
         let mut state = self.lock();
         state.queue.push_back(Box::new(work));
         self.start_threads(&mut state);
+
         let parked = state.parked.pop();
         // Unlock first: a thread that wakes up to a held lock would sleep again, and delay an
         // acknowledgement.
@@ -201,6 +210,7 @@ impl Pool {
         state.wake_all();
     }
 
+    /// Starts threads until each queued job has an idle one, or the pool is at its limit.
     fn start_threads(self: &Arc<Self>, state: &mut State) {
         while state.queue.len() > state.idle && state.threads < state.threads_max {
             let pool = Arc::clone(self);
@@ -210,36 +220,46 @@ impl Pool {
                     state.idle += 1;
                 }
                 Err(error) => {
-                    return assert!(state.threads > 0, "cannot start a {} thread: {error}", self.name);
+                    // The existing threads will run the queued jobs.
+                    assert!(state.threads > 0, "cannot start a {} thread: {error}", self.name);
+                    return;
                 }
             }
         }
     }
 
+    /// Runs jobs until this thread is not needed any more.
     fn serve(&self) {
         let progress = DiskProgress::of_current_thread();
         let mut state = self.lock();
         loop {
             state = self.wait_for_work(state);
+            debug_assert_eq!(state.idle + state.running.len(), state.threads);
             state.idle -= 1;
+
+            // The thread ends if the pool has too many, or if the wait has ended without a job.
             let is_excess = state.threads > state.threads_max;
-            let Some(work) = state.queue.pop_front_if(|_| !is_excess) else {
+            let work = if is_excess { None } else { state.queue.pop_front() };
+            let Some(work) = work else {
                 state.threads -= 1;
-                // This thread may have been woken for a queued job.
+                // An excess thread may have been woken for a queued job, which another thread must then take.
                 if !state.queue.is_empty() {
                     state.wake_all();
                 }
                 self.thread_ended.notify_all();
                 return;
             };
+
             progress.reset();
             state.running.push(progress.clone());
             drop(state);
-            // A job that never completes would block its waiters forever. Release builds abort on a panic
-            // anyway.
+
+            // After a panic, the job's waiters would wait forever, so the process ends. Release builds abort
+            // on a panic anyway.
             if std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)).is_err() {
                 std::process::abort();
             }
+
             state = self.lock();
             state.idle += 1;
             state.running.retain(|running| *running != progress);
@@ -258,7 +278,9 @@ impl Pool {
             drop(state);
             thread::park_timeout(timeout);
             state = self.lock();
-            // After a timeout or a spurious wakeup, the thread is still listed.
+
+            // `run` and `wake_all` remove the thread from the list. After a timeout or a spurious wakeup, it
+            // must do that itself.
             let id = thread::current().id();
             state.parked.retain(|parked| parked.id() != id);
         }
@@ -273,6 +295,7 @@ impl Pool {
         state.wake_all();
     }
 
+    /// Lets the threads finish the queued jobs, and waits for their end for at most [`CLOSE_TIMEOUT`].
     fn close(&self) {
         let mut state = self.lock();
         state.is_closed = true;

@@ -68,6 +68,7 @@ impl MonitorThread {
             let _context = runtime.enter();
             listener.map(HttpServer::new).transpose()?
         };
+
         let (sender, setup) = oneshot::channel();
         let thread = thread::Builder::new().name(NAME.to_owned()).spawn(move || {
             run(&runtime, server, setup);
@@ -94,6 +95,7 @@ impl Drop for MonitorThread {
 }
 
 fn run(runtime: &Runtime, mut server: Option<HttpServer>, setup: oneshot::Receiver<MonitorSetup>) {
+    // Until the node has booted, only the probes are served. If its start fails, the channel closes.
     let starting = async {
         let Some(server) = &mut server else { return setup.await };
         tokio::select! {
@@ -102,6 +104,7 @@ fn run(runtime: &Runtime, mut server: Option<HttpServer>, setup: oneshot::Receiv
         }
     };
     let Ok(setup) = runtime.block_on(starting) else { return };
+
     let MonitorSetup { services, queries, connection_count_max, events, stop } = setup;
     let monitor = Arc::clone(&services.monitor);
     let workers = services.registry.workers.clone();
@@ -111,6 +114,7 @@ fn run(runtime: &Runtime, mut server: Option<HttpServer>, setup: oneshot::Receiv
             None => std::future::pending().await,
         }
     };
+
     let running = async {
         tokio::select! {
             () = Arc::clone(&monitor).run(queries) => Ok(()),

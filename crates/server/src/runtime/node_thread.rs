@@ -30,7 +30,8 @@ use crate::security::TlsReloader;
 /// sync.
 const INPUT_BATCH_MAX: usize = 256;
 
-/// Time after which the control plane starts no further request of a client before it has read its inbox.
+/// Time for which the control plane handles clients' requests before it reads its inbox again. A request that
+/// has started is finished.
 const REQUESTS_SLICE: Duration = Duration::from_millis(5);
 
 /// Maximum time until an idle control plane notices a jump of the wall clock.
@@ -101,11 +102,13 @@ pub(crate) fn run(setup: NodeSetup) {
         is_done: false,
     };
     host.run_effects();
+
     let clock = setup.clock;
-    let mut empty_at = setup.clock.monotonic();
-    // The clients' requests, each with its `empty_at`.
+    // The last time at which the inbox was empty. An input has waited at most since then.
+    let mut empty_at = clock.monotonic();
     let mut requests = VecDeque::new();
     while !host.is_done {
+        // Wait for an input, until the node's next deadline. There is no wait while requests are pending.
         setup.liveness.set_control_plane_busy(false);
         let mut received = setup.inbox.try_recv().or_else(|_| {
             let deadline = if requests.is_empty() { host.node.poll_deadline() } else { Monotonic(0) };
@@ -118,11 +121,17 @@ pub(crate) fn run(setup: NodeSetup) {
         if matches!(received, Err(RecvTimeoutError::Disconnected)) {
             return;
         }
+
+        // Handle a batch of inputs. Clients' requests are set aside, so that a flood of them cannot delay the
+        // inputs of the quorum and the brokers' heartbeats.
         for count in 1.. {
             match received {
-                Ok(input) if input.is_client_request() => requests.push_back((input, empty_at)),
+                Ok(input) if input.is_client_request() => {
+                    requests.push_back(ClientRequest { input, empty_at })
+                }
                 Ok(input) => host.handle(input, empty_at),
-                // A timer is judged only when no heartbeat is left in the inbox.
+                // Timers run only when the inbox is empty. Otherwise a session could expire although its
+                // heartbeat is waiting there.
                 Err(_) => {
                     empty_at = clock.monotonic();
                     if host.node.poll_deadline() <= empty_at || host.node.is_clock_tick_due(clock.now()) {
@@ -131,16 +140,26 @@ pub(crate) fn run(setup: NodeSetup) {
                     break;
                 }
             }
+
             if count == INPUT_BATCH_MAX {
                 break;
             }
             received = setup.inbox.try_recv().map_err(|_| RecvTimeoutError::Timeout);
         }
+
         host.run_effects();
         host.handle_requests(&mut requests);
     }
 }
 
+/// A client's request that has been taken from the inbox, and waits for its slice.
+struct ClientRequest {
+    input: NodeInput,
+    /// The last time before its arrival at which the inbox was empty.
+    empty_at: Monotonic,
+}
+
+/// The node, and the channels through which its effects are performed. See [`NodeSetup`] for the fields.
 struct NodeHost {
     node: Node,
     config_resolver: ConfigResolver,
@@ -164,25 +183,28 @@ impl NodeHost {
     /// Handles an input that has arrived after `empty_at`, the last time at which the inbox was empty.
     fn handle(&mut self, input: NodeInput, empty_at: Monotonic) {
         if let NodeInput::PeerResponse(response) = &input {
-            self.control_plane.send_modify(|it| it.raft_channel.count_response(response));
+            self.control_plane.send_modify(|plane| plane.raft_channel.count_response(response));
         }
+
         self.node.set_slept(self.clock.slept());
         let now = self.clock.now();
         self.node.handle_timed(input, now, || self.clock.monotonic() - now.mono);
-        self.control_plane.send_modify(|it| {
-            it.queue_time.record(now.mono - empty_at);
-            it.processing_time.record(self.clock.monotonic() - now.mono);
+
+        self.control_plane.send_modify(|plane| {
+            plane.queue_time.record(now.mono - empty_at);
+            plane.processing_time.record(self.clock.monotonic() - now.mono);
         });
     }
 
-    /// Handles the first of `requests` for one slice, and performs their effects.
-    fn handle_requests(&mut self, requests: &mut VecDeque<(NodeInput, Monotonic)>) {
+    /// Handles `requests` in order for one [`REQUESTS_SLICE`], but at least one, and performs their effects.
+    fn handle_requests(&mut self, requests: &mut VecDeque<ClientRequest>) {
         if requests.is_empty() || self.is_done {
             return;
         }
+
         let end = self.clock.monotonic() + REQUESTS_SLICE;
-        while let Some((request, empty_at)) = requests.pop_front() {
-            self.handle(request, empty_at);
+        while let Some(ClientRequest { input, empty_at }) = requests.pop_front() {
+            self.handle(input, empty_at);
             if self.clock.monotonic() >= end {
                 break;
             }
@@ -192,12 +214,14 @@ impl NodeHost {
 
     fn run_effects(&mut self) {
         // The status comes first, so that a probe that follows an effect, such as `Ready`, finds it current.
-        self.control_plane.send_modify(|it| self.node.update_status(&mut it.status));
+        self.control_plane.send_modify(|plane| self.node.update_status(&mut plane.status));
+
         while let Some(effect) = self.node.poll_effect() {
             self.perform(effect);
         }
+
         // Polling for effects writes the pending records, and may change the role.
-        self.control_plane.send_modify(|it| self.node.update_status(&mut it.status));
+        self.control_plane.send_modify(|plane| self.node.update_status(&mut plane.status));
     }
 
     fn perform(&mut self, effect: NodeEffect) {
@@ -207,7 +231,7 @@ impl NodeHost {
                 self.pools.pool(job.queue()).run(move || drop(to_self.send(NodeInput::JobDone(job.run()))));
             }
             NodeEffect::SendToPeer(request) => {
-                self.control_plane.send_modify(|it| it.raft_channel.count_request(&request));
+                self.control_plane.send_modify(|plane| plane.raft_channel.count_request(&request));
                 // The supervisor drops its receiver only when the broker ends.
                 drop(self.to_peers.send(request));
             }
@@ -218,6 +242,8 @@ impl NodeHost {
             }
             NodeEffect::Publish { image, changes } => {
                 self.images.send_replace(Arc::clone(&image));
+
+                // The shell's own parts apply the dynamic configs and quotas too.
                 if changes.has_broker_configs()
                     && let Ok(config) = self.config_resolver.broker(&image)
                 {
@@ -228,6 +254,7 @@ impl NodeHost {
                 if !changes.client_quotas.is_empty() {
                     self.admission.set_ip_quotas(&image.client_quotas);
                 }
+
                 // Data shards that have not started yet get their first image from `StartShards`.
                 let first = if self.has_started { 0 } else { self.shard_count };
                 for shard in first..self.shards.len() {
@@ -269,6 +296,8 @@ impl NodeHost {
             }
             NodeEffect::Stopped => {
                 self.is_done = true;
+
+                // The data shards have stopped already. The controller shard has served the quorum until now.
                 for shard in self.shard_count..self.shards.len() {
                     self.send_to_shard(shard, ShardInput::Stop);
                 }

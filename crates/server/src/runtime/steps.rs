@@ -31,8 +31,13 @@ pub(super) struct Steps {
 
 impl Steps {
     pub(super) fn new(shard: ShardId) -> Self {
-        let (longest, throttle) = Default::default();
-        Self { shard, longest, period_end: Monotonic(0), slow_until: Monotonic(0), throttle }
+        Self {
+            shard,
+            longest: [Duration::ZERO; 2],
+            period_end: Monotonic(0),
+            slow_until: Monotonic(0),
+            throttle: LogThrottle::default(),
+        }
     }
 
     /// Records a step. `name` is called only to log it. The poll of a connection contains other steps, and is
@@ -41,8 +46,16 @@ impl Steps {
         let duration = end.since(start);
         self.rotate(end);
         self.longest[1] = self.longest[1].max(duration);
-        if duration >= SLOW_STEP
-            && std::mem::replace(&mut self.slow_until, end) <= start
+
+        // A slow step that ended after `start` was a part of this one, and has been reported already.
+        let is_slow = duration >= SLOW_STEP;
+        let contains_slow_step = self.slow_until > start;
+        if is_slow {
+            self.slow_until = end;
+        }
+
+        if is_slow
+            && !contains_slow_step
             && let Some(suppressed) = self.throttle.allow(end)
         {
             let shard = self.shard.0;
@@ -71,6 +84,7 @@ impl Steps {
         self.longest[0].max(self.longest[1])
     }
 
+    /// Starts a new period if the current one has ended. After a whole period without steps, both are empty.
     fn rotate(&mut self, now: Monotonic) {
         if now >= self.period_end + PERIOD {
             self.longest = [Duration::ZERO; 2];

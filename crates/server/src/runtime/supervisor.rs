@@ -39,6 +39,7 @@ use crate::limits::ProcessLimits;
 use crate::network::acceptor::Acceptors;
 use crate::network::broker_listeners::BrokerListeners;
 use crate::network::endpoints::Listeners;
+use crate::network::listener::BoundListener;
 use crate::remote_storage::{self, Cancellation};
 use crate::security::NodeSecurity;
 use crate::seed::random_seed;
@@ -90,29 +91,30 @@ impl Supervisor {
         let clock = Clock::start();
         let disk = disk_for(options);
         let mut configuration = load_configuration(options)?;
-        let directory = options.ephemeral.then(|| configuration.create_temporary_directory()).transpose()?;
+        let directory =
+            if options.ephemeral { Some(configuration.create_temporary_directory()?) } else { None };
         let config = check_before_start(&configuration)?;
         let remote_owner = remote_storage::check_access(&configuration)?;
         let first_start = FirstStart::prepare(&mut configuration, &config, &*disk)?;
 
-        // A first start has added the listeners' configs from ZooKeeper.
+        // The configuration is resolved again, because a first start has added the listeners' configs from
+        // ZooKeeper.
         let mut static_config = configuration.static_config();
-        let layers = configuration.layers();
         let mut config = configuration.resolve()?;
-        configuration.secure_mode.iter().try_for_each(|mode| mode.prepare_files(&config))?;
-        let security = NodeSecurity::new(&config, &layers, &configuration.jvm_properties)
-            .map_err(|error| configuration.explain_security_error(error))?;
-        security.warn_about_differences();
+        let security = load_security(&configuration, &config)?;
 
+        // The listeners are bound before the node looks for its cluster, so that it can serve the probes of
+        // other seeds, and the health probes.
         let listeners = bind_unless_running(&config, &security, &*disk)?;
         listeners.warn_if_exposed(&security.tls);
         let (http_listener, registry) = bind_http(&configuration, &config, &security, hosting)?;
-        let http = http_listener.as_ref().map(|listener| listener.endpoint.clone());
-        let wait_reason = http_listener.as_ref().map(|it| it.wait_reason.clone()).unwrap_or_default();
+        let http = http_listener.as_ref().map(|bound| bound.endpoint.clone());
+        let wait_reason = http_listener.as_ref().map(|bound| bound.wait_reason.clone()).unwrap_or_default();
         let api_urls = registry.listeners().map(|listener| (listener.name(), listener.url())).collect();
         let is_in_safe_mode = config.node.is_in_safe_mode;
         let monitor_thread = MonitorThread::start(http_listener)?;
 
+        // Find the cluster. That may add the node's id and the controllers to the static configuration.
         let local = join::LocalNode {
             node_id: configuration.is_node_id_set().then_some(config.node.id),
             reserved_ids: BTreeSet::new(),
@@ -134,16 +136,17 @@ impl Supervisor {
         wait_reason.send_replace(None);
         config = BrokerConfig::resolve(&ConfigLayers::of_static(Arc::new(static_config.clone())))?;
 
-        let Configuration { secure_mode, release_version, .. } = &configuration;
         let static_config = Arc::new(static_config);
         let limits = ProcessLimits::read();
         let shard_count = if config.node.roles.broker { threads::shard_count(&config, limits) } else { 0 };
         let descriptors = Descriptors::of_process(&config, shard_count)?;
         disk.files().set_limit(descriptors.log_files);
 
-        let admin = secure_mode.as_ref().map(|mode| mode.create_admin(&listeners.advertised(&config)));
+        // A node that forms a secure cluster formats its directories with the credential of the first user.
+        let secure_mode = configuration.secure_mode.as_ref();
+        let admin = secure_mode.map(|mode| mode.create_admin(&listeners.advertised(&config)));
         let (credential, instructions) =
-            admin.transpose()?.flatten().map(|it| (it.credential, it.instructions)).unzip();
+            admin.transpose()?.flatten().map(|admin| (admin.credential, admin.instructions)).unzip();
         let auto_format = configuration.prepare_directories(&disk, &config, credential, clock.now().wall)?;
         let setup = NodeSetup {
             static_config: Arc::clone(&static_config),
@@ -152,8 +155,9 @@ impl Supervisor {
             shard_count,
             process_memory: limits.memory,
             auto_format,
-            release_version: *release_version,
+            release_version: configuration.release_version,
         };
+
         let mut booted = Node::boot(Arc::clone(&disk), &setup, clock.now(), random_seed()?)?;
         remote_storage::check_owner(remote_owner, &booted.cluster_id, &config.remote_storage)?;
         if options.ephemeral {
@@ -164,9 +168,10 @@ impl Supervisor {
 
         log_start(&config, &booted.cluster_id, &listeners, shard_count);
         limits.log();
-        logging::default_level().iter().for_each(|level| booted.log_levels.start_with(level));
+        if let Some(level) = logging::default_level() {
+            booted.log_levels.start_with(&level);
+        }
 
-        let inter_broker = listeners.clients.iter().find(|it| *it.name == config.node.inter_broker_listener);
         let remote_calls = Cancellation::default();
         let resources = Resources {
             remote_storage: remote_storage::open(&configuration, &remote_calls)?,
@@ -176,11 +181,13 @@ impl Supervisor {
             descriptors,
             monitor_thread,
             registry,
-            inter_broker_address: inter_broker.map(|it| it.address),
+            inter_broker_address: inter_broker_address(&listeners, &config),
         };
         let (threads, inboxes) =
             Threads::start(booted, disk, static_config, config, clock, shard_count, resources, security)?;
-        http.iter().for_each(HttpEndpoint::warn_if_closed_or_exposed);
+        if let Some(http) = &http {
+            http.warn_if_closed_or_exposed();
+        }
 
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         Ok(Self {
@@ -224,9 +231,11 @@ impl Supervisor {
     ) -> anyhow::Result<()> {
         let Self { runtime, threads, inboxes, listeners, clock, topics, .. } = self;
         let supervision = supervise(threads, inboxes, listeners, clock, topics, stop_requested, on_ready);
+
         // After a failure the threads are not joined, because they may never exit. The next start recovers
         // the logs.
         let threads = tokio::task::LocalSet::new().block_on(&runtime, supervision)?;
+
         let monitor = Arc::clone(&threads.monitor);
         threads.join()?;
         audit_writer::on_node_stop(&monitor.sources);
@@ -241,6 +250,25 @@ fn disk_for(options: &Options) -> Arc<dyn Disk> {
     if options.ephemeral { Arc::new(UnsyncedDisk(PosixDisk)) } else { Arc::new(PosixDisk) }
 }
 
+/// Writes the files of secure mode, if that is on, and loads the credentials of all listeners.
+fn load_security(configuration: &Configuration, config: &BrokerConfig) -> anyhow::Result<Arc<NodeSecurity>> {
+    let layers = configuration.layers();
+    if let Some(mode) = &configuration.secure_mode {
+        mode.prepare_files(config)?;
+    }
+
+    let security = NodeSecurity::new(config, &layers, &configuration.jvm_properties)
+        .map_err(|error| configuration.explain_security_error(error))?;
+    security.warn_about_differences();
+    Ok(security)
+}
+
+/// Returns the bound address of the inter-broker listener, or `None` if the node has none.
+fn inter_broker_address(listeners: &Listeners, config: &BrokerConfig) -> Option<SocketAddr> {
+    let bound = listeners.clients.iter().find(|bound| *bound.name == config.node.inter_broker_listener)?;
+    Some(bound.address)
+}
+
 /// Binds the listeners of the monitor, the schema registry and the HTTP producer.
 fn bind_http(
     configuration: &Configuration,
@@ -248,13 +276,18 @@ fn bind_http(
     security: &Arc<NodeSecurity>,
     hosting: Hosting,
 ) -> anyhow::Result<(Option<HttpListener>, Arc<SharedRegistry>)> {
+    // An embedded broker binds no default address.
     let monitor = match hosting {
         Hosting::Embedded if config.monitor.is_default_listener => None,
         _ => HttpListener::bind(config, security)?,
     };
+
     let is_default = !configuration.is_explicit("ottla.registry.listener");
     let mut config = config.clone();
-    config.registry.listener.take_if(|_| is_default && hosting == Hosting::Embedded);
+    if is_default && hosting == Hosting::Embedded {
+        config.registry.listener = None;
+    }
+
     let bind =
         |name, address: &str, is_default| ApiListener::bind(name, address, is_default, &config, security);
     Ok((monitor, SharedRegistry::bind(&config, is_default, &bind, schema_workers(&config, hosting)?)?))
@@ -330,75 +363,95 @@ async fn supervise(
         &threads.admission,
         &threads.security,
     );
+
+    // The client listeners are taken when the node is ready, so `None` means that it is.
     let mut clients = Some(clients);
     let mut is_stopping = false;
     let mut last_saves = tokio::task::JoinSet::new();
+
     let to_node = threads.to_node.clone();
     // If the control plane has exited, it has sent an event that ends the loop.
     let on_response: ResponseHandler =
         Rc::new(move |response| drop(to_node.send(NodeInput::PeerResponse(response))));
     let mut peers = Peers::new(threads.peers.clone(), Rc::clone(&on_response));
+
     if threads.has_controller_shard() {
-        // The node needs the quorum's requests before it can learn the cluster metadata.
+        // The controller listeners open at once, because the node needs the quorum's requests before it can
+        // learn the cluster metadata.
         for listener in &mut controllers {
             acceptors.open(listener, &threads.controller_shards(), &threads.admission)?;
         }
     }
+
     let mut checks = tokio::time::interval(watchdog::CHECK_INTERVAL);
     checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-                   due_at = checks.tick() => {
-                       log_pause(due_at.elapsed());
-                       logging::report_losses(std::time::Instant::now());
-                       service_manager::report_readiness(&threads.monitor.sources);
-                       // The watchdog starts when the broker is ready, because log recovery has no time
-                       // limit.
-                       if clients.is_none() && threads.watchdog.check() && is_stopping {
-                           bail!("disk stalled during shutdown; exiting without closing the logs");
-                       }
-                   }
-                   event = inboxes.events.recv() => match event {
-                       Some(NodeEvent::StartShards(start)) => threads.start_shards(*start)?,
-                       Some(NodeEvent::Ready) => {
-                           threads.monitor.sources.has_started.store(true, std::sync::atomic::Ordering::Relaxed);
-                           let clients = clients.take().unwrap_or_default();
-                           let bound = if clients.is_empty() { &controllers } else { &clients };
-                           let elapsed = Duration::from_nanos(clock.monotonic().0);
-                           let elapsed_ms = elapsed.as_millis();
-                           tracing::info!(event = LogEvent::NodeStatus.as_field(), elapsed_ms, "node started");
-                           on_ready(Ready {
-                               listeners: bound.iter().map(|it| (Arc::clone(&it.name), it.address)).collect(),
-                               elapsed,
-                           })?;
-                           broker_listeners.start_accepting();
-                           for listener in &mut controllers {
-                               acceptors.open(listener, &threads.controller_shards(), &threads.admission)?;
-                           }
-                           service_manager::report_ready();
-                           let creation = declared_topics::create(Arc::clone(&threads.monitor), std::mem::take(&mut topics));
-        tokio::task::spawn_local(creation);
-                       }
-                       Some(NodeEvent::Stopping) => {
-                           is_stopping = true;
-                           threads.remote_calls.cancel();
-                       }
-                       Some(NodeEvent::Configured(config)) => {
-                           broker_listeners.configure(&config);
-                           threads.pools.configure(&config.remote_storage);
-                       }
-                       Some(NodeEvent::Stopped) => return Ok(threads),
-                       Some(NodeEvent::Failed(reason)) => return Err(anyhow!(reason)),
-                       None => bail!("the control plane exited unexpectedly"),
-                   },
-                   Some(request) = inboxes.to_peers.recv() => peers.send(request).unwrap_or_else(&*on_response),
-                   () = stop_requested() => {
-                       // The listeners and the control plane must still serve the services' last writes.
-                       last_saves.spawn_local(save_before_shutdown(Arc::clone(&threads.monitor)));
-                   }
-                   Some(_) = last_saves.join_next() => begin_shutdown(&threads, &mut acceptors, &mut broker_listeners),
-               }
+            due_at = checks.tick() => {
+                log_pause(due_at.elapsed());
+                logging::report_losses(std::time::Instant::now());
+                service_manager::report_readiness(&threads.monitor.sources);
+
+                // The watchdog starts when the broker is ready, because log recovery has no time limit.
+                let is_ready = clients.is_none();
+                if is_ready {
+                    let is_stalled = threads.watchdog.check();
+                    if is_stalled && is_stopping {
+                        bail!("disk stalled during shutdown; exiting without closing the logs");
+                    }
+                }
+            }
+            event = inboxes.events.recv() => match event {
+                Some(NodeEvent::StartShards(start)) => threads.start_shards(*start)?,
+                Some(NodeEvent::Ready) => {
+                    threads.monitor.sources.has_started.store(true, std::sync::atomic::Ordering::Relaxed);
+                    let clients = clients.take().unwrap_or_default();
+                    let bound = if clients.is_empty() { &controllers } else { &clients };
+                    on_ready(log_ready(bound, clock))?;
+
+                    broker_listeners.start_accepting();
+                    for listener in &mut controllers {
+                        acceptors.open(listener, &threads.controller_shards(), &threads.admission)?;
+                    }
+                    service_manager::report_ready();
+
+                    let topics = std::mem::take(&mut topics);
+                    tokio::task::spawn_local(declared_topics::create(Arc::clone(&threads.monitor), topics));
+                }
+                Some(NodeEvent::Stopping) => {
+                    is_stopping = true;
+                    threads.remote_calls.cancel();
+                }
+                Some(NodeEvent::Configured(config)) => {
+                    broker_listeners.configure(&config);
+                    threads.pools.configure(&config.remote_storage);
+                }
+                Some(NodeEvent::Stopped) => return Ok(threads),
+                Some(NodeEvent::Failed(reason)) => return Err(anyhow!(reason)),
+                None => bail!("the control plane exited unexpectedly"),
+            },
+            // A request that the queue rejects gets its error response at once.
+            Some(request) = inboxes.to_peers.recv() => peers.send(request).unwrap_or_else(&*on_response),
+            () = stop_requested() => {
+                // The shutdown begins only after the services' last writes, which the listeners and the
+                // control plane must still serve.
+                last_saves.spawn_local(save_before_shutdown(Arc::clone(&threads.monitor)));
+            }
+            Some(_) = last_saves.join_next() => {
+                begin_shutdown(&threads, &mut acceptors, &mut broker_listeners);
+            }
+        }
     }
+}
+
+/// Logs that the node has started, and returns the report with the addresses of `bound`.
+fn log_ready(bound: &[BoundListener], clock: Clock) -> Ready {
+    let elapsed = Duration::from_nanos(clock.monotonic().0);
+    let elapsed_ms = elapsed.as_millis();
+    tracing::info!(event = LogEvent::NodeStatus.as_field(), elapsed_ms, "node started");
+
+    let listeners = bound.iter().map(|listener| (Arc::clone(&listener.name), listener.address)).collect();
+    Ready { listeners, elapsed }
 }
 
 /// Waits for the last writes of the usage and of the audit queue, for at most two seconds.
@@ -409,11 +462,13 @@ async fn save_before_shutdown(monitor: Arc<ottla_monitor::Monitor>) {
 fn begin_shutdown(threads: &Threads, acceptors: &mut Acceptors, broker_listeners: &mut BrokerListeners) {
     tracing::info!(event = LogEvent::NodeStatus.as_field(), "node stopping");
     service_manager::report_stopping();
+
     // In a cluster the listeners stay open until the end, because this node may be the quorum leader.
     if !threads.has_controller_shard() {
         acceptors.stop();
         broker_listeners.stop();
     }
+
     // If the control plane has exited, it has already sent its final event.
     let _ = threads.to_node.send(NodeInput::Stop);
 }
@@ -437,6 +492,8 @@ fn bind_unless_running(
     security: &NodeSecurity,
     disk: &dyn Disk,
 ) -> anyhow::Result<Listeners> {
+    // The original is looked for before the ports are bound, or this process could be at its address. It is
+    // reported only afterwards, so that a port in use on this machine gets its own error.
     let original = join::find_running_original(config, security, disk);
     let listeners = Listeners::bind(config)?;
     let Some(address) = original else { return Ok(listeners) };

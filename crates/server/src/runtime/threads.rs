@@ -1,7 +1,5 @@
 //! Starts and joins the broker's threads: one for the control plane, one for each shard, and the monitor's.
 
-use crate::network::descriptor_pool::DescriptorPool;
-use ottla_metadata::image::MetadataImage;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -17,7 +15,7 @@ use ottla_broker::peer::PeerRequest;
 use ottla_broker::request::ShardId;
 use ottla_broker::shard::{Identity, LogDirs, ShardSetup};
 use ottla_metadata::config::{BrokerConfig, StaticConfig};
-use ottla_metadata::image::ScramImage;
+use ottla_metadata::image::{MetadataImage, ScramImage};
 use ottla_monitor::queue::{self, QuerySender};
 use ottla_monitor::{Monitor, Sources};
 use ottla_protocol::budget::Budget;
@@ -40,6 +38,7 @@ use crate::network::acceptor::ShardSender;
 use crate::network::admission::Admission;
 use crate::network::buffer_pool::BufferPool;
 use crate::network::connection::Limits;
+use crate::network::descriptor_pool::DescriptorPool;
 use crate::network::memory_budget::MemoryBudget;
 use crate::remote_storage::{Cancellation, MaybeWarehouse};
 use crate::security::{NodeSecurity, TlsReloader};
@@ -188,6 +187,7 @@ impl Threads {
         let admission = configure(&config_resolver, &booted.image, descriptors.connections, &to_supervisor)?;
         let pools = Arc::new(JobPools::new(&config.node.log_dirs, limits.cpu_count)?);
 
+        // The monitor comes first. It reads the control plane's state through these channels.
         let disk = Arc::new(TimedDisk::new(disk, &config.node.log_dirs));
         let images = watch::Sender::new(Arc::clone(&booted.image));
         let control_plane = watch::Sender::default();
@@ -294,14 +294,15 @@ impl Threads {
         mut start: BrokerStart,
         local_credentials: ScramImage,
     ) -> anyhow::Result<()> {
-        let has_controller_shard = self.unstarted.len() > usize::from(self.shard_count);
-        match self.unstarted.pop_if(|_| has_controller_shard) {
-            Some(inbox) => {
-                Arc::make_mut(&mut start.image).scram = local_credentials;
-                self.start_shard(self.shard_count, inbox, &start)?;
-            }
-            None => self.start_shards(start)?,
+        // The controller shard's inbox is the last one.
+        if self.has_controller_shard() {
+            let inbox = self.unstarted.pop().expect("no shard has started yet");
+            Arc::make_mut(&mut start.image).scram = local_credentials;
+            self.start_shard(self.shard_count, inbox, &start)?;
+        } else {
+            self.start_shards(start)?;
         }
+
         self.running.push(spawn("node".to_owned(), self.to_supervisor.clone(), move || {
             node_thread::run(node);
             Ok(())
@@ -315,12 +316,14 @@ impl Threads {
             // Log directories appear as absolute paths in responses and in client requests.
             dir.path = std::path::absolute(&dir.path)?;
         }
+
         for (id, inbox) in (0..).zip(std::mem::take(&mut self.unstarted)) {
             self.start_shard(id, inbox, &start)?;
         }
         Ok(())
     }
 
+    /// Starts the thread of one shard. The id after those of the data shards is the controller shard's.
     fn start_shard(
         &mut self,
         id: u16,
@@ -328,6 +331,8 @@ impl Threads {
         start: &BrokerStart,
     ) -> anyhow::Result<()> {
         let config = &self.config;
+        let is_data_shard = id < self.shard_count;
+
         let shard = ShardSetup {
             // Without a registry, a shard rejects the records of topics that validate, with a retriable
             // error.
@@ -343,9 +348,10 @@ impl Threads {
                 .with_log_levels(Arc::clone(&self.log_levels)),
             image: Arc::clone(&start.image),
             budgets: self.budgets.clone(),
-            remote_storage: self.remote_storage.clone().filter(|_| id < self.shard_count),
+            remote_storage: if is_data_shard { self.remote_storage.clone() } else { None },
             seed: random_seed()?,
         };
+
         let idle_max = u64::try_from(config.network.connection_idle_ms_max).ok();
         let host = shard_thread::HostSetup {
             clock: self.clock,
@@ -354,7 +360,7 @@ impl Threads {
             limits: limits(config, self.shard_count),
             buffers: BufferPool::new(self.shard_count),
             // The controller shard has a separate budget, so that clients cannot delay the quorum.
-            connection_memory: if id < self.shard_count {
+            connection_memory: if is_data_shard {
                 Arc::clone(&self.connection_memory)
             } else {
                 connection_memory(&self.budgets, Budget::default(), config)
@@ -370,6 +376,7 @@ impl Threads {
             to_node: self.to_node.clone(),
             to_monitor: self.to_monitor.clone(),
         };
+
         let thread = shard_thread::ThreadSetup { shard, host };
         let run = move || shard_thread::run(thread);
         self.running.push(spawn(format!("shard-{id}"), self.to_supervisor.clone(), run)?);

@@ -51,14 +51,22 @@ impl Liveness {
     }
 }
 
+/// A shard whose thread the watchdog observes.
+struct WatchedShard {
+    inbox: mpsc::UnboundedSender<ShardMessage>,
+    progress: Progress,
+}
+
 /// The stall detector of one node.
 pub(crate) struct Watchdog {
     pools: Arc<JobPools>,
     /// The stall timeout, in checks.
     timeout: u64,
-    shards: Vec<(mpsc::UnboundedSender<ShardMessage>, Progress)>,
+    shards: Vec<WatchedShard>,
     to_node: std::sync::mpsc::Sender<NodeInput>,
+    /// The result of the last check for each log directory, by its position in `log.dirs`.
     stalled_dirs: Vec<bool>,
+    /// The state that was last reported to the control plane.
     is_node_stalled: bool,
     liveness: Arc<Liveness>,
 }
@@ -88,7 +96,7 @@ impl Watchdog {
     /// Adds a shard, which must report its progress every second.
     pub(crate) fn watch(&mut self, shard: mpsc::UnboundedSender<ShardMessage>) -> Progress {
         let progress = Progress::default();
-        self.shards.push((shard, progress.clone()));
+        self.shards.push(WatchedShard { inbox: shard, progress: progress.clone() });
         progress
     }
 
@@ -96,36 +104,56 @@ impl Watchdog {
     /// shutdown should no longer wait for it.
     pub(crate) fn check(&mut self) -> bool {
         let ages = self.pools.tick();
+
+        // A stalled directory is reported to the shards at every check, and its recovery once.
         self.stalled_dirs.resize(ages.log_dirs.len(), false);
         for (log_dir, age) in ages.log_dirs.iter().enumerate() {
             let is_stalled = *age > self.timeout;
-            if std::mem::replace(&mut self.stalled_dirs[log_dir], is_stalled) || is_stalled {
-                for (shard, _) in &self.shards {
-                    let _ =
-                        shard.send(ShardMessage::Input(ShardInput::LogDirStalled { log_dir, is_stalled }));
+            let was_stalled = std::mem::replace(&mut self.stalled_dirs[log_dir], is_stalled);
+            if is_stalled || was_stalled {
+                for shard in &self.shards {
+                    let input = ShardInput::LogDirStalled { log_dir, is_stalled };
+                    let _ = shard.inbox.send(ShardMessage::Input(input));
                 }
             }
         }
-        let shard_ages = self.shards.iter().map(|(_, progress)| progress.0.fetch_add(1, Ordering::Relaxed));
-        let is_stalled = shard_ages.fold(ages.metadata, u64::max) > self.timeout;
-        if std::mem::replace(&mut self.is_node_stalled, is_stalled) != is_stalled {
+
+        // The whole node is stalled if the metadata log is, or any shard's thread. Each shard ages by one
+        // check here, until it reports progress.
+        let mut node_age = ages.metadata;
+        for shard in &self.shards {
+            node_age = node_age.max(shard.progress.0.fetch_add(1, Ordering::Relaxed));
+        }
+        let is_stalled = node_age > self.timeout;
+        if is_stalled != self.is_node_stalled {
+            self.is_node_stalled = is_stalled;
             let _ = self.to_node.send(NodeInput::Stalled { is_stalled });
         }
+
         self.update_liveness();
-        ages.log_dirs.into_iter().fold(ages.metadata, u64::max) / 2 > self.timeout
+
+        let oldest_job_age = ages.log_dirs.into_iter().fold(ages.metadata, u64::max);
+        oldest_job_age / 2 > self.timeout
     }
 
+    /// Publishes the names of the blocked threads for `/livez`.
     fn update_liveness(&self) {
         let Liveness { blocked, control_plane, is_control_plane_busy } = &*self.liveness;
+
         // A shard that has stopped during a shutdown is not blocked.
-        let mut running = self.shards.iter().filter(|(shard, _)| !shard.is_closed());
-        let is_shard_blocked = running.any(|(_, it)| it.0.load(Ordering::Relaxed) > self.timeout);
-        let mut names = Vec::from_iter(is_shard_blocked.then_some("a shard"));
+        let mut names = Vec::new();
+        let mut running = self.shards.iter().filter(|shard| !shard.inbox.is_closed());
+        if running.any(|shard| shard.progress.0.load(Ordering::Relaxed) > self.timeout) {
+            names.push("a shard");
+        }
+
+        // The control plane ages only while it handles inputs.
         if !is_control_plane_busy.load(Ordering::Relaxed) {
             control_plane.report();
         } else if control_plane.0.fetch_add(1, Ordering::Relaxed) > self.timeout {
             names.push("the control plane");
         }
+
         *blocked.lock().unwrap_or_else(PoisonError::into_inner) = names;
     }
 }
