@@ -41,7 +41,10 @@ impl NodeSecurity {
     ) -> anyhow::Result<Arc<Self>> {
         let mut errors = Vec::new();
         let security = Self::load_usable(config, layers, jvm, &mut errors)?;
-        errors.into_iter().next().map_or_else(|| Ok(Arc::new(security)), Err)
+        match errors.into_iter().next() {
+            Some(first) => Err(first),
+            None => Ok(Arc::new(security)),
+        }
     }
 
     /// Logs the [differences](Self::differences).
@@ -109,6 +112,6 @@ pub(crate) fn uses_sasl(protocol: SecurityProtocol) -> bool {
 
 /// Returns the listeners through which a node connects to brokers and to controllers.
 fn outbound_listeners(config: &BrokerConfig) -> impl Iterator<Item = &String> {
-    let inter_broker = Some(&config.node.inter_broker_listener).filter(|_| config.node.roles.broker);
+    let inter_broker = config.node.roles.broker.then_some(&config.node.inter_broker_listener);
     inter_broker.into_iter().chain(config.node.controller_listener_names.first())
 }

@@ -90,6 +90,7 @@ impl fmt::Debug for NodeSasl {
     }
 }
 
+/// Resolves the SASL listener `name`. A mechanism that cannot be enabled adds to `errors`, and is omitted.
 fn resolve(
     config: &StaticConfig,
     jvm: &BTreeMap<String, String>,
@@ -100,14 +101,19 @@ fn resolve(
     let configs = SaslConfigs { config, jvm, listener: name, mechanism: None };
     let enabled = configs.get_or_default("sasl.enabled.mechanisms");
     ensure!(list(&enabled.value).next().is_some(), "listener {name} uses SASL, but {} is empty", enabled.key);
+
     let mut mechanisms = Vec::new();
     for mechanism in list(&enabled.value) {
         let configs = SaslConfigs { mechanism: Some(mechanism), ..configs };
         let result = enable(&configs, mechanism, differences).with_context(|| {
             format!("cannot enable SASL mechanism {mechanism} of {} on listener {name}", enabled.key)
         });
-        mechanisms.extend(result.map_err(|error| errors.push(error)));
+        match result {
+            Ok(enabled) => mechanisms.push(enabled),
+            Err(error) => errors.push(error),
+        }
     }
+
     Ok(Arc::new(SaslListener {
         mechanisms,
         receive_size_max: configs.parse(RECEIVE_SIZE)?,
@@ -115,6 +121,7 @@ fn resolve(
     }))
 }
 
+/// Loads the users or the keys of the mechanism `name`, and its limits.
 fn enable(
     configs: &SaslConfigs<'_>,
     name: &str,
@@ -141,11 +148,15 @@ fn enable(
         ("GSSAPI", _) => bail!(NO_KERBEROS),
         _ => bail!(MECHANISMS),
     };
+
+    // The client has not logged in yet, so its frames are limited to what the mechanism needs.
     let frame_size_max = match mechanism {
         Mechanism::Plain(_) | Mechanism::Scram(_) => SMALL_FRAME_SIZE_MAX,
         _ if configs.get(RECEIVE_SIZE).is_some() => configs.parse(RECEIVE_SIZE)?,
         Mechanism::OAuthBearer(_) | Mechanism::Gssapi(_) => TOKEN_FRAME_SIZE_MAX,
     };
+
+    // Without a positive value, sessions do not expire.
     let reauth_ms = u64::try_from(configs.parse::<i64>("connections.max.reauth.ms")?).ok();
     let session_lifetime_max = reauth_ms.filter(|ms| *ms > 0).map(Duration::from_millis);
     Ok(EnabledMechanism { mechanism, session_lifetime_max, frame_size_max })

@@ -40,7 +40,8 @@ pub(super) struct ListenerTls {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Source {
     pub configs: ListenerConfigs,
-    /// Inode, size and change time of each store file. Kubernetes replaces a symbolic link's target.
+    /// The inode, the size and the change time (seconds and nanoseconds) of each store file, or `None` if it
+    /// is missing. The inode reveals a renewal in Kubernetes, which replaces the target of a symbolic link.
     files: Vec<Option<(u64, u64, i64, i64)>>,
 }
 
@@ -91,7 +92,10 @@ impl NodeTls {
     /// Returns `true` if any listener requests or requires client certificates.
     pub(crate) fn requests_certificates(&self) -> bool {
         let listeners = self.listeners.read().unwrap_or_else(PoisonError::into_inner);
-        listeners.values().flat_map(|it| &it.server).any(|server| server.client_auth() != ClientAuth::None)
+        listeners
+            .values()
+            .flat_map(|listener| &listener.server)
+            .any(|server| server.client_auth() != ClientAuth::None)
     }
 
     /// Returns the certificates of each listener's key store, with their issuers.
@@ -102,9 +106,14 @@ impl NodeTls {
 
     /// Returns the [`differences`] of all listeners.
     pub(super) fn differences(&self) -> Vec<TlsConfigError> {
-        let of_listener = |it: &Arc<ListenerTls>| {
-            let has_client_auth = it.server.as_ref().is_some_and(|it| it.client_auth() != ClientAuth::None);
-            differences(&it.source.configs, &it.stores, has_client_auth || it.client.is_some())
+        let of_listener = |listener: &Arc<ListenerTls>| {
+            let has_client_auth =
+                listener.server.as_ref().is_some_and(|server| server.client_auth() != ClientAuth::None);
+            differences(
+                &listener.source.configs,
+                &listener.stores,
+                has_client_auth || listener.client.is_some(),
+            )
         };
         self.listeners.read().unwrap_or_else(PoisonError::into_inner).values().flat_map(of_listener).collect()
     }
@@ -128,16 +137,24 @@ impl ListenerTls {
     pub fn load(source: Source, running: Option<&Self>) -> Result<Self, TlsConfigError> {
         let configs = &source.configs;
         let stores = Stores::load(configs)?;
-        let server = configs.is_bound.then(|| ServerTls::new(configs, &stores)).transpose()?;
-        // Requests to other nodes must not fall back to plaintext, whatever the dynamic configs are.
+        let server = if configs.is_bound { Some(ServerTls::new(configs, &stores)?) } else { None };
+
+        // A listener that has had client settings keeps them. Requests to other nodes must not fall back to
+        // plaintext, whatever the dynamic configs are.
         let is_outbound = configs.is_outbound || running.is_some_and(|running| running.client.is_some());
-        let client = is_outbound.then(|| ClientTls::new(configs, &stores)).transpose()?;
+        let client = if is_outbound { Some(ClientTls::new(configs, &stores)?) } else { None };
+
         if let Some(running) = running {
             check_replacement(configs, &running.stores, &stores)?;
         }
+
+        // Brokers must be able to connect to each other with these stores.
         if configs.is_inter_broker && configs.is_bound {
             check_handshake(configs, &stores, &stores)?;
-            // The other brokers still use stores like the old ones, unless those have expired.
+
+            // The other brokers still use stores like the old ones, so old and new must work together in both
+            // directions. That is not required if the old ones no longer work at all, such as after they have
+            // expired.
             if let Some(Self { stores: old, .. }) = running
                 && check_handshake(configs, old, old).is_ok()
             {
@@ -145,6 +162,7 @@ impl ListenerTls {
                 check_handshake(configs, &stores, old)?;
             }
         }
+
         let certificates = stores.expiries().into_iter().map(monitored).collect();
         Ok(Self { source, stores, server, client, certificates })
     }
@@ -155,6 +173,7 @@ impl ListenerTls {
         if server.client_auth() != ClientAuth::None && !self.stores.has_trust_store() {
             tracing::warn!(listener, "no trust store is set; client certificates of public CAs are accepted");
         }
+
         let common = layers.set_in(CLIENT_AUTH).next();
         if configs.get(CLIENT_AUTH).is_none() && common.is_some_and(|(_, value)| value.trim() != "none") {
             tracing::warn!(
@@ -221,11 +240,14 @@ fn listener_values(
         let (_, value) = layers.set_in(key).next()?;
         Some(Config { key: key.to_owned(), value: value.to_owned() })
     };
+
     let value = |key: &'static str| {
         let own = lookup(&format!("listener.name.{}.{key}", listener.to_lowercase()));
-        // The common value was always ignored on SASL_SSL, and KIP-684 kept that.
+
+        // The common value of `ssl.client.auth` was always ignored on SASL_SSL, and KIP-684 kept that.
         let inherits = key != CLIENT_AUTH || protocol != SecurityProtocol::SASL_SSL;
-        Some((key, own.or_else(|| lookup(key).filter(|_| inherits))?))
+        let config = if own.is_none() && inherits { lookup(key) } else { own };
+        Some((key, config?))
     };
     broker_defs().map(|def| def.name).filter(|key| key.starts_with("ssl.")).filter_map(value).collect_map()
 }

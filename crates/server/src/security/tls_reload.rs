@@ -37,6 +37,7 @@ impl TlsReloader {
             Reloader { security, static_listeners, desired: BTreeMap::new(), failed: BTreeMap::new() };
         reloader.configure(layers);
         reloader.reload(Checks::Initial);
+
         let (commands, inbox) = mpsc::channel();
         thread::Builder::new().name("tls-reload".to_owned()).spawn(move || reloader.run(&inbox))?;
         Ok(Self { commands })
@@ -66,10 +67,12 @@ enum Checks {
     Replacement,
 }
 
+/// The state of the reload thread.
 struct Reloader {
     security: Arc<NodeSecurity>,
     /// Listeners that may stay open whatever the dynamic configs are.
     static_listeners: Vec<String>,
+    /// The configs that each TLS listener should have. Its loaded ones differ until a reload succeeds.
     desired: BTreeMap<String, ListenerConfigs>,
     /// The last failed attempt of each listener.
     failed: BTreeMap<String, (Source, Instant)>,
@@ -78,10 +81,13 @@ struct Reloader {
 impl Reloader {
     fn run(mut self, inbox: &Receiver<Command>) {
         loop {
-            match inbox.recv_timeout(if self.desired.is_empty() { Duration::MAX } else { POLL_INTERVAL }) {
+            // Without a TLS listener, there is no file to poll.
+            let timeout = if self.desired.is_empty() { Duration::MAX } else { POLL_INTERVAL };
+            match inbox.recv_timeout(timeout) {
                 Ok(Command::Configure(layers)) => self.configure(&layers),
                 Ok(Command::Validate(layers, keys, on_result)) => {
-                    // A renewed file is in use when the request that announces it succeeds.
+                    // A request may announce a renewed file by setting its location again. The reload comes
+                    // first, so that the file is in use when that request succeeds.
                     self.failed.clear();
                     self.reload(Checks::Replacement);
                     on_result(self.validate(&layers, &keys));
@@ -96,17 +102,21 @@ impl Reloader {
     fn configure(&mut self, layers: &ConfigLayers) {
         // The node ignores dynamic configs that conflict with each other, and has logged that.
         let Ok(desired) = ListenerConfigs::of_node(layers) else { return };
+
         let is_static = |name: &str| self.static_listeners.iter().any(|listener| listener == name);
         self.security.tls.retain(|name| desired.contains_key(name) || is_static(name));
         self.failed.retain(|name, _| desired.contains_key(name));
         self.desired = desired;
     }
 
-    /// Loads only the listeners that the request concerns, so that a bad file does not block other changes.
+    /// Checks that the listeners could be loaded with `layers`. It loads only those that the request
+    /// concerns, so that a bad file does not block other changes.
     fn validate(&self, layers: &ConfigLayers, keys: &[String]) -> Result<(), String> {
         for (name, configs) in ListenerConfigs::of_node(layers).map_err(|error| error.to_string())? {
             let running = self.security.tls.get(&name);
             let is_running = running.as_ref().is_some_and(|running| running.source.configs == configs);
+
+            // A listener is concerned if the request names one of its keys, or gives it new configs.
             if configs.uses_any(keys) || (!is_running && self.desired.get(&name) != Some(&configs)) {
                 ListenerTls::load(Source::new(configs), running.as_deref())
                     .map_err(|error| format!("Invalid TLS configuration for listener {name}: {error}"))?;
@@ -115,18 +125,23 @@ impl Reloader {
         Ok(())
     }
 
+    /// Loads each listener whose configs or files have changed. One that has failed with the same ones is
+    /// tried again only after [`RETRY_INTERVAL`].
     fn reload(&mut self, checks: Checks) {
         for (listener, configs) in &self.desired {
             let source = Source::new(configs.clone());
             let running = self.security.tls.get(listener);
-            let has_failed =
-                |(failed, at): &(Source, Instant)| *failed == source && at.elapsed() < RETRY_INTERVAL;
+
+            let has_failed = |(failed, failed_at): &(Source, Instant)| {
+                *failed == source && failed_at.elapsed() < RETRY_INTERVAL
+            };
             if running.as_ref().is_some_and(|running| running.source == source)
                 || self.failed.get(listener).is_some_and(has_failed)
             {
                 continue;
             }
-            let replaced = running.as_deref().filter(|_| checks == Checks::Replacement);
+
+            let replaced = if checks == Checks::Replacement { running.as_deref() } else { None };
             match ListenerTls::load(source.clone(), replaced) {
                 Ok(loaded) => {
                     self.security.tls.set(listener, loaded);

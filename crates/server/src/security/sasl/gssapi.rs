@@ -28,15 +28,19 @@ pub(super) fn acceptor(
     let JaasEntry { source, module } = entry;
     let principal =
         module.option("principal").with_context(|| format!("{source} has no principal option"))?;
+
     let keytab = module.option("keyTab");
     check_environment(SERVER_KEYTAB, keytab).with_context(|| source.clone())?;
     let keytab = keytab.unwrap_or("the default key table");
     credential(principal)
         .with_context(|| format!("cannot read the key of {principal} from {keytab} ({source})"))?;
-    // The library completes a name with the default realm of `krb5.conf`, if there is one.
+
+    // The rules need the default realm of `krb5.conf`. The library reveals it by completing a name without a
+    // realm: `user` becomes `user@REALM`.
     let completed = kerberos_name("user").and_then(|name| name.canonicalize(Some(GSS_MECH_KRB5)));
     let completed = completed.ok().and_then(|name| text_of(&name).ok());
     let default_realm = completed.as_deref().and_then(|name| name.strip_prefix("user@"));
+
     let rules = configs.get_or_default("sasl.kerberos.principal.to.local.rules");
     let rules = ShortNameRules::parse(&rules.value, default_realm)
         .map_err(|reason| anyhow::anyhow!("invalid {}: {reason}", rules.key))?;
@@ -69,24 +73,31 @@ impl GssapiContext for Login {
             Some(context) => context,
             empty => empty.insert(ServerCtx::new(Some(credential(&self.service.principal).map_err(failed)?))),
         };
+
+        // First the tokens of Kerberos are exchanged, until the context is complete. If that ends without a
+        // token for the client, the next phase starts in the same step.
         if !context.is_complete() {
             let challenge =
-                context.step(token, None).map_err(failed)?.map(|it| it.to_vec()).unwrap_or_default();
+                context.step(token, None).map_err(failed)?.map(|buffer| buffer.to_vec()).unwrap_or_default();
             if !challenge.is_empty() || !context.is_complete() {
                 return Ok(GssapiStep::Challenge(challenge));
             }
         }
+
+        // Then the server offers its security layers, and the client's next token has its choice.
         if !self.has_offered_layers {
             self.has_offered_layers = true;
             return Ok(GssapiStep::Challenge(
                 context.wrap(false, &NO_SECURITY_LAYER).map_err(failed)?.to_vec(),
             ));
         }
+
         // The choice may be followed by an authorization id, which Kafka ignores too.
         let choice = context.unwrap(token).map_err(failed)?;
         if choice.len() < NO_SECURITY_LAYER.len() || choice[0] != NO_SECURITY_LAYER[0] {
             return Err(rejected("the client requires a security layer".to_owned()));
         }
+
         let principal = text_of(&context.source_name().map_err(failed)?)?;
         let short_name = self.service.rules.apply(&principal).ok_or_else(|| {
             rejected(format!("sasl.kerberos.principal.to.local.rules gives no user name for {principal}"))

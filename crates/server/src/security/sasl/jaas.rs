@@ -37,7 +37,8 @@ pub(super) fn entry(configs: &SaslConfigs<'_>, mechanism: &str) -> anyhow::Resul
         bail!("{mechanism} is not a SASL mechanism");
     };
 
-    // As in Kafka, the first entry that has an option decides.
+    // The entries of the mechanism's module are merged. As in Kafka, the first entry that has an option
+    // decides, so the earlier entries overwrite the later ones.
     let matching = modules.into_iter().filter(|module| module.class == *class).rev();
     let module = matching.reduce(|mut later, earlier| {
         later.options.extend(earlier.options);
@@ -63,6 +64,7 @@ struct Section {
     modules: Vec<LoginModule>,
 }
 
+/// Returns the modules of the mechanism's `sasl.jaas.config`, or else those of the JAAS file.
 fn section(configs: &SaslConfigs<'_>, mechanism: &str) -> anyhow::Result<Section> {
     let SaslConfigs { config, jvm, listener, .. } = *configs;
     let key = mechanism_key(listener, mechanism, "sasl.jaas.config");
@@ -95,9 +97,13 @@ fn file_section(
     let Some(path) = jvm::jaas_file(properties) else {
         bail!("no JAAS entry: set {inline_key}, or add -D{JAAS_FILE}=FILE to KAFKA_OPTS");
     };
+
     let file = format!("the JAAS file {path} (-D{JAAS_FILE} in KAFKA_OPTS)");
     let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {file}"))?;
     let mut sections = jaas::parse_file(&text, properties).with_context(|| format!("cannot parse {file}"))?;
+
+    // The listener's own section is preferred, then that of a listener whose section it shares, then the
+    // general one.
     let own = format!("{}.{SECTION}", listener.to_lowercase());
     let shared = properties.get(&section_property(listener)).map(|other| format!("{other}.{SECTION}"));
     let names = [Some(own.as_str()), shared.as_deref(), Some(SECTION)];

@@ -60,12 +60,15 @@ impl Jwks {
         let Some(Config { key, value: url }) = configs.get(URL) else {
             bail!("{URL} is not set, so tokens cannot be verified. Set it to the identity provider's JWKS");
         };
+
+        // As in Kafka, the JVM property can restrict the URLs.
         if let Some(allowed) = configs.jvm.get(ALLOWED_URLS) {
             ensure!(
-                list(allowed).any(|it| it == url),
+                list(allowed).any(|allowed_url| allowed_url == url),
                 "{key} is not listed in -D{ALLOWED_URLS} of KAFKA_OPTS"
             );
         }
+
         let loaded = match url.strip_prefix("file:") {
             Some(path) => Self::from_file(path.strip_prefix("//").unwrap_or(path).into()),
             None => Self::from_endpoint(&url, configs, entry),
@@ -86,6 +89,7 @@ impl Jwks {
             backoff: millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms")?,
             backoff_max: millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms")?,
         };
+
         let keys = Arc::new(RwLock::new(fetcher.fetch()?));
         let (to_fetcher, requests) = mpsc::sync_channel(1);
         let shared = Arc::clone(&keys);
@@ -107,9 +111,12 @@ impl Jwks {
         if !key::ALGORITHMS.contains(&algorithm_name) {
             return Err("unsupported signature algorithm");
         }
+
         self.maybe_reload_file();
         let keys = self.keys.read().unwrap_or_else(PoisonError::into_inner);
         let named = keys.iter().filter(|key| key_id.is_none() || key.id.as_deref() == key_id);
+
+        // The provider may have rotated its keys. This login fails, but a later one can use the new keys.
         if named.clone().next().is_none() {
             if let Source::Http(to_fetcher) = &self.source {
                 // A full channel means that a fetch is already pending.
@@ -117,29 +124,35 @@ impl Jwks {
             }
             return Err("unknown key id");
         }
+
         let suitable = named.filter(|key| key.algorithm.as_deref().is_none_or(|only| only == algorithm_name));
-        let is_valid =
-            suitable.flat_map(|it| &it.key).any(|key| key.verifies(algorithm_name, signed, signature));
+        let mut public_keys = suitable.filter_map(|key| key.key.as_ref());
+        let is_valid = public_keys.any(|public_key| public_key.verifies(algorithm_name, signed, signature));
         if is_valid { Ok(()) } else { Err("invalid signature") }
     }
 
     /// Returns the key of the config and a description, if the set has keys that cannot be used.
     pub(super) fn skipped_keys(&self) -> Option<(String, String)> {
         let keys = self.keys.read().unwrap_or_else(PoisonError::into_inner);
-        let skipped = keys.iter().filter(|it| it.key.is_none()).map(|it| it.id.as_deref().unwrap_or("no id"));
+        let skipped =
+            keys.iter().filter(|key| key.key.is_none()).map(|key| key.id.as_deref().unwrap_or("no id"));
         let ids = skipped.collect::<Vec<_>>().join(", ");
+
         let reason = format!(
             "tokens of these keys are rejected: {ids}. The supported algorithms are {}",
             key::ALGORITHMS.join(", ")
         );
-        (!ids.is_empty()).then(|| (URL.to_owned(), reason))
+        if ids.is_empty() { None } else { Some((URL.to_owned(), reason)) }
     }
 
+    /// Reads the file again if its modification time has changed. An invalid file is not read again until it
+    /// changes.
     fn maybe_reload_file(&self) {
         let Source::File { path, modified } = &self.source else { return };
         let mut modified = modified.lock().unwrap_or_else(PoisonError::into_inner);
         let current = modified_at(path);
-        if std::mem::replace(&mut *modified, current) != current {
+        if *modified != current {
+            *modified = current;
             update(&self.keys, read(path).with_context(|| path.display().to_string()));
         }
     }
@@ -161,7 +174,10 @@ impl Fetcher {
             if request == Err(RecvTimeoutError::Disconnected) {
                 return;
             }
+
             update(keys, self.fetch());
+
+            // Any client can request a fetch with an unknown key id, so the requests are paced.
             if request.is_ok() {
                 thread::sleep(UNKNOWN_KEY_INTERVAL.min(self.refresh_interval));
             }
@@ -210,9 +226,10 @@ fn parse(json: &[u8]) -> anyhow::Result<Vec<Key>> {
     let for_signatures = |jwk: &Value| {
         let text = |name| jwk.get(name).and_then(Value::as_str).map(str::to_owned);
         let key = Key { id: text("kid"), algorithm: text("alg"), key: PublicKey::parse(jwk) };
-        text("use").is_none_or(|it| it == "sig").then_some(key)
+        text("use").is_none_or(|usage| usage == "sig").then_some(key)
     };
+
     let keys: Vec<_> = set["keys"].as_array().into_iter().flatten().filter_map(for_signatures).collect();
-    ensure!(keys.iter().any(|it| it.key.is_some()), "the key set has no public key for signatures");
+    ensure!(keys.iter().any(|key| key.key.is_some()), "the key set has no public key for signatures");
     Ok(keys)
 }

@@ -70,24 +70,32 @@ struct SignedValidator {
 impl SignedValidator {
     fn new(configs: &SaslConfigs<'_>, entry: &JaasEntry) -> anyhow::Result<Self> {
         let class = configs.get_or_default("sasl.oauthbearer.jwt.validator.class");
-        let name = class.value.strip_prefix(KAFKA_PACKAGE).and_then(|it| it.strip_prefix("oauthbearer."));
+        let name = class.value.strip_prefix(KAFKA_PACKAGE).and_then(|rest| rest.strip_prefix("oauthbearer."));
         if !matches!(name, Some("DefaultJwtValidator" | "BrokerJwtValidator")) {
             bail!("{} names the unsupported class {}. Remove the key", class.key, class.value);
         }
-        let (issuer, _) = expected(
+
+        let issuer = expected(
             configs,
             "sasl.oauthbearer.expected.issuer",
             "sasl.oauthbearer.allow.unverified.issuer",
         )?;
-        let (audiences, is_any_audience_allowed) = expected(
+
+        let audience = expected(
             configs,
             "sasl.oauthbearer.expected.audience",
             "sasl.oauthbearer.allow.unverified.audience",
         )?;
-        let audiences = audiences.map(|audiences| list(&audiences).map(str::to_owned).collect());
+        let audiences = match audience.value {
+            Some(listed) => Some(list(&listed).map(str::to_owned).collect()),
+            None if audience.may_be_unverified => None,
+            // Only tokens without an audience are accepted.
+            None => Some(Vec::new()),
+        };
+
         Ok(Self {
-            issuer,
-            audiences: audiences.or((!is_any_audience_allowed).then(Vec::new)),
+            issuer: issuer.value,
+            audiences,
             subject_claim: configs.get_or_default("sasl.oauthbearer.sub.claim.name").value,
             scope_claim: configs.get_or_default("sasl.oauthbearer.scope.claim.name").value,
             clock_skew_ms: i64::from(configs.parse::<u32>("sasl.oauthbearer.clock.skew.seconds")?) * 1000,
@@ -98,18 +106,27 @@ impl SignedValidator {
     fn is_audience_accepted(&self, claim: Option<&Value>) -> bool {
         let Some(accepted) = &self.audiences else { return true };
         let Some(claim) = claim else { return accepted.is_empty() };
-        strings(claim).is_some_and(|audiences| accepted.iter().any(|it| audiences.contains(&it.as_str())))
+        strings(claim).is_some_and(|audiences| accepted.iter().any(|name| audiences.contains(&name.as_str())))
     }
 }
 
-/// Returns the value of `key`, which a claim must have, and whether `allow_key` lets it be left unverified.
+/// The configured check of one claim.
+struct Expected {
+    /// The value that the claim must have, if one is configured.
+    value: Option<String>,
+    /// `true` if the operator has explicitly allowed any value.
+    may_be_unverified: bool,
+}
+
+/// Reads the value that a claim must have from `key`, and the permission to omit that from `allow_key`.
 ///
 /// Kafka 4.4 does not start if neither is configured. Older files must keep working, so that is only a
 /// warning.
-fn expected(configs: &SaslConfigs<'_>, key: &str, allow_key: &str) -> anyhow::Result<(Option<String>, bool)> {
+fn expected(configs: &SaslConfigs<'_>, key: &str, allow_key: &str) -> anyhow::Result<Expected> {
     let value = configs.get(key).map(|config| config.value).filter(|value| !value.is_empty());
     let allow = configs.get(allow_key);
     let is_allowed = allow.as_ref().is_some_and(|allow| allow.value.eq_ignore_ascii_case("true"));
+
     match (&value, allow) {
         (Some(_), _) => {}
         (None, Some(allow)) if !is_allowed => bail!("{} is false, so {key} must be set", allow.key),
@@ -118,19 +135,24 @@ fn expected(configs: &SaslConfigs<'_>, key: &str, allow_key: &str) -> anyhow::Re
             "{key} is not set: tokens that were issued for other services may be accepted"
         ),
     }
-    Ok((value, is_allowed))
+    Ok(Expected { value, may_be_unverified: is_allowed })
 }
 
 impl JwtValidator for SignedValidator {
     fn validate(&self, token: &str, now: Timestamp) -> Result<Jwt, JwtError> {
         let token = Token::parse(token)?;
+
+        // No claim is trusted before the signature is verified.
         let algorithm = token.header.get("alg").and_then(Value::as_str).unwrap_or_default();
         let key_id = token.header.get("kid").and_then(Value::as_str);
         self.keys.verify(algorithm, key_id, token.signed, token.signature).map_err(JwtError::Invalid)?;
+
         require(token.time("iat")?.is_some(), "the token has no iat claim")?;
         let issuer = token.claims.get("iss").and_then(Value::as_str);
         require(self.issuer.is_none() || self.issuer.as_deref() == issuer, "unexpected issuer")?;
         require(self.is_audience_accepted(token.claims.get("aud")), "unexpected audience")?;
+
+        // The scopes are only checked for their form.
         token.scopes(&self.scope_claim)?;
         token.login(&self.subject_claim, now, self.clock_skew_ms)
     }
@@ -170,9 +192,11 @@ impl JwtValidator for UnsecuredValidator {
             is_unsigned && token.signature.is_empty(),
             "the unsecured validator received a signed token",
         )?;
+
         let latest = now.0.saturating_add(self.clock_skew_ms);
         require(token.time("iat")?.is_none_or(|issued| issued <= latest), "the token is not valid yet")?;
         let jwt = token.login(&self.subject_claim, now, self.clock_skew_ms)?;
+
         let scopes = token.scopes(&self.scope_claim)?;
         if !self.required_scopes.iter().all(|required| scopes.contains(required.as_str())) {
             return Err(JwtError::InsufficientScope(self.required_scopes.join(" ")));
@@ -196,12 +220,16 @@ impl<'a> Token<'a> {
             Ok(Value::Object(members)) => Some(members),
             _ => None,
         };
+
+        // The form is `HEADER.CLAIMS.SIGNATURE`, each in Base64.
         let parse = || {
             let (signed, signature) = token.rsplit_once('.')?;
             let (header, claims) = signed.split_once('.')?;
             Some(Self { header: object(header)?, claims: object(claims)?, signed, signature })
         };
         let token = parse().ok_or(JwtError::Invalid("the token is not a JWT"))?;
+
+        // A verifier must understand the extensions that `crit` lists, and this one knows none.
         require(!token.header.contains_key("crit"), "the token has critical header parameters")?;
         Ok(token)
     }
@@ -213,6 +241,7 @@ impl<'a> Token<'a> {
         require(self.time("iat")?.is_none_or(|issued| issued <= expires), "exp is before iat")?;
         let latest = now.0.saturating_add(clock_skew_ms);
         require(self.time("nbf")?.is_none_or(|start| start <= latest), "the token is not valid yet")?;
+
         let subject = self.claims.get(subject_claim).and_then(Value::as_str).unwrap_or_default().trim();
         require(!subject.is_empty(), "the token has no subject")?;
         Ok(Jwt { subject: subject.to_owned(), expires_at: Timestamp(expires) })

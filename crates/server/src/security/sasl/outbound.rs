@@ -24,24 +24,38 @@ pub(crate) fn resolve(
         (node.roles.broker.then_some(&node.inter_broker_listener), "sasl.mechanism.inter.broker.protocol"),
         (node.controller_listener_names.first(), "sasl.mechanism.controller.protocol"),
     ];
+
     let mut logins = BTreeMap::new();
     for (listener, key) in outbound {
         let Some(listener) = listener.filter(|name| uses_sasl(name)) else { continue };
         let configs = SaslConfigs { config: static_config, jvm, listener, mechanism: None };
         let mechanism = configs.get_or_default(key).value;
         let is_bound = node.listeners.iter().any(|bound| bound.name == *listener);
+
         let sasl = credentials(configs, &mechanism, is_bound).with_context(|| {
             format!("this node cannot log in to listener {listener} of other nodes with {key}={mechanism}")
         });
-        logins.extend(sasl.map(|sasl| (listener.clone(), sasl)).map_err(|error| errors.push(error)));
+        match sasl {
+            Ok(sasl) => drop(logins.insert(listener.clone(), sasl)),
+            Err(error) => errors.push(error),
+        }
     }
     logins
 }
 
+/// Returns the login with `mechanism`. `is_bound` is `true` if this node has the listener itself, which must
+/// then enable the mechanism.
 fn credentials(configs: SaslConfigs<'_>, mechanism: &str, is_bound: bool) -> anyhow::Result<Sasl> {
+    // This only rejects a mechanism with which the node cannot log in.
     Sasl::login_module_class(mechanism)?;
+
     let enabled = configs.get_or_default("sasl.enabled.mechanisms");
-    ensure!(!is_bound || list(&enabled.value).any(|it| it == mechanism), "{} must include it", enabled.key);
+    ensure!(
+        !is_bound || list(&enabled.value).any(|name| name == mechanism),
+        "{} must include name",
+        enabled.key
+    );
+
     let entry = jaas::entry(&configs, mechanism)?;
     let configs = SaslConfigs { mechanism: Some(mechanism), ..configs };
     let sasl = Sasl::from_login_module(mechanism, &entry.module, &entry.source, &configs)?;

@@ -21,16 +21,22 @@ pub(super) enum PublicKey {
 impl PublicKey {
     /// Returns `None` if the key is malformed, symmetric or of an unsupported type.
     pub(super) fn parse(jwk: &Value) -> Option<Self> {
+        // A number is big-endian. Its leading zeros are removed, because providers differ in them.
         let number = |name| {
             let digits = decode(jwk.get(name)?.as_str()?)?;
             Some(digits.into_iter().skip_while(|digit| *digit == 0).collect::<Vec<_>>())
         };
-        let point = |name, algorithm: &'static dyn VerificationAlgorithm, size: usize| {
-            let padded =
-                |name| number(name).and_then(|it| Some([vec![0; size.checked_sub(it.len())?], it].concat()));
+
+        // An uncompressed point is the byte 4, and then both coordinates, each padded to `size` bytes.
+        let point = |algorithm_name, algorithm: &'static dyn VerificationAlgorithm, size: usize| {
+            let padded = |name| {
+                let digits = number(name)?;
+                Some([vec![0; size.checked_sub(digits.len())?], digits].concat())
+            };
             let uncompressed = [vec![4], padded("x")?, padded("y")?].concat();
-            Some(Self::Curve(name, UnparsedPublicKey::new(algorithm, uncompressed)))
+            Some(Self::Curve(algorithm_name, UnparsedPublicKey::new(algorithm, uncompressed)))
         };
+
         match (jwk["kty"].as_str()?, jwk["crv"].as_str()) {
             ("RSA", _) => Some(Self::Rsa(RsaPublicKeyComponents { n: number("n")?, e: number("e")? })),
             ("EC", Some("P-256")) => point("ES256", &signature::ECDSA_P256_SHA256_FIXED, 32),
@@ -51,6 +57,7 @@ impl PublicKey {
         let Ok(decoded) = URL_SAFE_NO_PAD.decode(encoded) else {
             return false;
         };
+
         let parameters = match algorithm {
             "RS256" => Some(&signature::RSA_PKCS1_2048_8192_SHA256),
             "RS384" => Some(&signature::RSA_PKCS1_2048_8192_SHA384),
@@ -60,8 +67,11 @@ impl PublicKey {
             "PS512" => Some(&signature::RSA_PSS_2048_8192_SHA512),
             _ => None,
         };
+
         match self {
-            Self::Rsa(key) => parameters.is_some_and(|it| key.verify(it, signed, &decoded).is_ok()),
+            Self::Rsa(key) => {
+                parameters.is_some_and(|parameters| key.verify(parameters, signed, &decoded).is_ok())
+            }
             Self::Curve(own, key) => *own == algorithm && key.verify(signed, &decoded).is_ok(),
         }
     }
