@@ -1,8 +1,8 @@
 //! Iceberg tables, with one thread for each topic whose partition 0 this broker leads
 //! (docs/design/copies.md#tables).
 //!
-//! This thread starts and ends those, divides the memory among them, and reports their state. It reads the
-//! ends of the logs itself, so that the lag of a writer that hangs is still current.
+//! The service starts and ends those threads, divides the memory among them, and reports their state. It
+//! reads the ends of the logs itself, so that the lag of a writer that hangs is still current.
 
 mod conversions;
 mod host;
@@ -55,17 +55,17 @@ const OFFSETS_INTERVAL: Duration = Duration::from_millis(500);
 ///
 /// Each effect is that of [`ottla_table::Host`]. It blocks, so it must not be called in an async task.
 pub trait WarehouseAccess: Send + Sync {
-    /// Returns the place of the tables.
+    /// Returns the location, the namespace and the catalog of the tables.
     fn warehouse(&self) -> &Warehouse;
-    /// Returns the same for people.
+    /// Returns the same, with the URLs of the store and the catalog, for reports.
     fn report(&self) -> WarehouseReport;
-    /// Reads an object, if it exists.
+    /// Reads an object, or returns `None` if it does not exist. Errors: it has more than `size_max` bytes.
     fn get(&self, key: &str, size_max: usize) -> anyhow::Result<Option<Bytes>>;
     /// Returns `true` if an object exists.
     fn exists(&self, key: &str) -> anyhow::Result<bool>;
     /// Writes an object.
     fn put(&self, key: &str, bytes: Bytes) -> anyhow::Result<()>;
-    /// Writes an object, unless it exists.
+    /// Writes an object, unless it exists. Returns `true` if it has written it.
     fn create(&self, key: &str, bytes: Bytes) -> anyhow::Result<bool>;
     /// Lists the keys that start with `directory`.
     fn list(&self, directory: &str) -> anyhow::Result<Vec<String>>;
@@ -82,12 +82,14 @@ struct Led {
     config: TopicConfig,
     /// The table's memory in bytes, or `None` if the broker has too little for all tables.
     memory: Option<usize>,
+    /// The table's thread, or `None` while the table has an obstacle, or waits for tasks to end.
     task: Option<Task>,
     /// The time since which the table has no task, and the reason.
     obstacle: Option<(Timestamp, String)>,
     progress: Progress,
 }
 
+/// The tables of this broker.
 struct Service {
     context: Context,
     conversions: Arc<Conversions>,
@@ -124,26 +126,32 @@ async fn run(context: Context) {
     tokio::join!(supervising, follow_offsets(&monitor, &service));
 }
 
+/// Reads the start and the end of each partition of the led topics, for their lag. It runs until it is
+/// dropped.
 async fn follow_offsets(monitor: &Monitor, service: &RefCell<Service>) {
     let mut connection = Connection::default();
     loop {
-        let topics: Vec<_> = service
-            .borrow()
-            .led
-            .iter()
-            .map(|(name, led)| (Arc::clone(name), led.id, led.partition_count))
-            .collect();
+        // The topics are copied, because `service` must not stay borrowed during the requests.
+        let followed = |(name, led): (&Arc<str>, &Led)| FollowedTopic {
+            name: Arc::clone(name),
+            id: led.id,
+            partition_count: led.partition_count,
+        };
+        let topics: Vec<_> = service.borrow().led.iter().map(followed).collect();
         let client = if topics.is_empty() { None } else { connection.client(&monitor.sources).await.ok() };
 
-        let read = async |(name, id, partition_count): (Arc<str>, TopicId, usize)| {
+        let read = async |FollowedTopic { name, id, partition_count }: FollowedTopic| {
             let partitions: Vec<_> = (0..).take(partition_count).collect();
             let logs = match &client {
-                // A transaction that hangs keeps all later records from the table, which must count as lag.
+                // The end includes uncommitted records. A transaction that hangs keeps all later records from
+                // the table, and those must count as lag.
                 Some(client) => {
                     host::offsets(client, &name, &partitions, IsolationLevel::ReadUncommitted).await.ok()
                 }
                 None => None,
             };
+
+            // The topic may have been replaced by another of its name during the request.
             if let Some(led) = service.borrow_mut().led.get_mut(&name).filter(|led| led.id == id) {
                 led.progress.logs = logs;
             }
@@ -151,6 +159,13 @@ async fn follow_offsets(monitor: &Monitor, service: &RefCell<Service>) {
         futures_util::future::join_all(topics.into_iter().map(read)).await;
         sleep(OFFSETS_INTERVAL).await;
     }
+}
+
+/// A led topic whose offsets [`follow_offsets`] is reading.
+struct FollowedTopic {
+    name: Arc<str>,
+    id: TopicId,
+    partition_count: usize,
 }
 
 impl Service {
@@ -167,8 +182,11 @@ impl Service {
 
             let topic_config = EffectiveTopicConfig::of_topic(name, image, &config).topic;
             let partition_count = topic.partitions.len();
+
+            // A table keeps its task and its progress, unless its topic was replaced by another of that name.
             let is_same_topic = previous.get(name).is_some_and(|led| led.id == topic.id);
-            let led = match if is_same_topic { previous.remove(name) } else { None } {
+            let kept = if is_same_topic { previous.remove(name) } else { None };
+            let led = match kept {
                 Some(led) => Led { config: topic_config, partition_count, ..led },
                 None => Led {
                     id: topic.id,
@@ -182,7 +200,12 @@ impl Service {
             };
             self.led.insert(Arc::clone(name), led);
         }
-        self.ending.extend(previous.into_values().filter_map(|led| led.task).inspect(Task::end));
+
+        // The remaining tables were stopped, or have moved to other brokers.
+        for task in previous.into_values().filter_map(|led| led.task) {
+            task.end();
+            self.ending.push(task);
+        }
 
         let claim = |led: &Led| Claim {
             user: FlowUser::parse(&led.config.flow_user).map(|user| user.name),
@@ -191,13 +214,18 @@ impl Service {
         let claims: Vec<_> = self.led.values().map(claim).collect();
         for (led, memory) in self.led.values_mut().zip(shares::divide(config.tables.memory_max, &claims)) {
             led.memory = memory;
-            match (memory, &led.task) {
-                (Some(memory), Some(task)) => task.notify(memory),
-                _ => self.ending.extend(led.task.take().inspect(Task::end)),
+            if let Some(memory) = memory {
+                if let Some(task) = &led.task {
+                    task.notify(memory);
+                }
+            } else if let Some(task) = led.task.take() {
+                task.end();
+                self.ending.push(task);
             }
         }
     }
 
+    /// Starts a task for each table that has none, or records the obstacle.
     fn start_tasks(&mut self) {
         self.ending.retain(|task| !task.has_ended());
         let now = self.context.monitor.sources.host.now().wall;
@@ -205,7 +233,9 @@ impl Service {
         for (name, led) in &mut self.led {
             led.task.take_if(|task| task.has_ended());
 
-            // A tenant that starts and stops tables must not add threads faster than they end.
+            // A tenant that starts and stops tables must not add threads faster than they end. A table also
+            // waits for the end of its previous task. One without memory goes on, so that `start_task`
+            // reports that.
             let must_wait = self.ending.len() >= shares::ENDING_COUNT_MAX
                 || self.ending.iter().any(|task| task.topic == *name);
             if led.task.is_some() || (must_wait && led.memory.is_some()) {
@@ -218,7 +248,8 @@ impl Service {
                     led.obstacle = None;
                 }
                 Err(reason) => {
-                    led.obstacle = Some((led.obstacle.take().map_or(now, |(since, _)| since), reason))
+                    let since = led.obstacle.take().map_or(now, |(since, _)| since);
+                    led.obstacle = Some((since, reason));
                 }
             }
         }
@@ -227,9 +258,8 @@ impl Service {
     fn report(&mut self) {
         let monitor = &self.context.monitor;
         let now = monitor.sources.host.now();
-        monitor
-            .tables
-            .set_tables(self.led.iter_mut().map(|(name, led)| report::of_table(name, led, now)).collect());
+        let reports = self.led.iter_mut().map(|(name, led)| report::of_table(name, led, now)).collect();
+        monitor.tables.set_tables(reports);
     }
 }
 

@@ -14,18 +14,21 @@ const CPUS_PER_TURN: usize = 4;
 
 /// The queue in which a table waits for its turns.
 pub(super) enum Queue {
-    /// That of the user who has started the table, or of all tables if there is no authorizer.
+    /// The normal queue, in which the table takes a place of the user who has started it. Without an
+    /// authorizer, the user is `None` for all tables.
     User(Option<Arc<str>>),
-    /// That of the tables whose last records were slow to decode.
+    /// The queue of the tables whose last records were slow to decode.
     Slow,
-    /// That of the tables with a batch that exceeds their memory, in which each user has one place. Its turn
-    /// is held besides any other.
+    /// The queue of the tables with a batch that exceeds their memory, in which each user has one place. A
+    /// table holds this turn in addition to one of another queue.
     Large(Option<Arc<str>>),
 }
 
 /// The turns of one broker. They are granted in the order of the requests.
 pub(super) struct Conversions {
+    /// One permit for each table that may convert records at the same time.
     all: Arc<Semaphore>,
+    /// One permit, for the table with slow records. It is in addition to those of `all`.
     slow: Arc<Semaphore>,
     /// One permit, for the table that converts large batches.
     large: Arc<Semaphore>,
@@ -64,6 +67,8 @@ impl Conversions {
         }
     }
 
+    /// Waits for a turn. A table first waits for a place of its user, and only then enters the shared queue.
+    /// So a user with 100 tables has at most as many ahead of another user's table as there are turns.
     pub async fn take(&self, queue: Queue) -> Turn {
         let semaphores = match queue {
             Queue::User(user) => vec![self.places.of(user), Arc::clone(&self.all)],
@@ -84,8 +89,11 @@ impl Places {
         Self { count, by_user: Mutex::default() }
     }
 
+    /// Returns the semaphore with the places of `user`.
     fn of(&self, user: Option<Arc<str>>) -> Arc<Semaphore> {
         let mut by_user = self.by_user.lock().unwrap_or_else(PoisonError::into_inner);
+
+        // A permit and a waiting table each hold a reference, so a count of 1 means that the entry is unused.
         by_user.retain(|_, places| Arc::strong_count(places) > 1);
         Arc::clone(by_user.entry(user).or_insert_with(|| Arc::new(Semaphore::new(self.count))))
     }

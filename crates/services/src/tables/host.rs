@@ -43,14 +43,16 @@ const SLOW_DECODE_TIME_MIN: Duration = Duration::from_secs(1);
 /// the validation of produced records never waits for tables alone.
 const WORKERS_TENANT: &str = "all tables";
 
+/// The [`Host`] of one table's writer.
 pub(super) struct TableHost<'a> {
     setup: &'a Setup,
+    /// The right to use a CPU. It is taken after a fetch, and lasts until the end of the step.
     turn: RefCell<Option<Turn>>,
     /// The right to convert large batches, which lasts until the end of a step.
     large_turn: RefCell<Option<Turn>>,
     /// `true` if the last values were slow to decode.
     is_slow: Cell<bool>,
-    /// Bytes that were written, and not charged yet.
+    /// Number of bytes that were written to the warehouse, and are not yet charged to the user's quota.
     written_size: Cell<usize>,
     connection: RefCell<Connection>,
     decoder: RefCell<RowDecoder>,
@@ -117,7 +119,7 @@ impl<'a> TableHost<'a> {
         }
     }
 
-    /// Runs a method of the writer.
+    /// Runs a method of the writer, and then releases the turns. Each effect blocks, so one poll is enough.
     pub fn perform<T>(&self, future: impl Future<Output = T>) -> T {
         let output = future.now_or_never().expect("the effects are complete when they return");
         self.turn.take();
@@ -164,10 +166,12 @@ impl<'a> TableHost<'a> {
     fn take_turn(&self) {
         let queue = if self.is_slow.get() { Queue::Slow } else { Queue::User(self.user_name()) };
 
+        // The old turn is released first. With a single turn, the thread would otherwise wait for itself.
         self.turn.take();
         self.turn.replace(Some(self.runtime.block_on(self.setup.conversions.take(queue))));
     }
 
+    /// Waits for the right to convert large batches, unless this step has it already.
     fn take_large_turn(&self) {
         if self.large_turn.borrow().is_none() {
             let queue = Queue::Large(self.user_name());
@@ -184,6 +188,8 @@ impl<'a> TableHost<'a> {
         self.runtime.block_on(self.connection.borrow_mut().client(&self.setup.monitor.sources))
     }
 
+    /// Sends one Fetch to each leader, and returns one result for each of `partitions`, in their order. A
+    /// partition without a leader, or whose leader does not respond, gets `LEADER_NOT_AVAILABLE`.
     async fn fetch_from_leaders(
         &self,
         client: &Client,
@@ -201,7 +207,8 @@ impl<'a> TableHost<'a> {
             }
         }
 
-        // The partitions take turns in being first, so each may fill the whole response of its leader.
+        // The leaders share `size_max` evenly. Each partition may fill the whole response of its leader,
+        // because the writer rotates the partition that comes first.
         let leader_size_max = i32::try_from(size_max / by_leader.len().max(1)).unwrap_or(i32::MAX);
         let fetch_from = async |(leader, own): (BrokerId, Vec<(&PartitionFetch, _)>)| {
             let mut request = TopicFetch::new(&self.setup.topic, self.setup.topic_id)
@@ -252,7 +259,9 @@ impl<'a> TableHost<'a> {
         Registry::new(move |request| registry.call(request, requester.clone()))
     }
 
+    /// Fetches the schemas of `values` without a turn, and decodes them with one.
     fn decode_values(&self, values: &[EncodedValue<'_>], size_max: usize) -> anyhow::Result<Vec<Decoded>> {
+        // A mirror may copy a record before its schema, so only the table of a mirror topic waits for one.
         let is_mirrored =
             self.setup.monitor.sources.image().configs.mirror_topics().contains_key(&self.setup.topic);
         let awaits_schemas = is_mirrored && self.awaits_schemas.get();
@@ -263,7 +272,7 @@ impl<'a> TableHost<'a> {
         let prepared = self.waiting(|| self.runtime.block_on(decoder.prepare(values, &lookup)));
         let prepared = prepared.map_err(|error| anyhow!("waiting for the schema registry: {error}"))?;
 
-        // A worker uses a CPU for this table, so the turn lasts.
+        // A schema worker uses a CPU for this table, so the thread keeps its turn while it waits for that.
         let started_at = Instant::now();
         let workers = Workers::new(&self.setup.registry.workers, Tenant::Topic(WORKERS_TENANT.into()));
         let decoded = decoder.decode(&prepared, &workers, size_max);
@@ -295,7 +304,9 @@ impl Host for TableHost<'_> {
             records.map(|records| records.len()).max().unwrap_or_default()
         };
 
-        // A leader returns the first batch whatever its size. No table may hold such a one while it waits.
+        // A leader returns the first batch whatever its size. If all tables held such a batch while they wait
+        // for the large turn, their memory would have no bound. So the response is dropped, and fetched again
+        // with the turn.
         let mut fetched = fetch();
         if largest_size(&fetched) > size_max + LARGE_SIZE {
             drop(fetched);
@@ -303,6 +314,7 @@ impl Host for TableHost<'_> {
             fetched = fetch();
         }
 
+        // The writer converts the records next, which needs a turn.
         if largest_size(&fetched) > 0 {
             self.take_turn();
         }

@@ -24,13 +24,17 @@ pub(super) struct Progress {
     /// The log start offset and the high watermark of each partition, if all are known.
     pub logs: Option<Vec<Range<Offset>>>,
     /// The partitions of which the table lacks records, each with the table's offset and the time since which
-    /// that has not moved. `None` stands for all, while the lag is unknown.
+    /// that offset has not moved. While the lag is unknown, the one key `None` stands for all partitions.
     waiting: BTreeMap<Option<usize>, (Offset, Monotonic)>,
 }
 
+/// Returns the report on the table `name`, and updates the waiting times in its progress.
 pub(super) fn of_table(name: &str, led: &mut Led, now: Now) -> TableReport {
     let State { status, is_throttled, obstacle, step_started_at } =
         led.task.as_ref().map(|task| task.state()).unwrap_or_default();
+
+    // The most fundamental failure is reported: the table has no task, its writer may not run, the writer's
+    // last step has failed, or its current step hangs.
     let failure = led
         .obstacle
         .clone()
@@ -38,7 +42,8 @@ pub(super) fn of_table(name: &str, led: &mut Led, now: Now) -> TableReport {
         .or_else(|| status.failure.clone())
         .or_else(|| stall(step_started_at?, now));
 
-    // The offsets of such a table are not those of this log.
+    // A table that has stopped for another cause than a gap has offsets that may not be those of this log, so
+    // its lag is unknown.
     let is_comparable = status.stop.as_ref().is_none_or(|stop| stop.cause == StopCause::Gap);
     let offsets = status.contents.as_ref().map(|contents| &contents.offsets[..]);
     let lags = led.progress.logs.as_deref().zip(offsets).map(|(logs, offsets)| lags(logs, offsets));
@@ -84,13 +89,15 @@ pub(super) fn of_table(name: &str, led: &mut Led, now: Now) -> TableReport {
 /// Returns a failure for a step that has not ended in time. Its writer cannot report that itself.
 fn stall(started_at: Now, now: Now) -> Option<(Timestamp, String)> {
     let duration = now.mono.since(started_at.mono);
-    let error = || {
-        format!(
-            "the writer has been in one step for {}: the warehouse, the catalog or the schema workers are slow",
-            format::duration(duration.as_secs_f64())
-        )
-    };
-    (duration >= STALL_TIME_MIN).then(|| (started_at.wall, error()))
+    if duration < STALL_TIME_MIN {
+        return None;
+    }
+
+    let error = format!(
+        "the writer has been in one step for {}: the warehouse, the catalog or the schema workers are slow",
+        format::duration(duration.as_secs_f64())
+    );
+    Some((started_at.wall, error))
 }
 
 impl Progress {
@@ -106,6 +113,7 @@ impl Progress {
             None => behind.push((None, Offset::ZERO)),
         }
 
+        // A partition's wait starts again whenever the table's offset in it moves.
         let previous = std::mem::take(&mut self.waiting);
         for (partition, offset) in behind {
             let unmoved = previous.get(&partition).filter(|(known, _)| *known == offset);
@@ -173,8 +181,9 @@ impl Backlog<'_> {
         ))
     }
 
-    /// Returns a lower bound for the age of the oldest record. A record's own time counts only if the table
-    /// does not keep up: a late event among new ones is in no danger.
+    /// Returns a lower bound for the age of the oldest record that the table lacks. A record's own timestamp
+    /// counts only if the table does not keep up. Otherwise one late event among new ones, such as
+    /// yesterday's, would cause a warning although it is in no danger.
     fn age(&self, now: Timestamp) -> Duration {
         let mut age_ms = 0;
         if self.is_stuck || !self.status.is_caught_up {
@@ -183,10 +192,13 @@ impl Backlog<'_> {
         self.waiting_time.max(Duration::from_millis(age_ms.try_into().unwrap_or(0)))
     }
 
+    /// Returns `true` if the records that the table lacks in a partition may be more than half of
+    /// `retention_bytes`.
     fn exceeds_half(&self, Lag { count, log, .. }: &Lag, retention_bytes: u64) -> bool {
         match self.status.offset_size {
             Some(size) => count.saturating_mul(size) > retention_bytes / 2,
-            // The table has read nothing, and the log may be at its limit already.
+            // The table has read nothing, so the size of a record is unknown. The log may already be at its
+            // limit, so half of its offsets count as half of `retention_bytes`.
             None => self.is_stuck && 2 * count > log.end.0.abs_diff(log.start.0),
         }
     }

@@ -18,10 +18,12 @@ pub(super) struct Claim {
 
 /// Returns the bytes of each table, or `None` for one that must wait. Their sum is at most `budget`.
 pub(super) fn divide(budget: usize, claims: &[Claim]) -> Vec<Option<usize>> {
+    // Running tables come first. Both sorts are stable, so they also win among tables of the same rank.
     let mut order: Vec<_> = (0..claims.len()).collect();
     order.sort_by_key(|index| !claims[*index].is_running);
 
-    // Each user's first table is admitted before any user's second.
+    // A table's rank is its position among those of its user. Each user's first table is admitted before any
+    // user's second.
     let mut counts = BTreeMap::<_, usize>::new();
     let mut ranks = vec![0; claims.len()];
     for &index in &order {
@@ -37,12 +39,16 @@ pub(super) fn divide(budget: usize, claims: &[Claim]) -> Vec<Option<usize>> {
         *admitted_counts.entry(&claims[index].user).or_default() += 1;
     }
 
+    // Each admitted table gets the minimum. The rest is divided evenly among the users, and each user's part
+    // among its tables.
     let spare = budget - order.len() * MEMORY_MIN;
     let mut shares = vec![None; claims.len()];
     for index in order {
         shares[index] =
             Some(MEMORY_MIN + spare / admitted_counts.len() / admitted_counts[&claims[index].user]);
     }
+
+    debug_assert!(shares.iter().flatten().sum::<usize>() <= budget);
     shares
 }
 

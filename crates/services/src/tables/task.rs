@@ -56,6 +56,7 @@ pub(super) struct State {
     pub step_started_at: Option<Now>,
 }
 
+/// The state that a [`Task`] and its thread share.
 struct Shared {
     /// The table's memory in bytes.
     memory: AtomicUsize,
@@ -87,6 +88,7 @@ impl Task {
         self.thread.thread().unpark();
     }
 
+    /// Tells the thread to end after its current step, and to discard its uncommitted rows.
     pub fn end(&self) {
         self.shared.must_end.store(true, Ordering::Relaxed);
         self.thread.thread().unpark();
@@ -117,6 +119,7 @@ struct Configs {
     denial: Option<String>,
 }
 
+/// Runs the writer step by step, until the table is stopped or the task must end.
 fn run(setup: &Setup, host: &TableHost<'_>, shared: &Shared) {
     let sources = &setup.monitor.sources;
     let topic =
@@ -130,13 +133,15 @@ fn run(setup: &Setup, host: &TableHost<'_>, shared: &Shared) {
     let mut stored_at = None::<Instant>;
     loop {
         // The flag is read first, so that the image is at least as new as the one that has caused it.
+        // Otherwise a table that was stopped would discard its pending rows, instead of committing them.
         let must_end = shared.must_end.load(Ordering::Relaxed);
         let latest = sources.image();
         if !Arc::ptr_eq(&latest, &image) {
             image = latest;
             match read_configs(setup, &image) {
                 Some(new) => configs = new,
-                // The table was stopped, or its topic deleted. No other broker will add the pending rows.
+                // The table was stopped, or its topic deleted. No other broker will add the pending rows, so
+                // this one finishes them.
                 None => return host.perform(writer.finish(&configs.settings, host)),
             }
         }
@@ -144,6 +149,7 @@ fn run(setup: &Setup, host: &TableHost<'_>, shared: &Shared) {
             return host.perform(writer.discard(host));
         }
 
+        // Pass the current quota, memory and user to the writer.
         let now = sources.host.now();
         let quota = configs.user.as_ref().and_then(|user| quota::find(sources, &user.name, TABLE_CLIENT_ID));
         configs.settings.is_throttled = quota.as_ref().is_some_and(|quota| quota.is_exceeded(now.mono));
@@ -151,11 +157,13 @@ fn run(setup: &Setup, host: &TableHost<'_>, shared: &Shared) {
         host.set_user(configs.user.as_ref());
         host.awaits_schemas.set(configs.awaits_schemas);
 
-        // During a restore, the topic may have yet to get records that its table has.
+        // The writer does not run if its user lacks a right, or during a restore. The topic may then still
+        // lack records that its table has.
         let obstacle = configs
             .denial
             .clone()
             .or_else(|| sources.budgets.service_hold.reason().map(|hold| hold.to_string()));
+
         shared.state.lock().unwrap_or_else(PoisonError::into_inner).step_started_at = Some(now);
         let read_size_before = writer.status().read_size;
         let wait = if obstacle.is_some() {
@@ -166,7 +174,8 @@ fn run(setup: &Setup, host: &TableHost<'_>, shared: &Shared) {
             host.perform(writer.step(&configs.settings, host))
         };
 
-        // Usually the files are smaller than their records. With many columns or commits they are larger.
+        // The quota is charged with the larger of the bytes read and the bytes written. Usually the files are
+        // smaller than their records, but with many columns or commits they are larger.
         let size = host.take_written_size().max((writer.status().read_size - read_size_before) as usize);
         if let Some(quota) = quota {
             quota.record(size, sources.host.now().mono);
@@ -186,7 +195,8 @@ fn run(setup: &Setup, host: &TableHost<'_>, shared: &Shared) {
     }
 }
 
-/// Stores the writer's memo, unless the topic's config has it. Returns the time of the attempt.
+/// Stores the writer's memo, unless the topic's config has it. Returns the time of the attempt, or `None` if
+/// none was needed.
 fn maybe_store_memo(host: &TableHost<'_>, status: &Status, settings: &Settings) -> Option<Instant> {
     let memo = status.memo.filter(|memo| Some(*memo) != settings.memo)?;
 
@@ -226,6 +236,8 @@ fn read_configs(setup: &Setup, image: &MetadataImage) -> Option<Configs> {
         resume: config.iceberg_resume,
         memo: TableMemo::parse(&config.iceberg_memo),
         partition_count: topic.partitions.len(),
+
+        // These two are set before each step.
         memory: 0,
         is_throttled: false,
     };
