@@ -42,6 +42,7 @@ pub fn findings(cluster: &Snapshot<'_>) -> Vec<Finding> {
     findings.extend(brokers::findings(cluster));
     findings.extend(replication::unbalanced_leaders(cluster));
     findings.extend(cluster.brokers.iter().flat_map(|(id, broker)| disks::of_broker(*id, &broker.disks)));
+
     sort(&mut findings);
     omit_stale(&mut findings);
     findings
@@ -50,8 +51,8 @@ pub fn findings(cluster: &Snapshot<'_>) -> Vec<Finding> {
 /// Removes the findings about the choice of leaders if there is no active controller. The leaders are then
 /// unknown, and no election can take place.
 pub(crate) fn omit_stale(findings: &mut Vec<Finding>) {
-    if findings.iter().any(|it| it.kind == quorum::NO_CONTROLLER) {
-        findings.retain(|it| !["not_preferred", "unbalanced_leaders"].contains(&it.kind.as_str()));
+    if findings.iter().any(|finding| finding.kind == quorum::NO_CONTROLLER) {
+        findings.retain(|finding| !["not_preferred", "unbalanced_leaders"].contains(&finding.kind.as_str()));
     }
 }
 
@@ -72,5 +73,7 @@ fn partition_findings(cluster: &Snapshot<'_>) -> Vec<Finding> {
 
 /// Sorts `findings` by descending severity, and then by subject and kind.
 pub(crate) fn sort(findings: &mut [Finding]) {
-    findings.sort_by_cached_key(|it| (Reverse(it.severity), it.subject.clone(), it.kind.clone()));
+    findings.sort_by_cached_key(|finding| {
+        (Reverse(finding.severity), finding.subject.clone(), finding.kind.clone())
+    });
 }

@@ -17,7 +17,9 @@ impl Affected {
     /// Counts a partition. `topic` is `None` if its name must not be revealed.
     pub fn add(&mut self, topic: Option<&str>, index: i32) {
         self.count += 1;
-        if let Some(topic) = topic.filter(|_| self.examples.len() < EXAMPLES_MAX) {
+        if self.examples.len() < EXAMPLES_MAX
+            && let Some(topic) = topic
+        {
             self.examples.push(format!("{topic}-{index}"));
         }
     }
@@ -39,7 +41,11 @@ impl Affected {
 
     /// Returns `a-0, a-1 and 5 more`, or `None` if no partition is named.
     pub fn names(&self) -> Option<String> {
-        let names = Some(self.examples.join(", ")).filter(|names| !names.is_empty())?;
+        if self.examples.is_empty() {
+            return None;
+        }
+
+        let names = self.examples.join(", ");
         match self.count - self.examples.len() {
             0 => Some(names),
             rest => Some(format!("{names} and {} more", count(rest))),

@@ -14,9 +14,11 @@ pub(super) fn findings(cluster: &Snapshot<'_>) -> Vec<Finding> {
         BrokerState::Unreachable { error, is_silent: false } => Some(unreachable(id, error)),
         BrokerState::Up | BrokerState::ShuttingDown => None,
     });
+
     let cordoned_ids =
         cluster.brokers.iter().filter(|(id, broker)| broker.is_cordoned && cluster.is_up(**id));
     let cordoned = cordoned_ids.map(|(id, _)| cordoned(cluster, *id));
+
     findings.take(SUBJECTS_MAX).chain(cordoned.take(SUBJECTS_MAX)).collect()
 }
 
@@ -50,12 +52,14 @@ pub(crate) fn silent(id: BrokerId, error: &str) -> Finding {
 fn fenced(cluster: &Snapshot<'_>, id: BrokerId, has_shut_down: Option<bool>) -> Finding {
     let partitions = cluster.topics.iter().flat_map(|topic| &topic.partitions);
     let replica_count = partitions.filter(|partition| partition.replicas.contains(&id)).count();
+
     let cause = match has_shut_down {
         Some(true) => "It has completed a controlled shutdown.",
         Some(false) => "Its heartbeats have stopped, or it is still starting.",
         None => "It has shut down or failed, or it is still starting.",
     };
     let drain = if replica_count > 0 { format!("`ottla cluster drain {id}` and ") } else { String::new() };
+
     Finding::new(
         "fenced_broker",
         Severity::Warning,

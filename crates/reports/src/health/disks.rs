@@ -19,7 +19,7 @@ const TOPICS_MAX: usize = 3;
 pub(super) fn of_broker(id: BrokerId, disks: &[Disk]) -> Vec<Finding> {
     let mut findings: Vec<Finding> = Vec::new();
     for finding in disks.iter().filter_map(|disk| of_disk(id, disk)) {
-        match findings.iter_mut().find(|it| it.kind == finding.kind) {
+        match findings.iter_mut().find(|other| other.kind == finding.kind) {
             Some(same) => {
                 same.severity = same.severity.max(finding.severity);
                 same.evidence.extend(finding.evidence);
@@ -31,6 +31,7 @@ pub(super) fn of_broker(id: BrokerId, disks: &[Disk]) -> Vec<Finding> {
     findings
 }
 
+/// Returns the finding for the worst problem of one log directory. The checks are in the order of urgency.
 fn of_disk(id: BrokerId, disk: &Disk) -> Option<Finding> {
     let Disk { report, reserve, .. } = disk;
     let finding = |kind: &str, severity, problem: &str, evidence: String, remedy: &str| Finding {
@@ -44,31 +45,38 @@ fn of_disk(id: BrokerId, disk: &Disk) -> Option<Finding> {
         related: Vec::new(),
         effects: Vec::new(),
     };
+
     if report.is_offline() {
         let evidence = "has failed, and its replicas are offline".to_owned();
         let remedy =
             "Find the error in the broker's log, mount, repair or replace the disk, and restart the broker.";
         return Some(finding("disk_offline", Severity::Critical, "is offline", evidence, remedy));
     }
+
     if disk.is_stalled {
         let evidence = "has an operation that is overdue, and rejects writes until it completes".to_owned();
         let remedy = "Check the disk and the kernel's log. The directory recovers when the disk does.";
         return Some(finding("disk_stalled", Severity::Critical, "does not respond", evidence, remedy));
     }
+
+    // The remaining problems concern space. Their findings also name the largest topics.
     let of_space = |kind, severity, problem: &str, details: String| {
         let free = bytes(report.free_bytes);
         let total = bytes(report.total_bytes);
-        let mut topics: Vec<_> = disk.topics.iter().filter(|it| it.size_bytes > 0).collect();
-        topics.sort_by_key(|it| (Reverse(it.size_bytes), &it.name));
+        let mut topics: Vec<_> = disk.topics.iter().filter(|topic| topic.size_bytes > 0).collect();
+        topics.sort_by_key(|topic| (Reverse(topic.size_bytes), &topic.name));
+
         let space = format!("has {free} free of {total}{details}");
         let mut finding = finding(kind, severity, problem, space, &space_remedy(disk, &topics));
         finding.evidence.push(contents(disk, &topics));
         Some(finding)
     };
+
     if disk.is_full() {
         let details = format!(", and produced records must leave {}", bytes(*reserve));
         return of_space("disk_full", Severity::Critical, "is full", details);
     }
+
     if let Some((seconds, rate)) = report.seconds_until_full.zip(disk.shrink_rate) {
         let is_within = |samples| seconds <= (disk.sample_interval * samples).as_secs_f64();
         if is_within(WARNING_SAMPLES) {
@@ -82,7 +90,11 @@ fn of_disk(id: BrokerId, disk: &Disk) -> Option<Finding> {
             );
         }
     }
-    disk.is_almost_full().then_some(())?;
+
+    if !disk.is_almost_full() {
+        return None;
+    }
+
     // Rounded up, as by `df`.
     let percent = (u128::from(disk.used_bytes()) * 100).div_ceil(report.total_bytes.into());
     of_space(
@@ -95,7 +107,8 @@ fn of_disk(id: BrokerId, disk: &Disk) -> Option<Finding> {
 
 /// Returns a sentence about the logs in the directory. `topics` has the largest first.
 fn contents(disk: &Disk, topics: &[&TopicSize]) -> String {
-    let named = topics.iter().take(TOPICS_MAX).map(|it| format!("{} ({})", it.name, bytes(it.size_bytes)));
+    let named =
+        topics.iter().take(TOPICS_MAX).map(|topic| format!("{} ({})", topic.name, bytes(topic.size_bytes)));
     let largest = match named.collect::<Vec<_>>().as_slice() {
         [] => String::new(),
         [only] => format!("; the largest topic is {only}"),
@@ -106,18 +119,20 @@ fn contents(disk: &Disk, topics: &[&TopicSize]) -> String {
 
 /// Returns the ways to free space. `topics` has the largest first.
 fn space_remedy(disk: &Disk, topics: &[&TopicSize]) -> String {
-    let other_files = match disk.report.log_bytes < disk.used_bytes() / 2 {
-        true => {
-            "Most of the used space is not in this directory's logs, so first look for other files on the disk. "
-        }
-        false => "",
+    let other_files = if disk.report.log_bytes < disk.used_bytes() / 2 {
+        "Most of the used space is not in this directory's logs, so first look for other files on the disk. "
+    } else {
+        ""
     };
-    let retention = match topics.iter().find_map(|it| shell_word(&it.name).zip(it.retention_key)) {
+
+    // The command names the largest topic that has such a config, and whose name is safe to paste.
+    let retention = match topics.iter().find_map(|topic| shell_word(&topic.name).zip(topic.retention_key)) {
         Some((topic, key)) => format!("`ottla topic alter {topic} --set {key}=AGE`"),
         None => "`ottla topic alter TOPIC --set retention.ms=AGE` (for a tiered topic, lower \
                  `local.retention.ms` instead)"
             .to_owned(),
     };
+
     let delay = if disk.is_full() { "within seconds" } else { "within 6 minutes by default" };
     format!(
         "{other_files}Enlarge the disk, add a broker and run `ottla cluster rebalance`, or keep fewer records with \

@@ -66,10 +66,10 @@ const IMPLICIT_TOPICS: [ImplicitTopic; 4] = [
 pub(super) fn findings(cluster: &Snapshot<'_>) -> Vec<Finding> {
     let missing = IMPLICIT_TOPICS.iter().filter(|topic| {
         (cluster.has_share_groups || !topic.needs_share_groups)
-            && cluster.topics.iter().all(|it| Some(it.name) != topic.name)
+            && cluster.topics.iter().all(|existing| Some(existing.name) != topic.name)
     });
     missing
-        .filter_map(|topic| cluster.brokers.values().find_map(|it| of_broker(cluster, it, topic)))
+        .filter_map(|topic| cluster.brokers.values().find_map(|broker| of_broker(cluster, broker, topic)))
         .collect()
 }
 
@@ -80,6 +80,7 @@ pub(super) fn no_offsets_topic(cluster: &Snapshot<'_>) -> Option<Finding> {
     if cluster.topics.iter().any(|topic| Some(topic.name) == offsets.name) {
         return None;
     }
+
     let mut findings = cluster.brokers.values().filter_map(|broker| of_broker(cluster, broker, offsets));
     findings.find(|finding| finding.kind == "cannot_create_topic")
 }
@@ -89,16 +90,22 @@ fn of_broker(cluster: &Snapshot<'_>, broker: &Broker, topic: &ImplicitTopic) -> 
     const RESTART: &str = "in the configuration of the brokers, and restart them";
     let ImplicitTopic { name, users, factor_key, min_isr_key, .. } = *topic;
     let configured = broker.configs.get(factor_key)?;
+
+    // A factor that the operator has not set adapts to the cluster: it is the number of uncordoned brokers,
+    // up to `ottla.replication.factor.max`. So only a fixed factor, for which `factor_max` is `None`, can be
+    // too high or needlessly low.
     let factor_max = broker.configs.get(FACTOR_MAX).filter(|max| max.value > 0 && configured.is_default);
-    let uncordoned_count = cluster.brokers.values().filter(|it| !it.is_cordoned).count();
+    let uncordoned_count = cluster.brokers.values().filter(|other| !other.is_cordoned).count();
     let factor = factor_max.map_or(configured.value, |max| uncordoned_count.clamp(1, max.value));
     let min_isr = broker.configs.get(min_isr_key).map_or(1, |config| config.value);
     let open_count = cluster.open_broker_count();
+
     let subject = name.unwrap_or("New topics");
     let finding = |kind, severity, summary: String, evidence: String, remedy: String| {
         Some(Finding::new(kind, severity, Subject::Cluster, summary, vec![evidence], remedy))
     };
     let severity = if name.is_some() { Severity::Warning } else { Severity::Notice };
+
     if factor_max.is_none() && factor > open_count {
         finding(
             "cannot_create_topic",

@@ -69,6 +69,8 @@ impl ReplicaState {
 
     fn with_timeout(quorum: &QuorumDescription, replica: &QuorumReplica, fetch_timeout: Duration) -> Self {
         let is_recent = |since: Option<Duration>| since.is_some_and(|since| since <= fetch_timeout);
+
+        // The leader does not fetch, so it has no time of a last fetch to judge it by.
         if quorum.leader == Some(replica.id) && quorum.voters.contains(replica) {
             Self::Up
         } else if !is_recent(replica.since_fetch) {
@@ -97,6 +99,7 @@ impl Quorum {
     #[must_use]
     pub fn described(quorum: &QuorumDescription, fetch_timeout: Duration) -> Self {
         let mut states = BTreeMap::new();
+
         // A node with a new disk is listed twice. A voter counts only with the disk that has the vote, and an
         // observer with the disk that fetches.
         for replica in &quorum.observers {
@@ -105,11 +108,13 @@ impl Quorum {
                 states.insert(replica.id, state);
             }
         }
+
         for voter in &quorum.voters {
             states.insert(voter.id, ReplicaState::with_timeout(quorum, voter, fetch_timeout));
         }
+
         Self {
-            voters: quorum.voters.iter().map(|it| it.id).collect(),
+            voters: quorum.voters.iter().map(|voter| voter.id).collect(),
             status: QuorumStatus::Described(states),
         }
     }
@@ -154,6 +159,7 @@ impl Quorum {
 /// failure.
 pub(crate) fn no_controller(quorum: &Quorum) -> Option<Finding> {
     let QuorumStatus::NoLeader(reason) = &quorum.status else { return None };
+
     let mut evidence = vec![format!("Cause: {reason}.")];
     if !quorum.voters.is_empty() {
         evidence.push(format!(
@@ -163,6 +169,7 @@ pub(crate) fn no_controller(quorum: &Quorum) -> Option<Finding> {
         ));
     }
     evidence.push("Until there is one, it is unknown which partitions are offline or in sync.".to_owned());
+
     let summary = "No active controller can be reached, so failed leaders are not replaced.";
     let remedy = "Start the stopped controllers. If a majority runs, check the network to their listeners. \
                   Only if a majority is lost for good, stop all nodes and rebuild the quorum with `ottla storage \
@@ -183,6 +190,7 @@ pub(super) fn findings(quorum: &Quorum, is_single_node: bool) -> impl Iterator<I
             remedy,
         )
     };
+
     let status = match &quorum.status {
         QuorumStatus::Denied(error) => Some(unknown(
             Severity::Notice,
@@ -194,16 +202,26 @@ pub(super) fn findings(quorum: &Quorum, is_single_node: bool) -> impl Iterator<I
         }
         _ => missing_voters(quorum),
     };
-    let size = quorum.needs_all_voters().then(|| if is_single_node { single_node() } else { small(quorum) });
+
+    let size = if !quorum.needs_all_voters() {
+        None
+    } else if is_single_node {
+        Some(single_node())
+    } else {
+        Some(small(quorum))
+    };
+
     status.into_iter().chain(size)
 }
 
 /// Finds voters that are away or lagging.
 pub(crate) fn missing_voters(quorum: &Quorum) -> Option<Finding> {
+    // The summary names the voters that are away, or the lagging ones if none is away. The evidence has both.
     let states = [ReplicaState::Away, ReplicaState::Lagging].map(|state| (state, quorum.voters_in(state)));
     let (state, first) = states.iter().find(|(_, voters)| !voters.is_empty())?;
     let (noun, verb) = if first.len() == 1 { ("Voter", "is") } else { ("Voters", "are") };
     let summary = format!("{noun} {} {verb} {}; {}.", ids(first), state.name(), quorum.fault_tolerance());
+
     let [(_, away), (_, lagging)] = &states;
     let away = away.iter().map(|id| format!("Controller {id} does not fetch from the leader."));
     let lagging = lagging.iter().map(|id| format!("Controller {id} is behind the leader's log."));

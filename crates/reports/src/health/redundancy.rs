@@ -29,15 +29,20 @@ fn assigned(
     includes: &dyn Fn(&Topic<'_>) -> bool,
     applies: &dyn Fn(&Partition<'_>) -> bool,
 ) -> Option<Affected> {
-    cluster.affected(&|topic| includes(topic), &|it| !it.is_reassigning && applies(it))
+    cluster.affected(&|topic| includes(topic), &|partition| !partition.is_reassigning && applies(partition))
 }
 
 fn total(affected: &Affected, is_internal: bool) -> String {
     affected.total() + if is_internal { " of internal topics" } else { "" }
 }
 
+/// Finds partitions with one replica, in the internal topics or in the others. That is a warning only in an
+/// internal topic, and only if the cluster has brokers for more replicas.
 fn single_replica(cluster: &Snapshot<'_>, is_internal: bool) -> Option<Finding> {
-    let affected = assigned(cluster, &|it| it.is_internal == is_internal, &|it| it.has_single_replica())?;
+    let affected = assigned(cluster, &|topic| topic.is_internal == is_internal, &|partition| {
+        partition.has_single_replica()
+    })?;
+
     let factor = cluster.open_broker_count().min(3);
     let remedy = match factor {
         0 | 1 => "Add brokers, and then run `ottla cluster rebalance --replicas 3`.".to_owned(),
@@ -47,6 +52,7 @@ fn single_replica(cluster: &Snapshot<'_>, is_internal: bool) -> Option<Finding> 
             affected.first_topic()
         ),
     };
+
     Some(Finding::new(
         "single_replica",
         if is_internal && factor > 1 { Severity::Warning } else { Severity::Notice },
@@ -61,8 +67,9 @@ fn single_replica(cluster: &Snapshot<'_>, is_internal: bool) -> Option<Finding> 
 }
 
 fn below_min_isr(cluster: &Snapshot<'_>, is_internal: bool) -> Option<Finding> {
-    let is_below = |it: &Partition<'_>| it.replication_factor() < it.configured_min_isr;
-    let affected = assigned(cluster, &|it| it.is_internal == is_internal, &is_below)?;
+    let is_below = |partition: &Partition<'_>| partition.replication_factor() < partition.configured_min_isr;
+    let affected = assigned(cluster, &|topic| topic.is_internal == is_internal, &is_below)?;
+
     Some(Finding::new(
         "min_isr_above_replicas",
         if is_internal { Severity::Warning } else { Severity::Notice },
@@ -78,7 +85,7 @@ fn below_min_isr(cluster: &Snapshot<'_>, is_internal: bool) -> Option<Finding> {
 }
 
 fn no_spare_replica(cluster: &Snapshot<'_>) -> Option<Finding> {
-    let affected = assigned(cluster, &|_| true, &|it| it.needs_all_replicas())?;
+    let affected = assigned(cluster, &|_| true, &|partition| partition.needs_all_replicas())?;
     Some(Finding::new(
         "no_spare_replica",
         Severity::Notice,
@@ -94,8 +101,9 @@ fn no_spare_replica(cluster: &Snapshot<'_>) -> Option<Finding> {
 }
 
 fn single_rack(cluster: &Snapshot<'_>) -> Option<Finding> {
-    let racks = cluster.brokers.values().filter_map(|it| it.rack.as_deref()).collect_set();
-    let affected = assigned(cluster, &|_| true, &|it| racks.len() > 1 && is_in_one_rack(cluster, it))?;
+    let racks = cluster.brokers.values().filter_map(|broker| broker.rack.as_deref()).collect_set();
+    let affected =
+        assigned(cluster, &|_| true, &|partition| racks.len() > 1 && is_in_one_rack(cluster, partition))?;
     Some(Finding::new(
         "single_rack",
         Severity::Notice,

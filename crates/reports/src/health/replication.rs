@@ -45,14 +45,16 @@ const OUTAGES: [Outage; 2] = [
 /// ones by the broker whose replicas are missing.
 pub(super) fn findings(cluster: &Snapshot<'_>) -> Vec<Finding> {
     let mut findings: Vec<_> = OUTAGES.iter().flat_map(|rule| rule.findings(cluster)).collect();
+
     let mut missing = BTreeMap::<BrokerId, Affected>::new();
-    for (topic, partition) in cluster.select(|it| it.is_under_replicated()) {
+    for (topic, partition) in cluster.select(|partition| partition.is_under_replicated()) {
         for id in partition.out_of_sync() {
             missing.entry(id).or_default().add(Some(topic.name), partition.index);
         }
     }
     let brokers = missing.iter().take(SUBJECTS_MAX);
     findings.extend(brokers.map(|(id, affected)| under_replicated(cluster, *id, affected)));
+
     findings.extend(not_preferred(cluster));
     findings
 }
@@ -60,9 +62,15 @@ pub(super) fn findings(cluster: &Snapshot<'_>) -> Vec<Finding> {
 /// Finds a broker that leads far more partitions than another. There is none while a broker is out of service
 /// or replicas are missing or moving: the leaders are then uneven for a reason that has its own finding.
 pub(super) fn unbalanced_leaders(cluster: &Snapshot<'_>) -> Option<Finding> {
-    let is_in_service =
-        |it: &super::Broker| it.state == BrokerState::Up && !it.is_cordoned && !it.is_in_maintenance;
-    cluster.brokers.values().all(is_in_service).then_some(())?;
+    let is_in_service = |broker: &super::Broker| {
+        broker.state == BrokerState::Up && !broker.is_cordoned && !broker.is_in_maintenance
+    };
+    if !cluster.brokers.values().all(is_in_service) {
+        return None;
+    }
+
+    // Count the partitions that each broker leads, and those whose preferred leader it is. An offline
+    // partition or an unknown broker also ends the search without a finding.
     let mut actual: BTreeMap<BrokerId, usize> = cluster.brokers.keys().map(|id| (*id, 0)).collect_map();
     let mut preferred = actual.clone();
     for partition in cluster.topics.iter().flat_map(|topic| &topic.partitions) {
@@ -72,19 +80,17 @@ pub(super) fn unbalanced_leaders(cluster: &Snapshot<'_>) -> Option<Finding> {
         *actual.get_mut(&partition.leader?)? += 1;
         *preferred.get_mut(partition.replicas.first()?)? += 1;
     }
-    let extremes = |counts: &BTreeMap<BrokerId, usize>| {
-        let counts = || counts.iter().map(|(id, count)| (*count, *id));
-        let (most, fewest) = counts().max().zip(counts().min())?;
-        (most.0 >= (2 * fewest.0).max(fewest.0 + LEADER_GAP_MIN)).then_some((most, fewest))
-    };
-    let ((most, busiest), (fewest, idlest)) = extremes(&actual)?;
-    let remedy = match extremes(&preferred) {
+
+    // An election restores the preferred leaders, so it helps only if those are balanced.
+    let Imbalance { busiest, most, idlest, fewest } = Imbalance::of(&actual)?;
+    let remedy = match Imbalance::of(&preferred) {
         None => "The preferred leaders are spread evenly, so run `ottla cluster elect-leaders`.",
         Some(_) => {
             "Run `ottla cluster rebalance`, which may copy replicas; with `--dry-run` it shows the plan. Uneven \
              counts remain if they even out the load, or if the partitions are pinned."
         }
     };
+
     let total = plural(actual.values().sum::<usize>(), "partition");
     Some(Finding::new(
         "unbalanced_leaders",
@@ -96,20 +102,48 @@ pub(super) fn unbalanced_leaders(cluster: &Snapshot<'_>) -> Option<Finding> {
     ))
 }
 
+/// The brokers that lead the most and the fewest partitions, with those numbers.
+struct Imbalance {
+    busiest: BrokerId,
+    most: usize,
+    idlest: BrokerId,
+    fewest: usize,
+}
+
+impl Imbalance {
+    /// Returns `None` unless one broker has twice the count of another, and at least [`LEADER_GAP_MIN`] more.
+    fn of(leader_counts: &BTreeMap<BrokerId, usize>) -> Option<Self> {
+        let counts = || leader_counts.iter().map(|(id, count)| (*count, *id));
+        let (most, busiest) = counts().max()?;
+        let (fewest, idlest) = counts().min()?;
+
+        if most < (2 * fewest).max(fewest + LEADER_GAP_MIN) {
+            return None;
+        }
+        Some(Self { busiest, most, idlest, fewest })
+    }
+}
+
 impl Outage {
     /// Returns a finding for each of the first topics, and one for all others.
     fn findings(&self, cluster: &Snapshot<'_>) -> Vec<Finding> {
+        // The key `None` collects the topics beyond the first `SUBJECTS_MAX`.
         let mut groups = BTreeMap::<Option<&str>, (Affected, BTreeSet<BrokerId>)>::new();
         for (topic, partition) in cluster.select(self.applies) {
             let name = Some(topic.name);
-            let key = name.filter(|_| groups.len() < SUBJECTS_MAX || groups.contains_key(&name));
+            let has_own_finding = groups.len() < SUBJECTS_MAX || groups.contains_key(&name);
+            let key = if has_own_finding { name } else { None };
             let (affected, brokers) = groups.entry(key).or_default();
             affected.add(name, partition.index);
-            match partition.is_offline() {
-                true => brokers.extend(partition.replicas),
-                false => brokers.extend(partition.out_of_sync()),
+
+            // Remember the brokers whose replicas are missing. Without a leader, that is all of them.
+            if partition.is_offline() {
+                brokers.extend(partition.replicas);
+            } else {
+                brokers.extend(partition.out_of_sync());
             }
         }
+
         let finding = |(topic, (affected, brokers)): (Option<&str>, (Affected, BTreeSet<BrokerId>))| {
             let related = brokers.iter().map(|id| Subject::Broker(id.0)).collect();
             let states = brokers.into_iter().take(SUBJECTS_MAX).map(|id| broker_state(cluster, id));
@@ -132,9 +166,11 @@ impl Outage {
     }
 }
 
+/// Returns the finding for the broker `id`, which is missing from the ISRs of the `affected` partitions. The
+/// remedy depends on whether it is in maintenance, running or down.
 fn under_replicated(cluster: &Snapshot<'_>, id: BrokerId, affected: &Affected) -> Finding {
     let remedy = match cluster.is_up(id) {
-        true if cluster.brokers.get(&id).is_some_and(|it| it.is_in_maintenance) => format!(
+        true if cluster.brokers.get(&id).is_some_and(|broker| broker.is_in_maintenance) => format!(
             "A broker in maintenance with --slow stays out of the ISRs. When the work is done, run `ottla \
              cluster maintenance {id} --end`."
         ),
@@ -148,6 +184,7 @@ fn under_replicated(cluster: &Snapshot<'_>, id: BrokerId, affected: &Affected) -
              HOST:PORT`, and run `ottla cluster drain {id}`."
         ),
     };
+
     Finding {
         kind: "under_replicated".to_owned(),
         severity: Severity::Warning,
@@ -163,13 +200,18 @@ fn under_replicated(cluster: &Snapshot<'_>, id: BrokerId, affected: &Affected) -
 
 /// Finds partitions whose preferred replica is in sync, but does not lead.
 fn not_preferred(cluster: &Snapshot<'_>) -> Option<Finding> {
-    let is_in_maintenance =
-        |id: &BrokerId| cluster.brokers.get(id).is_some_and(|it: &super::Broker| it.is_in_maintenance);
-    let is_electable = |it: &Partition<'_>| {
-        it.has_other_leader()
-            && !it.is_reassigning
-            && it.replicas.first().is_some_and(|id| it.isr.contains(id) && !is_in_maintenance(id))
+    let is_in_maintenance = |id: &BrokerId| {
+        cluster.brokers.get(id).is_some_and(|broker: &super::Broker| broker.is_in_maintenance)
     };
+    let is_electable = |partition: &Partition<'_>| {
+        partition.has_other_leader()
+            && !partition.is_reassigning
+            && partition
+                .replicas
+                .first()
+                .is_some_and(|id| partition.isr.contains(id) && !is_in_maintenance(id))
+    };
+
     let affected = cluster.affected(&|_| true, &is_electable)?;
     Some(Finding::new(
         "not_preferred",

@@ -18,7 +18,9 @@ pub enum Downtime {
 }
 
 impl Downtime {
-    /// Returns the number of members, of `member_count`, that must remain if `required` keep the service up.
+    /// Returns the number of members that must remain after the stop. The service has `member_count` members,
+    /// and needs `required` of them. For example, a quorum of two needs both, but with accepted downtime it
+    /// is enough that the other one remains.
     fn needed(self, required: usize, member_count: usize) -> usize {
         match self {
             Self::Rejected => required,
@@ -42,39 +44,51 @@ pub fn stop_reasons(cluster: &Snapshot<'_>, node: BrokerId, downtime: Downtime) 
     of_quorum.into_iter().chain(harmed_partitions(cluster, node, downtime)).collect()
 }
 
+/// Returns a reason if `node` is a voter, and too few other voters are caught up.
 fn lost_majority(cluster: &Snapshot<'_>, node: BrokerId, downtime: Downtime) -> Option<Reason> {
     let quorum = &cluster.quorum;
+    if !quorum.voters.contains(&node) {
+        return None;
+    }
+
     // A voter that has just stopped still counts as caught up, but its broker is fenced at once.
     let has_stopped = |id: BrokerId| cluster.brokers.contains_key(&id) && !cluster.is_up(id);
     let up = quorum.voters_in(ReplicaState::Up);
     let remaining = up.into_iter().filter(|id| *id != node && !has_stopped(*id)).count();
+
     let majority = quorum.majority();
-    (quorum.voters.contains(&node) && remaining < downtime.needed(majority, quorum.voters.len())).then(|| {
-        let voters = plural(quorum.voters.len(), "voter");
-        Reason::new(
-            "quorum_majority",
-            format!("the quorum needs {majority} of {voters}, and {remaining} would remain"),
-        )
-    })
+    if remaining >= downtime.needed(majority, quorum.voters.len()) {
+        return None;
+    }
+
+    let voters = plural(quorum.voters.len(), "voter");
+    Some(Reason::new(
+        "quorum_majority",
+        format!("the quorum needs {majority} of {voters}, and {remaining} would remain"),
+    ))
 }
 
+/// Returns one reason for each kind of harm that stopping `node` would do to partitions.
 fn harmed_partitions(cluster: &Snapshot<'_>, node: BrokerId, downtime: Downtime) -> Vec<Reason> {
-    // The ISR still contains a broker that has just failed.
+    // The ISR still contains a broker that has just failed. The quorum's leader notices that earlier, because
+    // the broker no longer fetches the metadata log.
     let is_available = |id: BrokerId| {
-        cluster.is_up(id) && cluster.quorum.state_of(id).is_none_or(|it| it == ReplicaState::Up)
+        cluster.is_up(id) && cluster.quorum.state_of(id).is_none_or(|state| state == ReplicaState::Up)
     };
     let [mut offline, mut under_min_isr, mut reassigning, mut recovering] = <[Affected; 4]>::default();
 
     // No client waits for a node-owned topic.
     for topic in cluster.topics.iter().filter(|topic| !is_node_owned(topic.name)) {
         let name = Some(topic.name).filter(|name| (cluster.is_visible)(name));
-        for partition in topic.partitions.iter().filter(|it| it.replicas.contains(&node)) {
+        for partition in topic.partitions.iter().filter(|partition| partition.replicas.contains(&node)) {
             if partition.is_reassigning {
                 reassigning.add(name, partition.index);
             }
             if partition.leader == Some(node) && partition.is_recovering {
                 recovering.add(name, partition.index);
             }
+
+            // Stopping a replica outside the ISR, or one of an offline partition, takes no availability away.
             if partition.isr.contains(&node) && !partition.is_offline() {
                 let needed = downtime.needed(partition.min_isr().max(1), partition.replicas.len());
                 match partition.isr.iter().filter(|id| **id != node && is_available(**id)).count() {
@@ -85,6 +99,7 @@ fn harmed_partitions(cluster: &Snapshot<'_>, node: BrokerId, downtime: Downtime)
             }
         }
     }
+
     let harmed = [
         ("offline_partitions", offline, "would go offline"),
         ("under_min_isr", under_min_isr, "would fall below min.insync.replicas"),

@@ -29,7 +29,7 @@ pub struct Snapshot<'a> {
 /// One broker.
 #[derive(Clone, Debug, Default)]
 pub struct Broker {
-    /// The availability.
+    /// Whether it serves clients, and if not, the reason.
     pub state: BrokerState,
     /// `true` if none of its directories accepts new replicas (KIP-1066).
     pub is_cordoned: bool,
@@ -101,7 +101,7 @@ pub struct Disk {
 pub struct TopicSize {
     /// The name of the topic.
     pub name: String,
-    /// The size of the replicas.
+    /// The total size of those replicas, in bytes.
     pub size_bytes: u64,
     /// The topic config whose reduction frees space, or `None` if there is none or it is unknown.
     pub retention_key: Option<&'static str>,
@@ -110,7 +110,7 @@ pub struct TopicSize {
 /// One topic.
 #[derive(Clone, Debug)]
 pub struct Topic<'a> {
-    /// The name.
+    /// The topic's name, which only a reader that may see the topic may be shown.
     pub name: &'a str,
     /// `true` for a topic of the coordinators.
     pub is_internal: bool,
@@ -121,7 +121,7 @@ pub struct Topic<'a> {
 /// One partition.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Partition<'a> {
-    /// The index.
+    /// The index within its topic.
     pub index: i32,
     /// The leader, or `None` if the partition is offline.
     pub leader: Option<BrokerId>,
@@ -148,9 +148,13 @@ impl<'a> Snapshot<'a> {
         // No client waits for a node-owned topic, and its service has a finding of its own.
         let topics = self.topics.iter().filter(|topic| !is_node_owned(topic.name));
         let affected =
-            topics.filter(move |it| it.partitions.iter().any(applies) && (self.is_visible)(it.name));
+            topics.filter(move |topic| topic.partitions.iter().any(applies) && (self.is_visible)(topic.name));
         affected.flat_map(move |topic| {
-            topic.partitions.iter().filter(move |it| applies(it)).map(move |it| (topic, it))
+            topic
+                .partitions
+                .iter()
+                .filter(move |partition| applies(partition))
+                .map(move |partition| (topic, partition))
         })
     }
 
@@ -171,7 +175,7 @@ impl<'a> Snapshot<'a> {
         for (topic, partition) in self.select(applies).filter(|(topic, _)| includes(topic)) {
             affected.add(Some(topic.name), partition.index);
         }
-        Some(affected).filter(|it| !it.is_empty())
+        if affected.is_empty() { None } else { Some(affected) }
     }
 
     /// Returns `true` if the broker `id` is registered and serves clients.
@@ -211,7 +215,10 @@ impl Disk {
     pub(super) fn is_almost_full(&self) -> bool {
         let used = u128::from(self.used_bytes());
         let total = u128::from(self.report.total_bytes);
-        total > 0 && self.warning_percent.is_some_and(|it| it < 100 && used * 100 >= total * u128::from(it))
+        total > 0
+            && self
+                .warning_percent
+                .is_some_and(|percent| percent < 100 && used * 100 >= total * u128::from(percent))
     }
 
     pub(super) fn used_bytes(&self) -> u64 {
