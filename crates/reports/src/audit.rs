@@ -40,7 +40,7 @@ pub struct EventId {
 /// An event with its id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The id.
+    /// The position of the event's record, by which a user selects the event.
     pub id: EventId,
     /// The event. A record that cannot be read is a gap of one event.
     pub event: Event,
@@ -87,6 +87,7 @@ pub fn summary(event: &Event) -> Vec<String> {
     parts
 }
 
+/// Returns the first [`SUMMARY_PART_LENGTH_MAX`] characters of `text`, followed by `...` if it has more.
 fn shortened(text: &str) -> String {
     match text.char_indices().nth(SUMMARY_PART_LENGTH_MAX) {
         Some((end, _)) => format!("{}...", &text[..end]),
@@ -108,6 +109,7 @@ impl FromStr for EventId {
             let (partition, offset) = text.split_once('-')?;
             Some(Self { partition: partition.parse().ok()?, offset: Offset(offset.parse().ok()?) })
         };
+
         match parse() {
             Some(id) if PARTITIONS.contains(&id.partition) && id.offset.0 >= 0 => Ok(id),
             _ => Err("expected the id of an event, such as 0-41".to_owned()),

@@ -54,6 +54,8 @@ pub async fn list(cluster: &Cluster, query: &ClientsQuery) -> Result<ClientList,
         cluster.query_all(&all_failures),
     )?;
 
+    // A client that is connected to several brokers is in the total of each. So the totals cannot be added,
+    // and the largest one is a lower bound.
     let mut clients = BTreeMap::new();
     let mut total = 0;
     for (_, listing) in listings.results {
@@ -68,9 +70,11 @@ pub async fn list(cluster: &Cluster, query: &ClientsQuery) -> Result<ClientList,
     let of_requests =
         failures.results.into_iter().flat_map(|(_, listing)| listing.items).map(ClientError::from);
     let mut errors = merge_errors(of_connections.chain(of_requests).collect());
+
     let filter = query.filter.to_lowercase();
     errors.retain(|error| error.names().iter().any(|name| name.to_lowercase().contains(&filter)));
 
+    // A broker that has failed several of the three queries is listed once.
     let mut unavailable = [listings.unavailable, problems.unavailable, failures.unavailable].concat();
     unavailable.sort_by_key(|missing| missing.node);
     unavailable.dedup_by_key(|missing| missing.node);
@@ -93,12 +97,14 @@ pub fn merge(total: &mut ClientReport, other: &ClientReport) {
     total.bytes_in_rate += other.bytes_in_rate;
     total.bytes_out_rate += other.bytes_out_rate;
     total.has_telemetry |= other.has_telemetry;
-    let ratio = |client: &ClientReport| client.throttling.as_ref().map_or(0.0, |it| it.ratio);
+
+    let ratio = |client: &ClientReport| client.throttling.as_ref().map_or(0.0, |throttling| throttling.ratio);
     if ratio(other) > ratio(total) {
         total.throttling.clone_from(&other.throttling);
     }
 }
 
+/// Adds up the errors that differ only in their count and time, and returns the most frequent first.
 fn merge_errors(mut errors: Vec<ClientError>) -> Vec<ClientError> {
     errors.sort_by(|left, right| left.names().cmp(&right.names()));
 

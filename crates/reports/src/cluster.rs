@@ -19,11 +19,11 @@ use crate::report::{
 
 /// Maximum time to wait for one node, so that a frozen node delays a page only briefly.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
-/// The same for the schema registry, which may wait for other nodes itself.
+/// Maximum time to wait for a query to the schema registry, which may wait for other nodes itself.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same for the usage of all resources, which may have tens of megabytes.
+/// Maximum time to wait for the usage of all resources, which may have tens of megabytes.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same for a query that the node answers from the source of a mirror.
+/// Maximum time to wait for a query that the node answers from the source of a mirror.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum time to wait for the other brokers once one has reported that its metadata is current.
@@ -57,7 +57,7 @@ pub struct FanOut<T> {
 pub struct Unavailable {
     /// The broker's id.
     pub node: i32,
-    /// The reason.
+    /// The message of the query's error.
     pub reason: String,
     /// `true` if the broker runs Apache Kafka, which does not support the query.
     #[serde(skip)]
@@ -144,6 +144,7 @@ impl Cluster {
             AnyQuery::Usage(_) => (&self.client, USAGE_TIMEOUT),
             _ => (&self.client, QUERY_TIMEOUT),
         };
+
         let exchange = async { query_on(&*client.connection(node).await?, query, timeout).await };
         tokio::time::timeout(timeout, exchange).await.unwrap_or(Err(QueryError::TimedOut))
     }
@@ -156,6 +157,9 @@ impl Cluster {
         let metadata = self.client.cluster();
         let mut results: FuturesUnordered<_> =
             metadata.brokers.keys().map(|id| self.query(*id, &query)).collect();
+
+        // One broker that reports a reason decides the result. After a broker has reported that its metadata
+        // is current, the others get only a short time, so that a frozen one does not delay the caller.
         let mut deadline = Instant::now() + self.client.options().api_timeout.min(QUERY_TIMEOUT);
         while let Some(result) = tokio::time::timeout_at(deadline, results.next()).await.ok()? {
             match result {
@@ -164,19 +168,22 @@ impl Cluster {
                 Err(_) => {}
             }
         }
+
         None
     }
 
     /// Sends a query whose result is the same on every node to one broker after another, until one responds.
     pub async fn query_any<Q: Query>(&self, query: &Q) -> Result<Q::Result, QueryError> {
-        let mut last = QueryError::Rejected(ErrorCode::BROKER_NOT_AVAILABLE);
+        // An error code is a node's response, which the other nodes would repeat. Only a failure without a
+        // code, such as a timeout, is a reason to try the next broker.
+        let mut last_error = QueryError::Rejected(ErrorCode::BROKER_NOT_AVAILABLE);
         for node in self.brokers().await? {
             match self.query(node, query).await {
-                Err(error) if error.code().is_none() => last = error,
+                Err(error) if error.code().is_none() => last_error = error,
                 result => return result,
             }
         }
-        Err(last)
+        Err(last_error)
     }
 
     /// Sends a query to all unfenced brokers at once.
@@ -185,6 +192,7 @@ impl Cluster {
     pub async fn query_all<Q: Query>(&self, query: &Q) -> Result<FanOut<Q::Result>, QueryError> {
         let nodes = self.brokers().await?;
         let results = join_all(nodes.iter().map(|node| self.query(*node, query))).await;
+
         let mut all = FanOut { results: Vec::new(), unavailable: Vec::new() };
         let mut rejection = None;
         for (node, result) in nodes.into_iter().zip(results) {
@@ -202,6 +210,7 @@ impl Cluster {
                 }
             }
         }
+
         match rejection {
             Some(code) if all.results.is_empty() => Err(QueryError::Rejected(code)),
             _ => Ok(all),
@@ -214,9 +223,11 @@ impl Cluster {
         let query = InternalTopicsQuery {};
         let mut results = FuturesUnordered::new();
         let mut is_missing = false;
+
         for node in self.brokers().await.unwrap_or_default() {
             results.push(self.query(node, &query));
         }
+
         while let Some(result) = results.next().await {
             match result {
                 Ok(topics) if exists(&topics) => return false,
@@ -224,6 +235,7 @@ impl Cluster {
                 Err(_) => {}
             }
         }
+
         is_missing
     }
 
@@ -254,9 +266,11 @@ pub async fn query_on<Q: Query>(
     connection.versions().range(ApiKey::OttlaQuery).ok_or(QueryError::Unsupported)?;
     let query: AnyQuery = query.clone().into();
     let request = OttlaQueryRequest { query: serde_json::to_vec(&query)?.into() };
+
     let timeout = timeout.max(connection.options().request_timeout);
     let sending = async { connection.enqueue(&request, 0, timeout).await?.response().await };
     let response = sending.await.map_err(ottla_client::Error::from)?;
+
     match ErrorCode(response.error_code) {
         ErrorCode::NONE => Ok(serde_json::from_slice(&response.result)?),
         code => Err(QueryError::Rejected(code)),
@@ -267,5 +281,7 @@ pub async fn query_on<Q: Query>(
 /// from a wrong address.
 pub async fn accepts_connections(address: &Address) -> bool {
     let options = ConnectionOptions::default();
-    tokio::time::timeout(ACCEPT_TIMEOUT, connect_tcp(address, &options)).await.is_ok_and(|it| it.is_ok())
+    tokio::time::timeout(ACCEPT_TIMEOUT, connect_tcp(address, &options))
+        .await
+        .is_ok_and(|connected| connected.is_ok())
 }

@@ -89,29 +89,36 @@ pub async fn diagnose(cluster: &Cluster) -> Result<Diagnosis, QueryError> {
         cluster.quorum(),
         Checked::collect(cluster),
     );
+
     let all = all?;
     if all.results.is_empty() && all.unavailable.iter().all(|node| node.is_apache_kafka) {
         return Err(QueryError::Unsupported);
     }
+
+    // The node's own report is requested only to find out whether the user may describe the cluster.
     let is_restricted =
         node.is_err_and(|error| error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
+
     let mut findings = deduplicate(all.results);
     findings.extend(skewed);
     findings.extend(stopped);
-    let address = |it: &Unavailable| Some(&metadata.brokers.get(&BrokerId(it.node))?.address);
-    findings.extend(join_all(all.unavailable.iter().map(|it| missing_node(it, address(it)))).await);
-    // An election ends before the request for the quorum times out.
-    if let Some(reason) = staleness.filter(|_| quorum.is_none())
-        && findings.iter().all(|it| it.kind != NO_CONTROLLER)
+
+    let address = |missing: &Unavailable| Some(&metadata.brokers.get(&BrokerId(missing.node))?.address);
+    let missing_nodes = all.unavailable.iter().map(|missing| missing_node(missing, address(missing)));
+    findings.extend(join_all(missing_nodes).await);
+
+    // Stale metadata alone does not show that there is no controller, since an election may be running. But
+    // an election ends before the request for the quorum times out, so that request must have failed too.
+    if quorum.is_none()
+        && let Some(reason) = staleness
+        && findings.iter().all(|finding| finding.kind != NO_CONTROLLER)
     {
-        let quorum = Quorum { voters: Vec::new(), status: QuorumStatus::NoLeader(reason) };
-        findings.extend(health::quorum::no_controller(&quorum));
+        let leaderless = Quorum { voters: Vec::new(), status: QuorumStatus::NoLeader(reason) };
+        findings.extend(health::quorum::no_controller(&leaderless));
     }
-    findings.extend(
-        quorum
-            .as_ref()
-            .and_then(|quorum| health::quorum::missing_voters(&Quorum::described(quorum, FETCH_TIMEOUT))),
-    );
+    if let Some(description) = &quorum {
+        findings.extend(health::quorum::missing_voters(&Quorum::described(description, FETCH_TIMEOUT)));
+    }
 
     health::omit_stale(&mut findings);
     recent_changes::add(cluster, &mut findings).await;
@@ -144,6 +151,7 @@ fn deduplicate(results: Vec<(BrokerId, Vec<Finding>)>) -> Vec<Finding> {
         for finding in findings {
             let key = (finding.kind.clone(), finding.subject.clone());
             let (source, same) = kept.entry(key).or_insert((node, Vec::new()));
+
             if *source == node {
                 same.push(finding);
             } else if same.iter().all(|other| other.severity < finding.severity) {
@@ -154,9 +162,11 @@ fn deduplicate(results: Vec<(BrokerId, Vec<Finding>)>) -> Vec<Finding> {
             }
         }
     }
+
     kept.into_values().flat_map(|(_, findings)| findings).collect()
 }
 
+/// Returns `true` if `finding` is about a client, and reports another problem than each of `kept`.
 fn is_other_client_problem(finding: &Finding, kept: &[Finding]) -> bool {
     // The summaries of these kinds name the user or the resource, and nothing that differs between brokers.
     let kinds = ["rejected_requests", "denied_requests", "failed_logins", "failed_handshakes"];
@@ -164,9 +174,14 @@ fn is_other_client_problem(finding: &Finding, kept: &[Finding]) -> bool {
     is_comparable && kept.iter().all(|other| other.summary != finding.summary)
 }
 
+/// Returns the finding for a broker whose findings are missing, because it is frozen, is unreachable, or runs
+/// Apache Kafka.
 async fn missing_node(missing: &Unavailable, address: Option<&Address>) -> Finding {
     let Unavailable { node, reason, is_apache_kafka, has_timed_out } = missing;
-    if let Some(address) = address.filter(|_| *has_timed_out)
+
+    // After a timeout, a port that accepts connections shows that the address is right.
+    if *has_timed_out
+        && let Some(address) = address
         && accepts_connections(address).await
     {
         return health::brokers::silent(BrokerId(*node), reason);
@@ -174,6 +189,7 @@ async fn missing_node(missing: &Unavailable, address: Option<&Address>) -> Findi
     if !is_apache_kafka {
         return health::brokers::unreachable(BrokerId(*node), reason);
     }
+
     Finding::new(
         "undiagnosed_node",
         Severity::Notice,
@@ -184,6 +200,8 @@ async fn missing_node(missing: &Unavailable, address: Option<&Address>) -> Findi
     )
 }
 
+/// Summarizes `findings`. `missing_count` is the number of brokers that have not reported theirs, and
+/// `is_restricted` is `true` if the user may not describe the cluster.
 fn health(findings: &[Finding], missing_count: usize, is_restricted: bool) -> Health {
     let count = |severity| findings.iter().filter(|finding| finding.severity == severity).count();
     let summary = match (count(Severity::Critical), count(Severity::Warning)) {

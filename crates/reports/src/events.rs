@@ -25,16 +25,21 @@ pub struct ClusterEvent {
 /// Merges the events of several nodes, newest first. A cluster-wide event appears once, at its first time.
 #[must_use]
 pub fn merge(results: Vec<(BrokerId, Vec<Event>)>) -> Vec<ClusterEvent> {
-    let of_node =
-        |(node, events): (BrokerId, Vec<Event>)| events.into_iter().rev().map(move |it| (node.0, it));
-    let mut all: Vec<(i32, Event)> = results.into_iter().flat_map(of_node).collect();
+    let mut all: Vec<(i32, Event)> = Vec::new();
+    for (node, events) in results {
+        all.extend(events.into_iter().rev().map(|event| (node.0, event)));
+    }
     all.sort_by_key(|(_, event)| event.at);
+
+    // Every node logs a cluster-wide event, with the same text and at about the same time. `indexes_by_text`
+    // has the positions in `merged` of the events with each text.
     let mut merged = Vec::<ClusterEvent>::new();
     let mut indexes_by_text = BTreeMap::<_, Vec<usize>>::new();
     for (node, event) in all {
         if event.is_cluster_wide {
             let indexes = indexes_by_text.entry((event.message.clone(), event.fields.clone())).or_default();
-            // A node that logs the same words again reports another change.
+
+            // If one node logs the same text twice, those are two changes, and they are not merged.
             let is_same = |first: &ClusterEvent| {
                 first.event.at.abs_diff(event.at) <= DUPLICATE_WINDOW_MS && !first.nodes.contains(&node)
             };
@@ -42,10 +47,12 @@ pub fn merge(results: Vec<(BrokerId, Vec<Event>)>) -> Vec<ClusterEvent> {
                 merged[index].nodes.push(node);
                 continue;
             }
+
             indexes.push(merged.len());
         }
         merged.push(ClusterEvent { event, nodes: vec![node] });
     }
+
     merged.reverse();
     merged
 }

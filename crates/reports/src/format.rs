@@ -22,6 +22,7 @@ const LISTED_PARTITIONS_MAX: usize = 10;
 pub fn count(value: impl TryInto<i128>) -> String {
     let Ok(value) = value.try_into() else { return UNKNOWN.into() };
     let digits = value.unsigned_abs().to_string();
+
     let mut text = String::from(if value < 0 { "-" } else { "" });
     for (index, digit) in digits.chars().enumerate() {
         if index > 0 && (digits.len() - index).is_multiple_of(3) {
@@ -78,15 +79,19 @@ pub fn duration(seconds: f64) -> String {
     if seconds == 0.0 {
         return "0 s".into();
     }
+
+    // From 59.95 s on, three digits would round to `60 s`, which is shown as `1 min` instead.
     if seconds < 59.95 {
         return scaled(seconds * 1000.0, 1000.0, &[" ms", " s"]);
     }
+
     let whole = seconds.round() as u64;
     let (large, large_unit, small, small_unit) = match whole {
         0..3600 => (whole / 60, "min", whole % 60, "s"),
         3600..86_400 => (whole / 3600, "h", whole % 3600 / 60, "min"),
         _ => (whole / 86_400, "d", whole % 86_400 / 3600, "h"),
     };
+
     if small == 0 || large >= 10 {
         format!("{} {large_unit}", count(large))
     } else {
@@ -117,11 +122,13 @@ pub fn utc_time(seconds: i64) -> String {
     optional(Timestamp::from_second(seconds).ok(), |time| time.to_string())
 }
 
-/// Formats `value` in the first of `units` that needs at most three digits. Each is `base` times the last.
+/// Formats `value` in the first of `units` that needs at most three digits. Each unit is `base` times the
+/// previous one.
 fn scaled(mut value: f64, base: f64, units: &[&str]) -> String {
     if !value.is_finite() {
         return UNKNOWN.into();
     }
+
     let mut unit = "";
     for (index, next) in units.iter().enumerate() {
         if index > 0 {
@@ -132,6 +139,9 @@ fn scaled(mut value: f64, base: f64, units: &[&str]) -> String {
         }
         unit = next;
     }
+
+    // Each bound is the value from which rounding adds a digit: 9.995 becomes `10.0`. Trailing zeros are
+    // removed only from a number with a decimal point.
     let digits = match value.abs() {
         1e6.. => return format!("{value:.1e}{unit}"),
         99.95.. => return format!("{value:.0}{unit}"),
@@ -154,6 +164,7 @@ pub fn list_partitions(partitions: &[String]) -> String {
     if partitions.is_empty() {
         return "0".to_owned();
     }
+
     let shown = partitions[..partitions.len().min(LISTED_PARTITIONS_MAX)].join(", ");
     let more = if partitions.len() > LISTED_PARTITIONS_MAX { ", ..." } else { "" };
     format!("{} ({shown}{more})", partitions.len())
@@ -167,11 +178,20 @@ pub fn ids(brokers: &[BrokerId]) -> String {
 /// Returns `name` as one word of a shell, or `None` if it is not safe to paste. Clients choose their ids.
 #[must_use]
 pub fn shell_word(name: &str) -> Option<String> {
-    let consists_of = |others: &str| name.chars().all(|it| it.is_ascii_alphanumeric() || others.contains(it));
-    match name {
-        _ if name.is_empty() || name.starts_with('-') => None,
-        _ if consists_of("._-@") => Some(name.to_owned()),
-        _ => consists_of("._-@ ,=:/#").then(|| format!("'{name}'")),
+    // A program would take a leading dash for an option, even in quotes.
+    if name.is_empty() || name.starts_with('-') {
+        return None;
+    }
+
+    let consists_of = |others: &str| {
+        name.chars().all(|character| character.is_ascii_alphanumeric() || others.contains(character))
+    };
+    if consists_of("._-@") {
+        Some(name.to_owned())
+    } else if consists_of("._-@ ,=:/#") {
+        Some(format!("'{name}'"))
+    } else {
+        None
     }
 }
 

@@ -115,7 +115,7 @@ impl From<&client::ConfigEntry> for Config {
     fn from(entry: &client::ConfigEntry) -> Self {
         Self {
             name: entry.name.clone(),
-            value: entry.value.clone().filter(|_| !entry.is_sensitive),
+            value: if entry.is_sensitive { None } else { entry.value.clone() },
             source: entry.source.name(),
             is_read_only: entry.is_read_only,
             is_sensitive: entry.is_sensitive,
@@ -363,7 +363,7 @@ pub struct QuorumReplica {
     pub id: i32,
     /// The id of its metadata directory, in a dynamic quorum.
     pub directory_id: Option<String>,
-    /// Its health.
+    /// Whether it fetches from the leader and keeps up.
     pub state: ReplicaState,
     /// Its log end offset, if the leader knows it.
     pub log_end_offset: Option<i64>,
@@ -379,6 +379,7 @@ impl From<&client::QuorumDescription> for Quorum {
     fn from(quorum: &client::QuorumDescription) -> Self {
         let leader = quorum.voters.iter().find(|voter| Some(voter.id) == quorum.leader);
         let leader_end = leader.and_then(|leader| leader.log_end_offset);
+
         let replica = |replica: &client::QuorumReplica| QuorumReplica {
             id: replica.id.0,
             directory_id: replica.directory_id.map(|id| id.to_string()),
@@ -388,6 +389,7 @@ impl From<&client::QuorumDescription> for Quorum {
             since_fetch_ms: replica.since_fetch.map(millis),
             since_caught_up_ms: replica.since_caught_up.map(millis),
         };
+
         Self {
             leader: quorum.leader.map(|leader| leader.0),
             epoch: quorum.leader_epoch.0,

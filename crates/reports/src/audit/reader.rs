@@ -31,7 +31,8 @@ const FETCH_SIZE_MAX: i32 = 512 << 10;
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time of one poll, and the pause while the reader's memory is in use.
 const POLL_WAIT: Duration = Duration::from_millis(200);
-/// Maximum time for which a broker holds a search's fetch. One at the log's end delays the next range.
+/// Maximum time for which a broker holds a search's fetch. It is short, because a fetch that waits at the
+/// log's end delays the fetch of the next range.
 const SEARCH_FETCH_WAIT: Duration = Duration::from_millis(20);
 
 /// The reason why the audit log cannot be read.
@@ -127,7 +128,8 @@ impl AuditLog {
     /// Errors: [`ReadError::Denied`] or [`ReadError::Unavailable`].
     pub fn search<'a>(&'a self, search: Search<'a>) -> BoxFuture<'a, Result<Listing, ReadError>> {
         Box::pin(async move {
-            // A record is never older than its event, so the records before these have only earlier events.
+            // A record's timestamp is never earlier than the time of its event. So the records before the
+            // first one of `since_ms` contain only earlier events, and need not be read.
             let starts = match search.since_ms {
                 Some(since_ms) => {
                     list_offsets(&self.client, OffsetSpec::AtTimestamp(Timestamp(since_ms.max(0)))).await?
@@ -262,6 +264,7 @@ async fn list_offsets(client: &Client, spec: OffsetSpec) -> Result<[Option<Offse
     Ok(offsets)
 }
 
+/// Returns the latest events in `offsets` that `search` selects, latest first.
 async fn search_partition(
     consumer: &mut Consumer,
     partition: i32,
@@ -272,6 +275,8 @@ async fn search_partition(
     let mut listing = Listing::default();
 
     for range in ranges_backward(start..offsets.end) {
+        // A range is read forward, but only its last `missing_count` selected events are needed. Each new
+        // event enters at the front of `latest`, and pushes the earliest one out at the back.
         let missing_count = search.limit - listing.entries.len();
         let mut latest = VecDeque::new();
         let mut keep_if_selected = |entry: Entry| {

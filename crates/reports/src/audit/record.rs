@@ -27,7 +27,8 @@ use serde_json::{Value as Json, json};
 /// The media type of a record's value, for its header `content-type`. Source: CloudEvents' Kafka binding.
 pub const CONTENT_TYPE: &str = "application/cloudevents+json";
 
-/// Maximum size in bytes of the record of a bounded event. An escape turns one byte into six.
+/// Maximum size in bytes of the record of a bounded event. It is several times the event's size, because a
+/// JSON escape turns one byte into six, such as `\u0001`.
 pub const RECORD_SIZE_MAX: usize = 8 * ottla_metadata::audit::EVENT_SIZE_MAX;
 /// Maximum number of JSON values in a record. Each one stands for several bytes of its event.
 const VALUE_COUNT_MAX: usize = ottla_metadata::audit::EVENT_SIZE_MAX / 2;
@@ -73,6 +74,7 @@ pub fn decode(value: &[u8]) -> Result<Event, DecodeError> {
     if value.len() > RECORD_SIZE_MAX {
         return Err(DecodeError::TooLarge);
     }
+
     let envelope = ottla_security::json::parse(value, VALUE_COUNT_MAX).map_err(|_| DecodeError::NotJson)?;
     let data = &envelope["data"];
 

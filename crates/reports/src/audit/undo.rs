@@ -59,9 +59,10 @@ pub fn prepare<'a>(
         let mut current = Current::default();
 
         // The configs of a deleted topic cannot be described, so this comes first.
-        let topics = event.changes.iter().filter_map(|change| topic_of(event, change));
         let mut names = BTreeSet::new();
-        names.extend(topics.map(|(name, _)| name));
+        for (name, _) in event.changes.iter().filter_map(|change| topic_of(event, change)) {
+            names.insert(name);
+        }
         let names = Vec::from_iter(names);
         if !names.is_empty() {
             let metadata = admin.client().refresh(&names, AutoCreate::Forbidden).await?;
@@ -69,9 +70,11 @@ pub fn prepare<'a>(
             current.topic_ids.extend(topics.map(|topic| (topic.name.to_string(), topic.id.0)));
         }
 
+        // If all topics of the event are deleted, there is nothing to read, and the plan reports that.
         if names.is_empty() || !current.topic_ids.is_empty() {
             current.values = read_values(admin, &target).await?;
         }
+
         Ok(Plan::new(event, &current, on_conflict)?)
     })
 }
@@ -239,6 +242,8 @@ async fn restore_offsets(admin: &Admin, group: &str, plan: &Plan) -> Result<(), 
             _ => admin.alter_group_offsets(group, &commits).await?,
         };
     }
+
+    // The commits may have taken effect, so a failed deletion is collected like the error of one partition.
     if let Some(first) = deletions.first() {
         match admin.delete_group_offsets(group, &deletions).await {
             Ok(deleted) => results.extend(deleted),

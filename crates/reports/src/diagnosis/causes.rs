@@ -26,8 +26,9 @@ const SLOW_NODE: &[&str] = &["overloaded_broker", "slow_follower", "missing_vote
 const FAILURES: &[&str] = &["failing_requests", "stopped_writes"];
 const NO_PROGRESS: &[&str] = &["stalled_consumer", "never_committed", "slow_consumer"];
 
-/// The causes, deepest first. A kind is an effect only in rows above its own, so there is no cycle. A
-/// client's own mistake is no effect, because it remains when the cluster has recovered.
+/// The causes, deepest first. A kind is listed as an effect only in rows above the row in which it is a
+/// cause, so no finding can explain itself through others. A client's own mistake is never listed as an
+/// effect, because it remains when the cluster has recovered.
 const CAUSES: &[Cause] = &[
     Cause {
         kinds: &["no_controller"],
@@ -70,6 +71,7 @@ pub fn fold_effects(mut findings: Vec<Finding>) -> Vec<Finding> {
     health::sort(&mut findings);
     let direct_causes = direct_causes(&findings);
 
+    // Follow the chain of causes from each finding to its end, the root. A finding without a cause is a root.
     let mut effects = vec![Vec::new(); findings.len()];
     let mut roots = Vec::new();
     for (index, finding) in findings.into_iter().enumerate() {

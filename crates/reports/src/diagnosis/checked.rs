@@ -47,6 +47,8 @@ impl Checked {
     fn add_broker(&mut self, history: &[Sample]) {
         let mut period_ms: i64 = 0;
 
+        // Go back from the latest sample until the period is covered. A sample has rates per second, which
+        // become counts through the time since the previous sample.
         for (previous, sample) in history.iter().zip(history.iter().skip(1)).rev() {
             let length_ms = sample.at.saturating_sub(previous.at);
             let count_of = |rate: f64| (rate * length_ms as f64 / 1e3).round() as u64;

@@ -21,18 +21,30 @@ const FINDINGS_MAX: usize = 10;
 /// Returns the findings for the most skewed topics. There are none while a node is unavailable, which the
 /// caller's own queries report.
 pub(super) async fn findings(cluster: &Cluster) -> Vec<Finding> {
-    let busiest = loads(cluster, Vec::new()).await.into_iter().filter(|it| it.busiest_rate >= RATE_MIN);
-    let topics = busiest.filter(|it| it.partition_count > 1).map(|it| it.topic).collect_set();
-    if topics.is_empty() { Vec::new() } else { skewed(loads(cluster, Vec::from_iter(topics)).await) }
+    let busiest = loads(cluster, Vec::new()).await.into_iter();
+    let candidates = busiest.filter(|load| load.busiest_rate >= RATE_MIN && load.partition_count > 1);
+    let topics = candidates.map(|load| load.topic).collect_set();
+    if topics.is_empty() {
+        return Vec::new();
+    }
+
+    skewed(loads(cluster, Vec::from_iter(topics)).await)
 }
 
 /// Returns the loads of all nodes, or none if a node is missing: a second query would wait for it again.
 async fn loads(cluster: &Cluster, topics: Vec<String>) -> Vec<TopicLoad> {
-    let all = cluster.query_all(&TopicLoadQuery { topics }).await.ok().filter(|it| it.unavailable.is_empty());
-    all.into_iter().flat_map(|all| all.results).flat_map(|(_, loads)| loads).collect()
+    match cluster.query_all(&TopicLoadQuery { topics }).await {
+        Ok(all) if all.unavailable.is_empty() => {
+            all.results.into_iter().flat_map(|(_, loads)| loads).collect()
+        }
+        _ => Vec::new(),
+    }
 }
 
+/// Returns the findings for the skewed topics, busiest first. Each of `shares` is one node's part of a topic.
 fn skewed(shares: Vec<TopicLoad>) -> Vec<Finding> {
+    // The counts and the rates of a topic are added up. Its other fields describe the busiest partition, so
+    // they come from the node that has it.
     let mut topics = BTreeMap::<String, TopicLoad>::new();
     for share in shares {
         let sum = topics.entry(share.topic.clone()).or_default();
@@ -44,17 +56,29 @@ fn skewed(shares: Vec<TopicLoad>) -> Vec<Finding> {
         sum.measured_count = measured_count;
         sum.total_rate = total_rate;
     }
+
     let mut topics = Vec::from_iter(topics.into_values());
     topics.sort_by(|a, b| b.busiest_rate.total_cmp(&a.busiest_rate));
     topics.iter().filter_map(finding).take(FINDINGS_MAX).collect()
 }
 
+/// Returns the finding for a topic whose busiest partition is far above the mean of the others.
 fn finding(load: &TopicLoad) -> Option<Finding> {
     let TopicLoad { topic, busiest_partition, busiest_mean_rate, .. } = load;
-    let other_count = load.partition_count.checked_sub(1).filter(|count| *count > 0)?;
+
+    // An unmeasured partition would lower the mean of the others.
+    if load.partition_count <= 1 || load.measured_count != load.partition_count {
+        return None;
+    }
+
+    let other_count = load.partition_count - 1;
     let other_rate = (load.total_rate - busiest_mean_rate).max(0.0) / other_count as f64;
     let is_skewed = load.busiest_rate >= RATE_MIN.max(RATIO_MIN * other_rate);
-    (is_skewed && load.measured_count == load.partition_count).then(|| Finding {
+    if !is_skewed {
+        return None;
+    }
+
+    Some(Finding {
         kind: "skewed_partition".to_owned(),
         severity: Severity::Warning,
         subject: Subject::Topic(topic.clone()),

@@ -80,10 +80,12 @@ fn diagnose(nodes: &[(BrokerId, Vec<TopicWrites>)]) -> Vec<Finding> {
     losses.iter().map(|(node, losses)| finding(*node, losses)).collect()
 }
 
-/// Compares the `writes` of one broker with those of the topic's `others`.
+/// Compares one broker's `writes` of a topic with those of the `others`. Returns `None` unless all conditions
+/// in the module's table hold.
 fn loss<'a>(writes: &'a TopicWrites, others: &[&TopicWrites]) -> Option<Loss<'a>> {
     let stop = writes.stop()?;
 
+    // If the others have gained half of the lost rate, the records have moved to them, and are not lost.
     let remaining_rate = mean_rate(others, RECENT_SAMPLES);
     let gained_rate = remaining_rate - mean_rate(others, stop.steady_samples());
     if gained_rate >= stop.rate / 2.0 {
@@ -100,7 +102,10 @@ fn loss<'a>(writes: &'a TopicWrites, others: &[&TopicWrites]) -> Option<Loss<'a>
         }
     }
 
-    (!clients.is_empty()).then_some(Loss { writes, stop, clients, remaining_rate })
+    if clients.is_empty() {
+        return None;
+    }
+    Some(Loss { writes, stop, clients, remaining_rate })
 }
 
 fn has_stopped(writer: &WriterActivity, stop: WriteStop) -> bool {

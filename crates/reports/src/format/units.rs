@@ -44,9 +44,13 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
         let prefix = unit.to_ascii_uppercase();
         return Err(format!("`{text}` is ambiguous as a size: use {number}{prefix}iB or {number}{prefix}B"));
     }
-    let bytes = scale(number, unit, &SIZE_UNITS)
-        .filter(|_| !(unit.is_empty() && number.contains('.')))
-        .ok_or_else(|| format!("`{text}` is not a size such as 4096, 64KiB, 10MiB or 2GB"))?;
+
+    // A fraction needs a unit: `1.5` is not a number of bytes.
+    let is_bare_fraction = unit.is_empty() && number.contains('.');
+    let bytes = match scale(number, unit, &SIZE_UNITS) {
+        Some(bytes) if !is_bare_fraction => bytes,
+        _ => return Err(format!("`{text}` is not a size such as 4096, 64KiB, 10MiB or 2GB")),
+    };
     i64::try_from(bytes).map(i64::unsigned_abs).map_err(|_| format!("`{text}` is too large"))
 }
 
@@ -63,9 +67,11 @@ pub fn parse_byte_rate(text: &str) -> Result<u64, String> {
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let text = text.trim();
     let error = || format!("`{text}` is not a duration such as 500ms, 90s, 15m, 36h or 7d");
+
+    // ISO 8601 is reduced to the ordinary form: `P1DT2H` becomes `1d2h`.
     let parts = match text.to_ascii_lowercase().strip_prefix('p') {
         Some(iso) => {
-            // Before the `T`, an `M` is months.
+            // Before the `T`, an `M` means months, which have no fixed length.
             let (days, time) = iso.split_once('t').unwrap_or((iso, ""));
             if days.contains(['h', 'm', 's']) || time.contains(['d', 'w']) {
                 return Err(error());
@@ -74,6 +80,8 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
         }
         None => text.to_owned(),
     };
+
+    // Add up the pairs of a number and a unit.
     let mut rest = parts.as_str();
     let mut nanos = 0_u128;
     loop {
@@ -82,12 +90,14 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
         if unit == "M" {
             return Err("`M` could mean minutes or months: use `m` for minutes, or `d` for days".to_owned());
         }
+
         nanos = nanos.saturating_add(scale(number, unit, &TIME_UNITS).ok_or_else(error)?);
         rest = next.trim_start();
         if rest.is_empty() {
             break;
         }
     }
+
     if nanos > DURATION_MAX.as_nanos() {
         return Err(format!("`{text}` is too long"));
     }
@@ -102,15 +112,21 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 pub fn parse_config(key: &str, value: &str) -> Result<String, String> {
     let text = value.trim();
     let has_unit = text.starts_with(|c: char| c.is_ascii_digit()) && text.parse::<f64>().is_err();
-    let Some(unit) = ConfigUnit::of(key.trim()).filter(|_| has_unit) else { return Ok(value.to_owned()) };
+    if !has_unit {
+        return Ok(value.to_owned());
+    }
+    let Some(unit) = ConfigUnit::of(key.trim()) else { return Ok(value.to_owned()) };
+
     let number = match unit {
         ConfigUnit::Bytes => parse_bytes(text).map(u128::from),
         ConfigUnit::ByteRate => parse_byte_rate(text).map(u128::from),
         ConfigUnit::Time(name, length) => parse_duration(text).and_then(|duration| {
             let nanos = duration.as_nanos();
             let length = u128::from(length);
-            let whole = nanos.is_multiple_of(length).then_some(nanos / length);
-            whole.ok_or_else(|| format!("`{text}` is not a whole number of {name}"))
+            if !nanos.is_multiple_of(length) {
+                return Err(format!("`{text}` is not a whole number of {name}"));
+            }
+            Ok(nanos / length)
         }),
     };
     number.map(|number| number.to_string()).map_err(|error| format!("{key}: {error}"))
@@ -131,8 +147,13 @@ pub fn config_with_unit(key: &str, value: &str) -> Option<String> {
     if number == -1 && key.rsplit('.').nth(1) == Some("retention") {
         return Some("unlimited".to_owned());
     }
+
     // Negative numbers and the largest one are sentinels.
-    let number = u64::try_from(number).ok().filter(|_| number < i64::MAX)?;
+    if number == i64::MAX {
+        return None;
+    }
+    let number = u64::try_from(number).ok()?;
+
     let text = match unit {
         ConfigUnit::Bytes => super::bytes(number),
         ConfigUnit::ByteRate => super::byte_rate(number as f64),
@@ -175,7 +196,10 @@ fn split_number(text: &str) -> (&str, &str) {
 
 /// Multiplies a decimal `number` by its `unit`, and rounds down. An `f64` would make `1.1s` inexact.
 fn scale(number: &str, unit: &str, units: &[(&[&str], u64)]) -> Option<u128> {
-    let (_, factor) = units.iter().find(|(names, _)| names.iter().any(|it| it.eq_ignore_ascii_case(unit)))?;
+    let (_, factor) =
+        units.iter().find(|(names, _)| names.iter().any(|name| name.eq_ignore_ascii_case(unit)))?;
+
+    // For example, `1.25` is 125 divided by 10 to the power of 2.
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
     let divisor = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;

@@ -132,6 +132,8 @@ impl Target {
         }
     }
 
+    /// Returns the target that the requests of an undo name, or `None` if `action` cannot apply to
+    /// `resource`.
     fn of_resource(action: Action, resource: &Resource) -> Option<Self> {
         Some(match (action, resource.clone()) {
             (Action::TopicAlter, Resource::Topic { name, .. }) => Self::Configs(ConfigResource::Topic(name)),
@@ -184,6 +186,8 @@ impl Plan {
                 continue;
             }
 
+            // A value that is already the one from before the event needs no change. One that is neither that
+            // nor the event's result was changed again later, which is a conflict.
             let now = current.values.get(&change.key).unwrap_or(&Value::Absent);
             if is_same_value(now, &change.before) {
                 continue;
@@ -206,6 +210,7 @@ impl Plan {
                  and then undo with --force",
             ));
         }
+
         Ok(Self { resource: event.resource.clone(), target, changes, conflicts })
     }
 
