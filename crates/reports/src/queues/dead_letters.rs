@@ -37,7 +37,7 @@ const SIZE_MAX: usize = 128 << 20;
 const SKIP_MAX: i64 = 2_000;
 /// Maximum number of offsets that are read for an exact count.
 pub(super) const EXACT_COUNT_MAX: u64 = 1_000;
-/// Maximum time to read them.
+/// Maximum time to read the offsets for an exact count.
 pub(super) const EXACT_COUNT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The reason why dead letters cannot be configured, read or sent back.
@@ -60,6 +60,7 @@ pub struct DeadLetters {
     group: String,
     /// The name of the dead-letter topic.
     pub topic: String,
+    /// The offsets that remain to be read, for each partition of the dead-letter topic.
     unread: BTreeMap<TopicPartition, Range<Offset>>,
     reader: RecordReader,
     /// `true` if a redrive may send a copy that no record of the source confirms.
@@ -69,6 +70,7 @@ pub struct DeadLetters {
 }
 
 impl DeadLetters {
+    /// Opens the dead letters of `group`, at the offsets up to which they were sent back.
     /// Errors: the group has no dead-letter topic, or it cannot be read.
     pub async fn open(client: &Client, group: &str) -> Result<Self, DeadLetterError> {
         let configs = client.admin().describe_configs(&ConfigResource::Group(group.to_owned())).await?;
@@ -76,18 +78,21 @@ impl DeadLetters {
             let config = configs.iter().find(|config| config.name == key)?;
             config.value.clone().filter(|value| !value.is_empty())
         };
+
         let topic = value(DEAD_LETTER_TOPIC).ok_or_else(|| {
             DeadLetterError::Invalid(format!(
                 "group {group} has no dead-letter topic: set one with `ottla group alter {group} --set \
                  {DEAD_LETTER_TOPIC}=TOPIC`"
             ))
         })?;
+
         let letters = Self::of_topic(client, group, &topic).await.map_err(|error| match error.code() {
             Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => DeadLetterError::Invalid(missing_topic(&topic)),
             _ => error.into(),
         })?;
 
-        // With ACLs, a user who may not write to the source may be able to produce a forged dead letter.
+        // A group has a flow user if the cluster has ACLs. A user who may not write to the source may then be
+        // able to produce a forged dead letter, so copies are not trusted by default.
         Ok(Self { trusts_copies: value(FLOW_USER).is_none(), ..letters })
     }
 
@@ -104,11 +109,15 @@ impl DeadLetters {
 
     pub(super) async fn of_topic(client: &Client, group: &str, topic: &str) -> Result<Self, Error> {
         let mut unread = ranges(client, topic).await?;
+
+        // The progress may lie outside the stored offsets, for example after retention has deleted dead
+        // letters.
         for (partition, committed) in client.admin().list_group_offsets(&progress_group(group)).await? {
             if let Some(range) = unread.get_mut(&partition) {
                 range.start = committed.offset.clamp(range.start, range.end);
             }
         }
+
         Ok(Self {
             client: client.clone(),
             group: group.to_owned(),
@@ -171,7 +180,8 @@ impl DeadLetters {
         let mut records = RangeReader::new(&self.client, &self.reader);
         let mut letters = self.read_letters(&mut records, count_max).await?;
 
-        // The originals are read in the order of their logs, so their sizes are not known in advance.
+        // The originals are read in the order of their logs, so their sizes are not known in advance. If they
+        // exceed a page, the second half of the dead letters is left for the next call.
         while !self.attach_originals(&mut records, &mut letters).await? {
             for dropped in letters.split_off(letters.len() / 2) {
                 self.rewind(dropped.letter.partition, dropped.letter.offset);
@@ -182,6 +192,8 @@ impl DeadLetters {
         Ok(letters)
     }
 
+    /// Reads the group's next dead letters without their originals, until there are `count_max` or they fill
+    /// a page, and advances `unread` past them.
     async fn read_letters(
         &mut self,
         records: &mut RangeReader,
@@ -218,6 +230,9 @@ impl DeadLetters {
         records: &mut RangeReader,
         letters: &mut [DeadLetter],
     ) -> Result<bool, DeadLetterError> {
+        // Sort the dead letters by the position of their originals, so that each source is read once,
+        // forward. Several dead letters can name the same offset. An earlier call may have attached an
+        // original already.
         let mut by_source = BTreeMap::<TopicPartition, BTreeMap<Offset, Vec<&mut DeadLetter>>>::new();
         for letter in letters {
             letter.original = None;
@@ -234,6 +249,8 @@ impl DeadLetters {
         let size_max = self.reader.size_max();
         let mut size = 0;
         for (source, mut wanted) in by_source {
+            // A source that is deleted, or whose name is invalid, has no originals. One that the user may not
+            // even describe makes its dead letters foreign.
             let topic_id = match current_topic_id(&self.client, &source.topic).await {
                 Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => continue,
                 Err(error) if error.code() == Some(ErrorCode::INVALID_TOPIC_EXCEPTION) => continue,
@@ -246,6 +263,8 @@ impl DeadLetters {
                 result => result?,
             };
 
+            // Offsets that are close together form a run, which is read in one pass instead of with a seek
+            // for each.
             let stored = ranges(&self.client, &source.topic).await?.remove(&source).unwrap_or_default();
             let offsets: Vec<Offset> =
                 wanted.keys().copied().filter(|offset| stored.contains(offset)).collect();
@@ -315,6 +334,7 @@ impl DeadLetters {
 pub async fn check_dead_letter_topic(client: &Client, topic: &str) -> Result<(), DeadLetterError> {
     let admin = client.admin();
     let invalid = |reason| Err(DeadLetterError::Invalid(reason));
+
     let features = admin.describe_features().await?;
     if !features.iter().any(|feature| feature.name == "share.version" && feature.level >= 2) {
         return invalid(format!(
@@ -322,16 +342,23 @@ pub async fn check_dead_letter_topic(client: &Client, topic: &str) -> Result<(),
              --feature share.version=2`"
         ));
     }
+
     let broker_configs = broker_configs(client).await;
-    let broker_config = |name: &str| broker_configs.iter().find(|it| it.name == name)?.value.as_deref();
-    if let Some(prefix) = broker_config(TOPIC_PREFIX).filter(|it| !topic.starts_with(it)) {
+    let broker_config =
+        |name: &str| broker_configs.iter().find(|config| config.name == name)?.value.as_deref();
+    if let Some(prefix) = broker_config(TOPIC_PREFIX)
+        && !topic.starts_with(prefix)
+    {
         return invalid(format!(
             "the name of a dead-letter topic must start with `{prefix}`, as in {prefix}{topic}"
         ));
     }
+
     match admin.describe_configs(&ConfigResource::Topic(topic.to_owned())).await {
         Ok(configs)
-            if configs.iter().any(|it| it.name == TOPIC_ENABLE && it.value.as_deref() == Some("true")) =>
+            if configs
+                .iter()
+                .any(|config| config.name == TOPIC_ENABLE && config.value.as_deref() == Some("true")) =>
         {
             Ok(())
         }
@@ -340,6 +367,8 @@ pub async fn check_dead_letter_topic(client: &Client, topic: &str) -> Result<(),
         )),
         Err(error) => match error.code() {
             Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => Ok(()),
+
+            // A missing topic is acceptable if the broker creates it with the first dead letter.
             Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
                 match broker_config("errors.deadletterqueue.auto.create.topics.enable") {
                     Some("true") => Ok(()),
@@ -381,7 +410,7 @@ fn is_missing_or_denied(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::TOPIC_AUTHORIZATION_FAILED)
 }
 
-/// Keeps the code of a denial, which the caller may expect.
+/// Converts the error of a read. A denial keeps its error code, so that callers can recognize it.
 fn read_error(error: ConsumeError) -> DeadLetterError {
     match error {
         ConsumeError::Partition { partition, error }
@@ -401,12 +430,14 @@ fn transfer_error(error: impl std::fmt::Display) -> DeadLetterError {
 async fn ranges(client: &Client, topic: &str) -> Result<BTreeMap<TopicPartition, Range<Offset>>, Error> {
     let topic = client.find_topic(topic, AutoCreate::Forbidden).await?;
     let admin = client.admin();
+
+    // The first pass sets both ends of a range to the log start offset, and the second one moves its end.
     let mut ranges = BTreeMap::<TopicPartition, Range<Offset>>::new();
     for spec in [OffsetSpec::Earliest, OffsetSpec::Latest] {
         let wanted: Vec<_> = topic
             .partitions
             .iter()
-            .map(|it| (TopicPartition::new(topic.name.clone(), it.index), spec))
+            .map(|partition| (TopicPartition::new(topic.name.clone(), partition.index), spec))
             .collect();
         for (partition, listed) in admin.list_offsets(&wanted, IsolationLevel::ReadUncommitted).await {
             let offset = listed?.offset.unwrap_or_default();

@@ -24,6 +24,7 @@ pub async fn moved_key_warnings(admin: &Admin, topic: &str) -> Vec<String> {
     if let Some(error) = error {
         consequences.push(format!("it is unknown whether a queue relies on their partitions ({error})"));
     }
+
     consequences
         .iter()
         .map(|consequence| format!("adding partitions to {topic} moves keys: {consequence}"))

@@ -25,6 +25,7 @@ const SEARCH_TIME_MS: i64 = 600_000;
 pub(super) struct Intent {
     /// The offset after its last dead letter.
     pub end: Offset,
+    /// The partition to which the batch is sent.
     pub target: TopicPartition,
     /// The timestamp of its records, which no other batch of the redrive has.
     pub timestamp: Timestamp,
@@ -61,6 +62,8 @@ impl Intent {
         }
     }
 
+    /// Searches the target for a record with the timestamp and the checksum of the batch's first one. The
+    /// broker appends a batch as a whole, so that record proves the arrival of all.
     async fn search(&self, letters: &DeadLetters) -> Result<bool, DeadLetterError> {
         let admin = letters.client.admin();
         let isolation = IsolationLevel::ReadUncommitted;
@@ -69,6 +72,7 @@ impl Intent {
         let end = admin.list_offset(&self.target, OffsetSpec::Latest, isolation).await?;
         let Some((start, end)) = start.offset.zip(end.offset) else { return Ok(false) };
 
+        // The read ends at the record, or at the first one that is too late to precede it.
         let mut is_found = false;
         let mut visit = |found| {
             let Found::Record(record) = found else { return true };
@@ -76,6 +80,7 @@ impl Intent {
                 && checksum(self.timestamp, record.key.as_deref(), record.value.as_deref()) == self.checksum;
             !is_found && record.timestamp.0.saturating_sub(self.timestamp.0) < SEARCH_TIME_MS
         };
+
         let mut records = RangeReader::new(&letters.client, &letters.reader);
         records.read(&self.target, start..end, &mut visit).await?;
         records.close().await;

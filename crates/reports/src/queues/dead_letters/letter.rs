@@ -46,7 +46,13 @@ impl DeadLetter {
         if self.is_too_large {
             return None;
         }
-        self.original.as_ref().or(Some(&self.letter).filter(|it| it.key.is_some() || it.value.is_some()))
+
+        let has_copy = self.letter.key.is_some() || self.letter.value.is_some();
+        match &self.original {
+            Some(original) => Some(original),
+            None if has_copy => Some(&self.letter),
+            None => None,
+        }
     }
 
     /// Returns `rejected`, `exhausted` or `expired`, or else the dead letter's own message.
@@ -86,14 +92,19 @@ impl DeadLetter {
         }
     }
 
+    /// Returns `None` if `letter` is a dead letter of another group, or lacks the headers that name its
+    /// original.
     pub(super) fn parse(letter: &ConsumerRecord, group: &str) -> Option<Self> {
         let header =
             |name: &str| str::from_utf8(letter.headers.last_value(&format!("{KAFKA_PREFIX}{name}"))?).ok();
-        (header("group")? == group).then_some(())?;
+        if header("group")? != group {
+            return None;
+        }
+
         Some(Self {
             source: TopicPartition::new(header("topic")?, header("partition")?.parse().ok()?),
             offset: Offset(header("offset")?.parse().ok()?),
-            delivery_count: header("delivery.count").and_then(|it| it.parse().ok()).unwrap_or(0),
+            delivery_count: header("delivery.count").and_then(|count| count.parse().ok()).unwrap_or(0),
             reason: header("message").unwrap_or_default().to_owned(),
             original: None,
             is_too_large: false,

@@ -55,6 +55,7 @@ impl RangeReader {
         if range.is_empty() {
             return Ok(range.start);
         }
+
         self.consumer.assign(partition.clone(), StartOffset::At(range.start));
         let end = self.read_assigned(partition, range, visit).await;
         self.consumer.unassign(partition);
@@ -84,6 +85,7 @@ impl RangeReader {
                 }
             }
 
+            // The position decides, and not the last record, because the last offsets may have none.
             if self.consumer.position(partition).is_some_and(|position| position >= range.end) {
                 return Ok(range.end);
             }

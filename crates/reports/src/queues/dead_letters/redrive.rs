@@ -98,6 +98,8 @@ impl DeadLetters {
         for (partition, committed) in offsets {
             let Some(range) = stored.get(&partition) else { continue };
 
+            // The committed offset is the one before the last batch. If that batch has an intent and has
+            // arrived, its dead letters were sent back already.
             let mut position = committed.offset;
             if let Some(intent) = committed.metadata.as_deref().and_then(Intent::parse)
                 && intent.has_arrived(self).await?
@@ -128,6 +130,7 @@ impl DeadLetters {
         let result = redrive.run(progress).await;
         redrive.plain.close().await;
         redrive.compressing.close().await;
+
         result.map(|()| Redriven { skipped: redrive.done.skipped + redrive.passed_count, ..redrive.done })
     }
 
@@ -179,6 +182,7 @@ struct Redrive<'a> {
     /// The first dead letter of each partition that was *passed* for a lack of rights. It remains for a user
     /// with more rights, unless a later one of its partition is sent.
     first_passed: BTreeMap<i32, Offset>,
+    /// Number of dead letters that were passed. They do not count toward `count_max`.
     passed_count: u64,
     done: Redriven,
     /// The batch whose outcome is unknown, with its partition of the dead-letter topic.
@@ -249,6 +253,8 @@ impl<'a> Redrive<'a> {
         }
     }
 
+    /// Sends the records of `page` in order, in batches. After an error, `positions` is at the first dead
+    /// letter that was not handled.
     async fn send_page(&mut self, mut page: &[DeadLetter]) -> Result<(), DeadLetterError> {
         let mut length_max = PAGE_LENGTH;
         while let Some(first) = page.first() {
@@ -276,7 +282,8 @@ impl<'a> Redrive<'a> {
             }
         }
 
-        // This also passes the dead letters of other groups.
+        // The whole page is handled. The reader's position is also past the dead letters of other groups,
+        // which are in no page.
         self.positions = first_unread(&self.letters);
         Ok(())
     }
@@ -299,6 +306,7 @@ impl<'a> Redrive<'a> {
 
     /// Sends, passes or skips one dead letter.
     async fn send_one(&mut self, letter: &DeadLetter) -> Result<(), DeadLetterError> {
+        // A user with more rights may be able to send it, so it is not given up unless that was requested.
         if letter.is_foreign && !self.options.may_skip {
             self.pass(letter);
             return Ok(());
@@ -307,6 +315,7 @@ impl<'a> Redrive<'a> {
             return self.skip_or_stop(letter, reason);
         }
 
+        // Only a rejection for its size is a reason to try the next encoding.
         let batch = std::slice::from_ref(letter);
         let mut result = Ok(());
         for encoding in self.encodings(letter) {
@@ -333,6 +342,8 @@ impl<'a> Redrive<'a> {
 
     /// Returns the [`ENCODINGS`] for a batch that begins with `first`. There are at least two.
     fn encodings(&self, first: &DeadLetter) -> Vec<Encoding> {
+        // A topic with `CreateTime` keeps the batch's timestamp, and needs no stamp. If the type is unknown,
+        // the leader may replace the timestamp.
         let timestamp_type = self.timestamp_types.get(&*first.source.topic);
         let may_lose_timestamp = timestamp_type.is_none_or(|name| name != "CreateTime");
         let has_room = first.contents().is_some_and(|record| record.headers.len() < HEADER_COUNT_MAX);
@@ -363,7 +374,8 @@ impl<'a> Redrive<'a> {
         letters: &[DeadLetter],
         encoding: Encoding,
     ) -> Result<Result<(), ProduceError>, DeadLetterError> {
-        // Otherwise an equal record of the last batch would count as the arrival of this one.
+        // Each batch needs a timestamp of its own. Otherwise, after a crash, an equal record of the previous
+        // batch would count as the arrival of this one.
         let last_timestamp = self.timestamp;
         self.timestamp = Timestamp(format::now());
         while self.timestamp == last_timestamp {
@@ -387,6 +399,9 @@ impl<'a> Redrive<'a> {
         let producer =
             if encoding.compression == Compression::None { &self.plain } else { &self.compressing };
         let outcome = produce(producer, records).await;
+
+        // After a success or a rejection, the outcome is known. After any other error, such as a timeout, the
+        // intent stays, so that the next redrive searches for the batch.
         let is_unknown = outcome.as_ref().is_err_and(|error| Rejection::of(error).is_none());
         if !is_unknown {
             self.intent = None;
@@ -418,18 +433,22 @@ impl<'a> Redrive<'a> {
 
     fn mark_sent(&mut self, letters: &[DeadLetter]) {
         for letter in letters {
+            // The committed offset must move past this dead letter, and so past those passed before it.
             self.first_passed.remove(&letter.letter.partition);
             self.done.sent += 1;
             self.advance(letter);
         }
     }
 
+    /// Continues after `letter` without giving it up: the committed offset stays before it (see
+    /// `first_passed`).
     fn pass(&mut self, letter: &DeadLetter) {
         self.first_passed.entry(letter.letter.partition).or_insert(letter.letter.offset);
         self.passed_count += 1;
         self.advance(letter);
     }
 
+    /// Gives `letter` up if the options allow that, and otherwise returns the error that stops the redrive.
     fn skip_or_stop(&mut self, letter: &DeadLetter, reason: &str) -> Result<(), DeadLetterError> {
         if !self.options.may_skip {
             return Err(DeadLetterError::Invalid(format!(
@@ -473,6 +492,8 @@ impl<'a> Redrive<'a> {
             return Ok(());
         }
 
+        // The coordinator rejects the commit of a redrive that has lost the lock, so that one sends no
+        // further batch.
         match self.lock.commit(&changed).await {
             Err(error) if error.code() == Some(ErrorCode::UNKNOWN_MEMBER_ID) => {
                 return Err(self.failure(&"the session has expired; repeat the redrive to continue"));
@@ -529,6 +550,9 @@ fn first_unread(letters: &DeadLetters) -> BTreeMap<i32, Offset> {
 /// Returns the record to send for `letter`.
 fn record_of(letter: &DeadLetter, target: &TopicPartition, timestamp: Timestamp) -> Option<Record> {
     let contents = letter.contents()?;
+
+    // The record loses an earlier stamp, and headers such as its expiry, which would apply again. A copy
+    // also loses the headers that its dead letter has added to name the original.
     let is_copy = letter.original.is_none();
     let is_omitted =
         |name: &[u8]| name == STAMP.as_bytes() || ends_with_record(name) || (is_copy && names_origin(name));
