@@ -24,7 +24,7 @@ pub struct Mirror {
     pub name: String,
     /// The topics and groups that it selects.
     pub selection: MirrorSelection,
-    /// The throttle of each broker.
+    /// The limit of each broker's copying, in bytes per second, or `None` without a limit.
     pub bytes_per_second: Option<u64>,
     /// The topic configs that replace the source's.
     pub topic_configs: BTreeMap<String, String>,
@@ -45,7 +45,7 @@ pub struct Mirror {
 pub struct Topic {
     /// Its name.
     pub name: String,
-    /// Its condition.
+    /// The state of its copying, which the worst of its partitions determines unless an operator has set it.
     pub status: Status,
     /// `ottla.mirror.attempt`.
     #[serde(skip)]
@@ -94,10 +94,10 @@ impl Topic {
     pub fn problems(&self) -> BTreeMap<&str, Vec<i32>> {
         let mut problems = BTreeMap::<_, Vec<_>>::new();
         for partition in &self.partitions {
-            let reason = partition.failure.as_ref().map(|it| &it.reason).or(partition.error.as_ref());
-            reason
-                .into_iter()
-                .for_each(|reason| problems.entry(&**reason).or_default().push(partition.partition));
+            let failure = partition.failure.as_ref().map(|failure| &failure.reason);
+            if let Some(reason) = failure.or(partition.error.as_ref()) {
+                problems.entry(&**reason).or_default().push(partition.partition);
+            }
         }
         problems
     }
@@ -105,8 +105,12 @@ impl Topic {
     /// Returns the remedy, if a partition of this topic of the mirror `name` has failed.
     #[must_use]
     pub fn remedy(&self, name: &str) -> Option<String> {
-        let mut failures = self.partitions.iter().filter_map(|it| it.failure.as_ref());
-        (self.status == Status::Failed).then(|| remedy(name, &self.name, failures.all(|it| it.is_skippable)))
+        if self.status != Status::Failed {
+            return None;
+        }
+
+        let mut failures = self.partitions.iter().filter_map(|partition| partition.failure.as_ref());
+        Some(remedy(name, &self.name, failures.all(|failure| failure.is_skippable)))
     }
 }
 
@@ -114,64 +118,76 @@ impl Topic {
 pub async fn load(cluster: &Cluster) -> Result<Mirrors, QueryError> {
     let all = cluster.query_all(&MirrorsQuery {}).await?;
     if all.results.is_empty() {
-        let is_kafka = all.unavailable.iter().all(|it| it.is_apache_kafka);
+        let is_kafka = all.unavailable.iter().all(|broker| broker.is_apache_kafka);
         return Err(if is_kafka { QueryError::Unsupported } else { QueryError::TimedOut });
     }
+
     let mut by_name = BTreeMap::<String, Vec<(i32, MirrorReport)>>::new();
     for (node, reports) in all.results {
-        reports
-            .into_iter()
-            .for_each(|report| by_name.entry(report.name.clone()).or_default().push((node.0, report)));
+        for report in reports {
+            by_name.entry(report.name.clone()).or_default().push((node.0, report));
+        }
     }
+
     Ok(Mirrors {
         mirrors: by_name.values().map(|reports| combine(reports)).collect(),
         unavailable: all.unavailable,
     })
 }
 
+/// Combines the reports about one mirror, each with the id of its broker. `reports` is not empty.
 fn combine(reports: &[(i32, MirrorReport)]) -> Mirror {
     let mut partitions = BTreeMap::<&str, BTreeMap<i32, &MirrorPartition>>::new();
     for partition in reports.iter().flat_map(|(_, report)| &*report.progress.partitions) {
-        // A former leader may not know yet. Of two reports, the lower end is the safer one.
+        // Two brokers report the same partition if the former leader does not know of the change yet. The
+        // report with the lower end is the safer one, because it claims fewer copied records.
         let known =
             partitions.entry(&partition.topic).or_default().entry(partition.partition).or_insert(partition);
         if partition.committed_end < known.committed_end {
             *known = partition;
         }
     }
-    // A broker's metadata may lack a new topic, or new partitions.
+
+    // A broker's metadata may lack a new topic, or new partitions. So of the entries for one topic, the one
+    // with the most partitions, and then with the latest attempt, is kept.
     let mut all: Vec<_> = reports.iter().flat_map(|(_, report)| &report.topics).collect();
-    all.sort_by_key(|it| (&it.name, std::cmp::Reverse((it.partition_count, it.attempt))));
-    all.dedup_by_key(|it| &it.name);
+    all.sort_by_key(|topic| (&topic.name, std::cmp::Reverse((topic.partition_count, topic.attempt))));
+    all.dedup_by_key(|topic| &topic.name);
+
     let topics = all.into_iter().map(|topic| {
         let partitions: Vec<_> =
             partitions.remove(&*topic.name).unwrap_or_default().into_values().cloned().collect();
         let is_whole = partitions.len() == topic.partition_count;
         let has = |condition: fn(&MirrorPartition) -> bool| partitions.iter().any(condition);
+
         let status = match &*topic.state {
             "stopping" => Status::Stopping,
-            _ if has(|it| it.failure.is_some()) => Status::Failed,
+            _ if has(|partition| partition.failure.is_some()) => Status::Failed,
             "paused" => Status::Paused,
-            _ if has(|it| it.error.is_some()) => Status::Stalled,
-            _ if !is_whole || has(|it| it.source_end.is_none()) => Status::Unknown,
+            _ if has(|partition| partition.error.is_some()) => Status::Stalled,
+            _ if !is_whole || has(|partition| partition.source_end.is_none()) => Status::Unknown,
             _ => Status::Mirroring,
         };
-        let seconds = partitions.iter().try_fold(0.0, |max, it| Some(it.lag_seconds?.max(max)));
+
+        // The topic's lag is known only if that of every partition is.
+        let seconds = partitions.iter().try_fold(0.0, |max, partition| Some(partition.lag_seconds?.max(max)));
         let hold = reports.iter().find_map(|(_, report)| report.progress.cleanup_holds.get(&topic.name));
         Topic {
             name: topic.name.clone(),
             status,
             attempt: topic.attempt,
             partition_count: topic.partition_count,
-            lag: lag(partitions.iter()).filter(|_| is_whole),
-            lag_seconds: seconds.filter(|_| is_whole),
+            lag: if is_whole { lag(partitions.iter()) } else { None },
+            lag_seconds: if is_whole { seconds } else { None },
             cleanup_hold: hold.cloned(),
             partitions,
         }
     });
+
     let first = &reports[0].1;
-    let synchronizer = reports.iter().find(|(_, it)| it.progress.sync.is_some());
-    let errors = reports.iter().filter_map(|(node, it)| Some((*node, it.progress.definition_error.clone()?)));
+    let synchronizer = reports.iter().find(|(_, report)| report.progress.sync.is_some());
+    let errors =
+        reports.iter().filter_map(|(node, report)| Some((*node, report.progress.definition_error.clone()?)));
     Mirror {
         name: first.name.clone(),
         selection: first.selection.clone(),
@@ -194,13 +210,12 @@ pub fn lag<'a>(mut partitions: impl Iterator<Item = &'a MirrorPartition>) -> Opt
 pub fn remedy(name: &str, topic: &str, is_skippable: bool) -> String {
     let afresh =
         format!("`ottla topic delete {topic}` discards the copy, and the mirror then makes a new one.");
-    match is_skippable {
-        true => format!(
-            "`ottla mirror resume {name} --topic {topic} --skip-gap` continues with that loss. {afresh}"
-        ),
-        false => format!(
+    if is_skippable {
+        format!("`ottla mirror resume {name} --topic {topic} --skip-gap` continues with that loss. {afresh}")
+    } else {
+        format!(
             "If the source is repaired, run `ottla mirror resume {name}`. To use the copy instead, run `ottla mirror \
              promote {name} --topic {topic} --force`. {afresh}"
-        ),
+        )
     }
 }

@@ -133,6 +133,8 @@ impl Table {
 pub async fn load(cluster: &Cluster, topic: Option<&str>) -> Result<Tables, QueryError> {
     let all = cluster.query_all(&TablesQuery { topic: topic.map(str::to_owned) }).await?;
 
+    // `false` sorts before `true`, so this selects the first broker that has a warehouse, or else the first
+    // reason.
     let warehouses = all.results.iter().map(|(_, report)| &report.warehouse);
     let Some(warehouse) = warehouses.min_by_key(|warehouse| warehouse.is_err()) else {
         let is_kafka = all.unavailable.iter().all(|broker| broker.is_apache_kafka);
@@ -161,7 +163,8 @@ fn combine(reports: &[(BrokerId, TablesReport)]) -> Vec<Table> {
     newest.into_values().map(|configured| table_of(configured, reports)).collect()
 }
 
-/// Uses only the report of the leader. That of a former leader could show a table as running that is not.
+/// Returns the table with the report of its leader. The report of a former leader is ignored, because it
+/// could show the table as running when it is not.
 fn table_of(configured: &ConfiguredTable, reports: &[(BrokerId, TablesReport)]) -> Table {
     let ConfiguredTable { topic, mode, leader, commit_interval_ms, .. } = configured;
     let table =

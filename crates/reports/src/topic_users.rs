@@ -105,7 +105,8 @@ impl TopicUsers {
         let (node_failures, node_groups) =
             tokio::try_join!(cluster.query_all(&failures_query), cluster.query_all(&groups_query))?;
 
-        // The neighbors are in the rows of other topics.
+        // The rows of all topics are needed, because the neighbors are in those of other topics. This query
+        // comes last, because its response can take seconds, and delays later requests to the same brokers.
         let usage = usage::collect(cluster, UsageQuery::TopicsAndGroups).await?;
 
         let failures = merge_failures(node_failures.results.into_iter().flat_map(|(_, list)| list.items));
@@ -156,6 +157,7 @@ pub fn recent_users(usage: &Usage, topic: &str) -> Vec<String> {
         lines.push(format!("and {rest} more; `ottla topic usage {topic}` lists all"));
     }
 
+    // A gap means that the list may be incomplete, so an empty list must not read as "unused".
     match usage.gaps(since).first() {
         Some(gap) if users.is_empty() => lines.push(format!("no writer or reader was seen, but {gap}")),
         Some(gap) => lines.push(format!("there may be others: {gap}")),

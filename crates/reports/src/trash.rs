@@ -79,13 +79,15 @@ pub async fn delete_and_purge(admin: &Admin, topic: &Topic, report: &TrashReport
     if report.why_unavailable.is_none() {
         let result = delete(admin, &trash::bypass_name_of(topic.id), what()).await;
 
-        // A controller of Apache Kafka knows no such name. But an Ottla controller returns the same error if
-        // the topic is gone, and another topic of its name must then stay.
+        // The coded name selects the topic by its id. A controller of Apache Kafka does not know such names,
+        // so the topic is then deleted by its real name. But an Ottla controller returns the same error if
+        // the topic is gone, and another topic that has its name by now must not be deleted.
         let is_unknown = |error: &Error| error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         if !result.as_ref().is_err_and(is_unknown) || !exists(admin, topic).await? {
             return result;
         }
     }
+
     delete(admin, &topic.name, what()).await
 }
 

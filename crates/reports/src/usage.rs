@@ -88,6 +88,7 @@ impl Usage {
             usage.current_gaps.extend(report.problem.map(|reason| Gap { node: Some(node.0), reason }));
         }
 
+        // An omitted broker is a gap only if no other report has its rows.
         for node in omitted.into_iter().filter(|node| !nodes.contains_key(node)) {
             let reason = "is not running, and its stored rows do not fit into a response".to_owned();
             usage.current_gaps.push(Gap { node: Some(node), reason });
@@ -174,6 +175,7 @@ impl Usage {
         *operated_ms >= since_ms && is_after_creation
     }
 
+    /// Records the time of `row` in the map of times that [`Self::verdict`] consults for this kind of use.
     fn index_topic(&mut self, row: &UsageRow) {
         let Some(right) = row.key.subject.needed_right() else { return };
         if right.resource_type != ResourceType::Topic {
@@ -192,6 +194,7 @@ impl Usage {
                 _ => return,
             },
         };
+
         let latest_ms = times.entry(right.name.to_owned()).or_insert(row.last_seen_ms);
         *latest_ms = row.last_seen_ms.max(*latest_ms);
     }

@@ -61,6 +61,7 @@ impl BalancerReport {
             bytes(self.remaining_bytes),
             duration(self.remaining_seconds.max(1.0).ceil())
         );
+
         match (&self.error, &self.waiting_for, &self.reason) {
             (Some(error), ..) => format!("failing: {error}"),
             (_, Some(obstacle), _) if self.moving_count > 0 => format!("waiting, because {obstacle}; {rest}"),

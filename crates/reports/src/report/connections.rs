@@ -65,7 +65,7 @@ impl ConnectionProblemKind {
 /// The recent occurrences of one problem of one client.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ConnectionProblem {
-    /// The kind.
+    /// The problem that has occurred.
     pub kind: ConnectionProblemKind,
     /// The client id, or empty if it is unknown.
     pub client_id: String,

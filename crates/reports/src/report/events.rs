@@ -14,11 +14,11 @@ pub struct EventsQuery {
 /// One log line of level INFO or above.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Event {
-    /// The time.
+    /// The time of the line, as a Unix time in milliseconds.
     pub at: i64,
     /// `INFO`, `WARN` or `ERROR`.
     pub level: String,
-    /// The message.
+    /// The text of the line, without its fields.
     pub message: String,
     /// The names and values of the fields.
     pub fields: Vec<(String, String)>,

@@ -37,10 +37,10 @@ pub struct GroupSummary {
     pub lag_seconds: Option<f64>,
     /// Change of the lag in the recent samples. It is negative while the group catches up.
     pub lag_rate: Option<f64>,
-    /// Records that the group has committed in the recent samples.
+    /// Records per second that the group has committed in the recent samples.
     #[serde(default)]
     pub consume_rate: Option<f64>,
-    /// Records that were appended to its partitions in the recent samples.
+    /// Records per second that were appended to its partitions in the recent samples.
     #[serde(default)]
     pub produce_rate: Option<f64>,
 }
@@ -57,8 +57,8 @@ pub struct GroupQuery {
 pub struct GroupReport {
     /// The totals.
     pub summary: GroupSummary,
-    /// The partitions with an offset or an assignment, by topic and index. Of more than 10,000, those with
-    /// the largest lag.
+    /// The partitions with an offset or an assignment, by topic and index. If there are more than 10,000,
+    /// only those with the largest lag are listed.
     pub partitions: Vec<PartitionLag>,
     /// Number of partitions, including those that `partitions` omits.
     #[serde(default)]
@@ -97,7 +97,7 @@ pub struct PartitionLag {
 /// The total lag of a group at one time.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct LagSample {
-    /// The time.
+    /// The time of the sample, as a Unix time in milliseconds.
     pub at: i64,
     /// Number of unread records.
     pub lag: u64,

@@ -16,7 +16,7 @@ pub struct MirrorReport {
     pub name: String,
     /// The topics and groups that it selects.
     pub selection: MirrorSelection,
-    /// The throttle of each broker.
+    /// The limit of each broker's copying, in bytes per second, or `None` without a limit.
     pub bytes_per_second: Option<u64>,
     /// The topic configs that replace the source's.
     pub topic_configs: std::collections::BTreeMap<String, String>,
@@ -31,13 +31,13 @@ pub struct MirrorReport {
 pub struct MirrorSelection {
     /// The pattern of topics. It is empty while the whole mirror is being promoted.
     pub topics: String,
-    /// The pattern of the exceptions.
+    /// The pattern of the topics that are not copied, although they match `topics`.
     pub excluded_topics: String,
     /// The pattern of the topics that were promoted.
     pub promoted_topics: String,
     /// The pattern of groups.
     pub groups: String,
-    /// `true` if ACLs follow.
+    /// `true` if the source's ACLs are copied too.
     pub has_acls: bool,
 }
 
@@ -119,19 +119,20 @@ pub struct MirrorSync {
     pub synced_at: Option<i64>,
     /// `true` if it has read the offsets, and has found no new topic or partition.
     pub is_complete: bool,
-    /// Number of groups whose offsets follow.
+    /// Number of groups whose offsets are copied from the source.
     pub group_count: usize,
-    /// Some groups whose offsets do not, because they consume from this cluster.
+    /// Some of the groups whose offsets are not copied, because they consume from this cluster.
     pub local_groups: Vec<String>,
     /// Some groups that have members at the source. Only a promotion looks for them.
     pub active_groups: Vec<String>,
-    /// Number of ACLs that follow.
+    /// Number of ACLs that are copied.
     pub acl_count: Option<usize>,
     /// Number of the versions in the registry that the mirror's file names.
     pub schema_count: Option<usize>,
-    /// The things that do not follow, each with its reason.
+    /// The things that are not copied, each with its reason.
     pub problems: Vec<String>,
-    /// Number of the first `problems`, with which a promotion could lose something.
+    /// Number of the `problems` because of which a promotion could lose something. They come first in that
+    /// list.
     pub obstacle_count: usize,
     /// The verdict on each kind of state. Only a promotion compares records and log start offsets.
     #[serde(default)]
@@ -226,7 +227,7 @@ impl StateVerdict {
 pub struct SourceQuery {
     /// The mirror's name. It needs a file, but need not be started.
     pub name: String,
-    /// The work.
+    /// The request that the broker carries out at the source.
     pub task: SourceTask,
 }
 
@@ -342,7 +343,7 @@ pub struct Verified {
     pub end: i64,
     /// Number of batches that are equal, apart from their leader epochs.
     pub equal_count: u64,
-    /// Their size.
+    /// The total size of those batches, in bytes.
     pub equal_bytes: u64,
     /// Number of batches that compaction has changed or removed on either side.
     pub compacted_count: u64,

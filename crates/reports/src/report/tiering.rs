@@ -44,8 +44,12 @@ impl TieringReport {
     /// Returns `failing for 5 s` or `waiting for 5 s`, or `None` if no upload is due.
     #[must_use]
     pub fn upload_state(&self) -> Option<String> {
-        let state = if self.failing_count > 0 { "failing" } else { "waiting" };
-        let time = crate::format::duration(self.upload_wait_seconds);
-        (self.failing_count > 0 || self.upload_wait_seconds > 0.0).then(|| format!("{state} for {time}"))
+        if self.failing_count > 0 {
+            Some(format!("failing for {}", crate::format::duration(self.upload_wait_seconds)))
+        } else if self.upload_wait_seconds > 0.0 {
+            Some(format!("waiting for {}", crate::format::duration(self.upload_wait_seconds)))
+        } else {
+            None
+        }
     }
 }

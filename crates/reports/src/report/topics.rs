@@ -89,7 +89,8 @@ pub struct DiskReport {
     /// Usable space on its file system.
     #[serde(rename = "usable_bytes")]
     pub free_bytes: u64,
-    /// The forecast, or `None` if the free space is not shrinking.
+    /// The time until the file system is full at the recent rate, or `None` if the free space is not
+    /// shrinking.
     pub seconds_until_full: Option<f64>,
 }
 
@@ -163,7 +164,7 @@ pub struct Retention {
 /// A query for the node's share of some topics. The sum over all nodes is the whole.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct TopicUsageQuery {
-    /// The names.
+    /// The names of the topics to report.
     pub topics: Vec<String>,
 }
 
@@ -178,7 +179,7 @@ pub struct TopicUsage {
     pub replica_bytes: u64,
     /// Number of offsets in the partitions that it leads.
     pub record_count: u64,
-    /// Records that are appended to those.
+    /// Records per second that are appended to the partitions that it leads.
     pub records_in_rate: f64,
     /// Number of groups of this coordinator that have offsets or assignments for the topic.
     #[serde(default)]
@@ -202,11 +203,11 @@ pub struct TopicHistoryQuery {
 pub struct TopicSample {
     /// The end of the period. It is the same on all nodes that have the same interval.
     pub at: i64,
-    /// Bytes that producers append.
+    /// Bytes per second that producers append.
     pub bytes_in_rate: f64,
-    /// Bytes that are sent to consumers.
+    /// Bytes per second that are sent to consumers.
     pub bytes_out_rate: f64,
-    /// Records that are appended.
+    /// Records per second that are appended.
     pub records_in_rate: f64,
 }
 
@@ -260,7 +261,7 @@ pub struct ReplicaReport {
     pub high_watermark: i64,
     /// The end of the records that `read_committed` may read.
     pub last_stable_offset: i64,
-    /// Records that are appended.
+    /// Records per second that are appended.
     pub records_in_rate: f64,
     /// The tiers, if this node leads the partition and the topic is tiered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -287,9 +288,10 @@ pub struct TopicLoad {
     pub total_rate: f64,
     /// The index of the partition with the highest `busiest_rate`.
     pub busiest_partition: i32,
-    /// Its rate in the window in which it was lower, so that a burst does not count.
+    /// The records per second of that partition, in the window in which they were fewer, so that a burst does
+    /// not count.
     pub busiest_rate: f64,
-    /// Its part of `total_rate`.
+    /// The mean records per second of that partition in both windows, which is its part of `total_rate`.
     pub busiest_mean_rate: f64,
 }
 

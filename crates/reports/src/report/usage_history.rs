@@ -73,7 +73,7 @@ pub struct NodeUsage {
 /// One broker's record of its own runs, and of the runs of the other brokers.
 ///
 /// A process that stores no usage, such as Apache Kafka, leaves no record of itself. So each broker is a
-/// witness of the others, and a run that was seen but not stored is a gap.
+/// witness of the others: if one has seen a run that no timeline contains, the usage has a gap.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageTimeline {
     /// The broker's own runs, oldest first.

@@ -43,16 +43,16 @@ pub struct WriterActivity {
 /// The end of steady writes to a node.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct WriteStop {
-    /// Number of samples since then.
+    /// Number of samples since the last one with steady writes.
     pub age: usize,
-    /// The mean records per second before it.
+    /// The mean records per second in the steady samples before the stop.
     pub rate: f32,
 }
 
 impl WriteStop {
     /// Number of samples with steady writes that must precede a stop.
     pub const STEADY_SAMPLES: usize = 5;
-    /// Minimum age.
+    /// Minimum number of samples without steady writes that counts as a stop.
     pub const AGE_MIN: usize = 8;
 
     /// Returns the positions of the steady samples in a history that has the newest sample first.

@@ -77,6 +77,8 @@ fn duckdb_setup(warehouse: &WarehouseReport, location: &str) -> Vec<String> {
     lines
 }
 
+/// Returns the lines of a Python program that loads the table, through the catalog if there is one, and
+/// otherwise from its `location`.
 fn pyiceberg(warehouse: &WarehouseReport, topic: &str, location: &str) -> Vec<String> {
     let mut properties = Vec::new();
     if let Some(url) = &warehouse.catalog_url {
@@ -86,6 +88,7 @@ fn pyiceberg(warehouse: &WarehouseReport, topic: &str, location: &str) -> Vec<St
     if is_in_s3(location) {
         properties.extend(warehouse.endpoint.as_ref().map(|url| ("s3.endpoint", url)));
     }
+
     let entries: Vec<_> =
         properties.iter().map(|(key, value)| format!("\"{key}\": {}", python_text(value))).collect();
     let dictionary = format!("{{{}}}", entries.join(", "));
@@ -121,7 +124,7 @@ fn sql_name(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-/// A string of JSON is also one of Python.
+/// Returns `text` as a string literal of Python. A JSON string is a valid one.
 fn python_text(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }

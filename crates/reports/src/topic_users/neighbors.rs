@@ -43,6 +43,7 @@ pub(super) fn find(traffic: &[Traffic<'_>], topic: &str, role: UsageRole) -> Vec
         applications.insert(Application::of(&own.row.key), BTreeSet::new());
     }
 
+    // An application that has the opposite role for another topic links the two topics.
     for other in traffic.iter().filter(|other| other.topic != topic && other.role != role) {
         let application = Application::of(&other.row.key);
         if application.is_identified()

@@ -156,12 +156,16 @@ impl Sums {
     }
 }
 
+/// Reads the stored bytes of all topics, one page of names at a time: the replicas on all brokers, and the
+/// remote segments.
 async fn read_sizes(cluster: &Cluster) -> Result<Sizes, QueryError> {
     let mut sizes = Sizes::default();
     let mut query = TopicsQuery { limit: PAGE_TOPICS, ..TopicsQuery::default() };
     loop {
         let page = cluster.query_any(&query).await?;
-        // A topic that is created between two pages shifts another one into both.
+
+        // A topic that is created between two pages shifts the list, so that another topic is in both pages.
+        // That one must not be counted twice.
         let names = page.items.into_iter().map(|topic| topic.name);
         let topics = names.filter(|name| !sizes.by_topic.contains_key(name)).collect();
         let shares = cluster.query_all(&TopicUsageQuery { topics }).await?;
@@ -171,6 +175,8 @@ async fn read_sizes(cluster: &Cluster) -> Result<Sizes, QueryError> {
             let size = sizes.by_topic.entry(share.topic).or_default();
             *size = size.saturating_add(share.replica_bytes).saturating_add(remote_bytes);
         }
+
+        // A broker that is missing from several pages is listed once.
         let known = sizes.unavailable.iter().map(|broker| broker.node).collect_set();
         sizes
             .unavailable

@@ -24,9 +24,9 @@ const METADATA_WAIT: Duration = Duration::from_secs(10);
 /// The restore of one entry.
 #[derive(Clone, Copy)]
 pub struct Restore<'a> {
-    /// The cluster.
+    /// The cluster whose trash has the entry.
     pub cluster: &'a Cluster,
-    /// The entry.
+    /// The deleted topic to restore.
     pub entry: &'a TrashedTopic,
     /// The id of the topic that has the name now, and that goes to the trash instead.
     pub replaced: Option<TopicId>,
@@ -81,7 +81,9 @@ impl Restore<'_> {
     /// Errors: the controller rejects the restore or does not respond. Any later failure is part of the
     /// result.
     pub async fn run(self) -> Result<Restored, Error> {
+        // The marks are taken first, so that every loss that the restore reveals is logged after them.
         let marks = self.marks().await;
+
         self.cluster.admin().create_topic(&self.request()).await.map_err(|error| self.reworded(error))?;
 
         let mut restored = Restored {
@@ -91,12 +93,15 @@ impl Restore<'_> {
             missing: Vec::new(),
             unchecked: Vec::new(),
         };
+
+        // The order matters: a leader has logged its losses only once it has responded to ListOffsets.
         let lagging = self.wait_for_metadata(&marks).await;
         self.list_offsets(&mut restored).await;
         self.collect_losses(&marks, &lagging, &mut restored).await;
         Ok(restored)
     }
 
+    /// Returns the request for the restore, which is a CreateTopics with special configs.
     fn request(self) -> NewTopic {
         let topic = NewTopic::new(&self.entry.topic).config(RESTORE_KEY, &self.entry.topic_id);
         match self.replaced {
@@ -134,6 +139,8 @@ impl Restore<'_> {
 
         loop {
             let results = join_all(lagging.iter().map(|broker| self.query(*broker, None))).await;
+
+            // `retain` visits the brokers in order, which is also the order of `results`.
             let mut ids = results.into_iter().map(|result| result?.topic_id);
             lagging.retain(|_| ids.next().flatten().as_ref() != Some(&self.entry.topic_id));
 
@@ -144,6 +151,8 @@ impl Restore<'_> {
         }
     }
 
+    /// Adds the offsets of each partition to `restored`, and notes the partitions that do not respond as
+    /// unchecked.
     async fn list_offsets(self, restored: &mut Restored) {
         let name = self.entry.topic.as_str();
         let admin = self.cluster.admin();
@@ -174,6 +183,8 @@ impl Restore<'_> {
         }
     }
 
+    /// Adds the losses that the brokers have logged since `marks` to `restored`. A broker that cannot tell,
+    /// or that is one of `lagging`, is noted as unchecked.
     async fn collect_losses(self, marks: &Marks, lagging: &[BrokerId], restored: &mut Restored) {
         let Some(brokers) = self.possible_leaders(marks).await else {
             restored.unchecked.push("the brokers of the topic are unknown".to_owned());

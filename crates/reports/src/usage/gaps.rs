@@ -31,9 +31,10 @@ pub(super) struct PastGap {
 
 impl Gap {
     pub(super) fn of_unavailable(broker: &Unavailable) -> Self {
-        let reason = match broker.is_apache_kafka {
-            true => "runs Apache Kafka, which does not count usage".to_owned(),
-            false => format!("is unreachable: {}", broker.reason),
+        let reason = if broker.is_apache_kafka {
+            "runs Apache Kafka, which does not count usage".to_owned()
+        } else {
+            format!("is unreachable: {}", broker.reason)
         };
         Self { node: Some(broker.node), reason }
     }
@@ -63,6 +64,8 @@ pub(super) fn find(nodes: &BTreeMap<i32, NodeUsage>, now_ms: i64) -> Vec<PastGap
         gaps.push(PastGap { gap: Gap { node, reason }, end_ms });
     };
 
+    // Each stored run is removed from the runs that other brokers have seen. Those that remain have stored
+    // nothing.
     let mut unmatched = seen_runs(nodes);
     for (node, usage) in nodes {
         let runs = &usage.timeline.runs;
@@ -78,8 +81,9 @@ pub(super) fn find(nodes: &BTreeMap<i32, NodeUsage>, now_ms: i64) -> Vec<PastGap
             } else if let Some(next) = next
                 && next.previous_broker_epoch != run.broker_epoch
             {
-                // A process in between has stored nothing. If all brokers have crashed before their first
-                // saves, it has no witness either.
+                // The next run does not continue this one's broker epoch, so another process has run in
+                // between, and has stored nothing. It may have no witness either, if all brokers have crashed
+                // before their first saves.
                 add(Some(*node), "has no history of its run until", next.start_ms);
             } else if !run.is_counting {
                 add(Some(*node), "ran with ottla.usage.enable=false until", run.end_ms);
