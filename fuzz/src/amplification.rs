@@ -37,9 +37,11 @@ const ALLOWANCE: usize = 2 << 20;
 static REQUESTS: LazyLock<Vec<(ApiKey, Message)>> = LazyLock::new(|| {
     let files = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/protocol/schema"));
     let paths = files.expect("the source tree is there").map(|file| file.expect("it is readable").path());
-    let messages = paths.filter(|path| path.extension().is_some_and(|it| it == "txt")).flat_map(|path| {
-        schema::parse(&fs::read_to_string(path).expect("it is readable")).expect("the schemas are valid")
-    });
+    let messages =
+        paths.filter(|path| path.extension().is_some_and(|extension| extension == "txt")).flat_map(|path| {
+            schema::parse(&fs::read_to_string(path).expect("it is readable")).expect("the schemas are valid")
+        });
+
     let requests = messages.filter(|message| message.kind == Kind::Request);
     let mut served: Vec<_> = requests
         .filter_map(|message| Some((ApiKey::try_from(message.number?).ok()?, message)))
@@ -56,6 +58,7 @@ fn seed(random: &mut Random) -> Vec<u8> {
 }
 
 fn run(input: &[u8]) -> bool {
+    // The input is only hashed into a seed, so a mutation gives an unrelated request.
     let seed = input.iter().fold(0, |seed, byte| Random::new(seed ^ u64::from(*byte)).bits());
     let (api, message) = Random::new(seed).choose(&REQUESTS);
     check(*api, message, seed).unwrap_or_else(|violation| {
@@ -69,33 +72,45 @@ fn run(input: &[u8]) -> bool {
 fn check(api: ApiKey, message: &Message, seed: u64) -> Result<bool, String> {
     let (request, description) = generate(api, message, seed);
     let mut fixture = Fixture::new(api);
+
     let mut cost = Cost::default();
     let peak = allocation_counter::measure(|| cost = fixture.send(&request)).bytes_max;
     // The simulated disk keeps written bytes in memory, in a growing buffer and in a synced copy.
     let peak = usize::try_from(peak).unwrap_or(usize::MAX).saturating_sub(3 * cost.written);
+
     if peak.max(cost.response).max(cost.written) > cost.estimate + ALLOWANCE {
         return Err(format!("{description} of {} bytes has peak memory {peak} and {cost:?}", request.len()));
     }
     Ok(cost.response > 0)
 }
 
-/// A request frame without its length, and a description of it.
+/// Returns a request frame without its length, and a description of it.
 fn generate(api: ApiKey, message: &Message, seed: u64) -> (Vec<u8>, String) {
     let mut random = Random::new(!seed);
     let version =
         random.choose(&(api.min_version()..=api.max_stable_version()).collect::<Vec<_>>()).to_owned();
+
     let mut writer = Writer::new();
     let _ = frame::begin_request(&mut writer, api, version, 0, Some("fuzzer"));
     writer.set_flexible(message.flexible_from.is_some_and(|from| version >= from));
-    let fields = message.structs.iter().flat_map(|it| &it.fields).filter(|field| is_present(field, version));
+
+    let fields = message
+        .structs
+        .iter()
+        .flat_map(|structure| &structure.fields)
+        .filter(|field| is_present(field, version));
     let arrays: Vec<_> = fields.clone().filter(|field| matches!(field.shape, Shape::Array(_))).collect();
     let strings: Vec<_> = fields.filter(|field| matches!(field.shape, Shape::One(Type::String))).collect();
+
+    // Choose the array that gets thousands of elements, and in a third of the requests a string that is long.
     let large = (!arrays.is_empty()).then(|| *random.choose(&arrays));
     let long = (!strings.is_empty() && random.one_in(3)).then(|| *random.choose(&strings));
     let is_distinct = random.bool();
     let choices = random.bits();
+
     let mut generator = Generator { message, version, large, long, is_distinct, choices, writer };
     generator.structure(&message.structs[0].name, None);
+
     let [large, long] = [large, long].map(|field| field.map(|field| &field.name));
     let description =
         format!("{api} v{version} (seed {seed}, large {large:?}, long {long:?}, distinct {is_distinct})");
@@ -125,14 +140,20 @@ impl Generator<'_> {
     fn structure(&mut self, name: &str, index: Option<usize>) {
         let message = self.message;
         let version = self.version;
-        let structure = message.structs.iter().find(|it| it.name == name).expect("the schema is valid");
+        let structure =
+            message.structs.iter().find(|structure| structure.name == name).expect("the schema is valid");
+
         for field in structure.fields.iter().filter(|field| is_present(field, version)) {
-            let is_nullable = field.nullable.is_some_and(|it| (it.first..=it.last).contains(&version));
-            let is_chosen = [self.large, self.long].iter().flatten().any(|it| std::ptr::eq(*it, field));
+            let is_nullable =
+                field.nullable.is_some_and(|range| (range.first..=range.last).contains(&version));
+            let is_chosen =
+                [self.large, self.long].iter().flatten().any(|chosen| std::ptr::eq(*chosen, field));
             let mut random = self.random_for(field);
+
             // A null list of topics usually means all topics.
             let is_null =
                 is_nullable && !is_chosen && random.one_in(if field.name == "Topics" { 2 } else { 8 });
+
             match &field.shape {
                 Shape::Array(_) | Shape::One(Type::Bytes | Type::Records) if is_null => {
                     self.writer.length(None)
@@ -147,8 +168,10 @@ impl Generator<'_> {
                 Shape::One(kind) => self.value(field, kind, index, &mut random),
                 Shape::Array(kind) if is_chosen && index.is_none() => {
                     self.writer.length(Some(LARGE_COUNT));
-                    (0..LARGE_COUNT)
-                        .for_each(|index| self.value(field, kind, Some(index), &mut random.clone()));
+                    // Each element gets a copy of the same generator, so all make the same choices.
+                    for position in 0..LARGE_COUNT {
+                        self.value(field, kind, Some(position), &mut random.clone());
+                    }
                 }
                 // A member that joins must not own tasks or partitions.
                 Shape::Array(_) if is_optional(field) => self.writer.length(Some(0)),
@@ -158,19 +181,24 @@ impl Generator<'_> {
                 }
             }
         }
+
         self.writer.no_tagged_fields();
     }
 
+    /// Returns a generator that depends only on the request and the field's name, so that the field has the
+    /// same value in all elements.
     fn random_for(&self, field: &Field) -> Random {
         Random::new(
             field.name.bytes().fold(self.choices, |seed, byte| Random::new(seed ^ u64::from(byte)).bits()),
         )
     }
 
+    /// Writes one value of `field`. `index` is as for [`Self::structure`].
     fn value(&mut self, field: &Field, kind: &Type, index: Option<usize>, random: &mut Random) {
-        let distinct = index.filter(|_| self.is_distinct);
+        let distinct = if self.is_distinct { index } else { None };
         let name = field.name.as_str();
         let number = number(name, distinct, random);
+
         match kind {
             Type::Bool => self.writer.bool(random.one_in(3)),
             Type::I8 => self.writer.i8(number as i8),
@@ -184,7 +212,9 @@ impl Generator<'_> {
             Type::Struct(name) => self.structure(name, index),
             Type::String => {
                 let mut text = text(self.message, name, random).to_owned();
-                if let Some(index) = distinct.filter(|_| !random.one_in(4)) {
+                if let Some(index) = distinct
+                    && !random.one_in(4)
+                {
                     text += &index.to_string();
                 }
                 if self.long.is_some_and(|long| std::ptr::eq(long, field)) {
@@ -196,7 +226,7 @@ impl Generator<'_> {
     }
 }
 
-/// Whether a value in this field makes most requests invalid.
+/// Returns `true` if a value in this field makes most requests invalid, so that it is left null or empty.
 fn is_optional(field: &Field) -> bool {
     let parts = [
         "InstanceId",
@@ -213,7 +243,7 @@ fn is_optional(field: &Field) -> bool {
         || parts.iter().any(|part| field.name.contains(part))
 }
 
-/// A plausible number for a field.
+/// Returns a plausible number for the field `name`, so that the request passes the broker's validation.
 fn number(name: &str, distinct: Option<usize>, random: &mut Random) -> i64 {
     let has = |parts: &[&str]| parts.iter().any(|part| name.contains(part));
     match distinct {
@@ -230,12 +260,13 @@ fn number(name: &str, distinct: Option<usize>, random: &mut Random) -> i64 {
     }
 }
 
-/// A plausible string for a field.
+/// Returns a plausible string for the field `name`, which is mostly the name of something in the fixture.
 fn text(message: &Message, name: &str, random: &mut Random) -> &'static str {
     let has = |parts: &[&str]| parts.iter().any(|part| name.contains(part));
     let group =
         GROUPS.iter().find(|group| message.name.to_lowercase().contains(**group)).unwrap_or(&GROUPS[0]);
     let needs_no_membership = message.name.contains("OffsetCommit") || message.name.contains("Join");
+
     match name {
         "GroupId" if needs_no_membership => "new",
         "MemberId" if needs_no_membership => "",
@@ -259,7 +290,7 @@ fn text(message: &Message, name: &str, random: &mut Random) -> &'static str {
     }
 }
 
-/// A batch in any codec. A large one decompresses to hundreds of times its size.
+/// Returns a batch in any codec. A large one decompresses to hundreds of times its size.
 fn batch(is_large: bool, random: &mut Random) -> Vec<u8> {
     let compression = if is_large { *random.choose(&Compression::ALL) } else { Compression::None };
     let mut builder = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });

@@ -54,22 +54,32 @@ struct Arguments {
 
 fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
+
     let targets = TARGETS.iter().chain(record_targets::TARGETS).chain(ottla_broker::fuzzing::TARGETS);
     let targets =
         targets.chain(remote_targets::TARGETS).chain(tls_targets::TARGETS).chain(schema_targets::TARGETS);
     let all: Vec<Target> =
         targets.copied().chain([jaas::TARGET, jaas::KERBEROS_TARGET, amplification::TARGET]).collect();
+
     if arguments.list {
-        all.iter().for_each(|target| println!("{}", target.name));
+        for target in &all {
+            println!("{}", target.name);
+        }
         return Ok(());
     }
+
     for name in &arguments.target {
         ensure!(all.iter().any(|target| target.name == name), "no target {name}: see --list");
     }
-    let chosen =
-        |target: &&Target| arguments.target.is_empty() || arguments.target.iter().any(|n| n == target.name);
-    let targets: Vec<&Target> =
-        all.iter().filter(chosen).filter(|target| !arguments.skip.iter().any(|n| n == target.name)).collect();
+    let chosen = |target: &&Target| {
+        arguments.target.is_empty() || arguments.target.iter().any(|name| name == target.name)
+    };
+    let targets: Vec<&Target> = all
+        .iter()
+        .filter(chosen)
+        .filter(|target| !arguments.skip.iter().any(|name| name == target.name))
+        .collect();
+
     if let Some(path) = &arguments.input {
         let input = fs::read(path).with_context(|| format!("reading {}", path.display()))?;
         for target in targets {
@@ -77,15 +87,18 @@ fn main() -> anyhow::Result<()> {
         }
         return Ok(());
     }
+
     // A panic is reported with its execution, not by the default hook, which would allocate while it is
     // measured.
     panic::set_hook(Box::new(|_| {}));
     watchdog::start();
+
     println!("target                    executions   accepted   per second   slowest   peak memory");
     let mut failed = false;
     for target in targets {
         failed |= !fuzz(target, &arguments)?;
     }
+
     if failed {
         process::exit(1);
     }
@@ -98,9 +111,17 @@ struct Report {
     executions: u64,
     accepted: u64,
     slowest: Duration,
-    /// The execution that came closest to its memory bound: percent of the bound, bytes allocated and input
-    /// size.
-    peak_memory: (u64, u64, usize),
+    /// The execution that came closest to its memory bound.
+    peak_memory: MemoryUse,
+}
+
+/// The allocations of one execution. The order is that of `percent` first.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct MemoryUse {
+    /// `allocated_bytes` in percent of the target's bound for this input.
+    percent: u64,
+    allocated_bytes: u64,
+    input_size: usize,
 }
 
 /// Fuzzes one target and prints its statistics. Returns `true` if no execution violated a rule.
@@ -108,44 +129,55 @@ fn fuzz(target: &Target, arguments: &Arguments) -> anyhow::Result<bool> {
     let mut report = Report::default();
     let began = Instant::now();
     let mut valid = Vec::new();
+
     for number in arguments.first..arguments.first + arguments.executions {
+        // Consecutive executions share one valid input. A run that starts with `--first` in the middle of
+        // such a group must generate it too.
         if number % EXECUTIONS_PER_INPUT == 0 || valid.is_empty() {
-            let input = number / EXECUTIONS_PER_INPUT;
-            valid = (target.seed)(&mut Random::new(arguments.seed.wrapping_mul(1 << 40).wrapping_add(input)));
+            let input_number = number / EXECUTIONS_PER_INPUT;
+            valid = (target.seed)(&mut Random::new(
+                arguments.seed.wrapping_mul(1 << 40).wrapping_add(input_number),
+            ));
         }
         let mut random = Random::new(!arguments.seed.wrapping_mul(1 << 40).wrapping_add(number));
         let is_valid = number % EXECUTIONS_PER_INPUT == 0;
         let input = if is_valid { valid.clone() } else { random.mutated(valid.clone()) };
+
         watchdog::begin(target.name, number);
         let start = Instant::now();
         let mut outcome = Ok(false);
         let execute = || outcome = panic::catch_unwind(AssertUnwindSafe(|| (target.run)(&input)));
         let memory = allocation_counter::measure(execute).bytes_total;
         let elapsed = start.elapsed();
+
         let violation = match outcome {
             Err(_) => Some("panicked".to_owned()),
             Ok(_) if elapsed > EXECUTION_TIME_MAX => Some(format!("took {elapsed:?}")),
             Ok(_) if memory > (target.memory_max)(input.len()) => Some(format!("allocated {memory} bytes")),
             Ok(_) => None,
         };
+
         if let Some(violation) = violation {
             let path = save(target, number, &input)?;
             println!("{}: execution {number} {violation}: {}", target.name, path.display());
             return Ok(false);
         }
+
         report.executions += 1;
         report.accepted += u64::from(outcome.unwrap_or(false));
         report.slowest = report.slowest.max(elapsed);
-        let share = (100 * memory).checked_div((target.memory_max)(input.len())).unwrap_or_default();
-        report.peak_memory = report.peak_memory.max((share, memory, input.len()));
+        let percent = (100 * memory).checked_div((target.memory_max)(input.len())).unwrap_or_default();
+        let memory_use = MemoryUse { percent, allocated_bytes: memory, input_size: input.len() };
+        report.peak_memory = report.peak_memory.max(memory_use);
     }
+
     print(target, &report, began.elapsed());
     Ok(true)
 }
 
 fn print(target: &Target, report: &Report, elapsed: Duration) {
     let per_second = report.executions as f64 / elapsed.as_secs_f64();
-    let (share, memory, size) = report.peak_memory;
+    let MemoryUse { percent: share, allocated_bytes: memory, input_size: size } = report.peak_memory;
     println!(
         "{:<24} {:>11}   {:>7.1}%   {per_second:>10.0}   {:>7?}   {share}% of the bound: {memory} bytes for {size} of input",
         target.name,

@@ -38,6 +38,7 @@ fn record_batches(input: &[u8]) -> bool {
     for batch in batches(input) {
         let Ok(batch) = batch else { return false };
         let _ = batch.verify_crc();
+
         let mut count = 0;
         let scanned =
             scan_records(batch.header(), batch.records_bytes(), DECOMPRESSED_SIZE_MAX, |_, _| count += 1);
@@ -45,6 +46,8 @@ fn record_batches(input: &[u8]) -> bool {
             assert_eq!(count, batch.header().record_count);
             valid = true;
         }
+
+        // If the scan has accepted an uncompressed batch, the iterator must read the same number of records.
         if !batch.header().attributes.is_compressed() {
             let read = batch.records().filter(Result::is_ok).count();
             assert!(scanned.is_err() || read == usize::try_from(count).unwrap_or_default());
@@ -59,8 +62,11 @@ fn batch_validation(input: &[u8]) -> bool {
     let Some((choice, bytes)) = input.split_first() else { return false };
     let mut bytes = bytes.to_vec();
     let Ok(size) = BatchView::first_of(&bytes).map(|batch| batch.bytes().len()) else { return false };
+
+    // With a wrong CRC, almost every mutation would be rejected before its records are read.
     let crc = crc32c(&bytes[ATTRIBUTES_OFFSET..size]);
     bytes[CRC_OFFSET..CRC_OFFSET + 4].copy_from_slice(&crc.to_be_bytes());
+
     let compression = match Compression::from_code(choice % 8) {
         Ok(compression) => TargetCompression::Fixed { compression, level: None },
         Err(_) => TargetCompression::Producer,
@@ -71,6 +77,7 @@ fn batch_validation(input: &[u8]) -> bool {
         compacted: *choice >= 0xe0,
         ..ValidationPolicy::default()
     };
+
     let Ok(batch) = single_batch(&bytes, 12) else { return false };
     let Ok(batch) = validate(batch, &policy, Timestamp(1_000_000)) else { return false };
     !batch.needs_rebuild || rebuild(&batch, &policy).is_ok()
@@ -150,6 +157,7 @@ fn batch(random: &mut Random, base_offset: Offset) -> Vec<u8> {
         compression: *random.choose(&Compression::ALL),
         ..BatchOptions::default()
     };
+
     let mut builder = BatchBuilder::new(options);
     for _ in 0..=random.below(8) {
         let key = random.bytes();
@@ -161,6 +169,7 @@ fn batch(random: &mut Random, base_offset: Offset) -> Vec<u8> {
         let key = random.bool().then_some(&key[..]);
         builder.append(timestamp, key, Some(&value), headers).expect("a small record fits");
     }
+
     builder.build()
 }
 
@@ -184,6 +193,7 @@ fn legacy_message(magic: u8, attributes: u8, value: &[u8]) -> Vec<u8> {
     body.extend((-1i32).to_be_bytes());
     body.extend((value.len() as i32).to_be_bytes());
     body.extend(value);
+
     let size = (body.len() + 4) as i32;
     // The targets ignore a wrong CRC, so it is left at zero.
     [&7i64.to_be_bytes()[..], &size.to_be_bytes(), &[0; 4], &body].concat()

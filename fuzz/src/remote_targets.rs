@@ -36,6 +36,7 @@ fn metadata_record(input: &[u8]) -> bool {
     let Ok(Some(event)) = SegmentEvent::decode(input) else { return false };
     let encoded = event.encode(BrokerId(1), Timestamp(0));
     assert_eq!(SegmentEvent::decode(&encoded).ok().flatten().as_ref(), Some(&event));
+
     if let SegmentEvent::Add(segment) = event {
         assert!(remote_log(&segment).size() <= segment.size.into());
         // This derives the keys from the custom metadata.
@@ -51,11 +52,13 @@ fn objects(input: &[u8]) -> bool {
     let store = SimulatedStore::new(0);
     let mut rest = input;
     for suffix in ["rsm-manifest", "indexes", "log"] {
-        let size = rest.windows(SEPARATOR.len()).position(|it| it == SEPARATOR).unwrap_or(rest.len());
+        let size = rest.windows(SEPARATOR.len()).position(|window| window == SEPARATOR).unwrap_or(rest.len());
         let key = format!("{}{:020}-{SEGMENT_ID}.{suffix}", partition().dir(""), 0);
         store.set(&key, Some(rest[..size].to_vec().into()));
         rest = rest.get(size + SEPARATOR.len()..).unwrap_or_default();
     }
+
+    // Mutated objects may be reported as lost data, but must cause no other error.
     let result = read_segment(&Arc::new(RemoteStorage::new(Arc::new(store), "", 1 << 13)));
     assert!(result.as_ref().err().is_none_or(RemoteError::is_data_loss), "{result:?}");
     result.is_ok()
@@ -64,6 +67,7 @@ fn objects(input: &[u8]) -> bool {
 fn read_segment(storage: &Arc<RemoteStorage>) -> Result<(), RemoteError> {
     let segment = Arc::new(storage.describe(&partition(), &storage.list(&partition())?.segments[0])?);
     storage.start_after(&segment)?;
+
     let log = Arc::new(remote_log(&segment));
     let end = segment.end_offset;
     for offset in (0..4).map(Offset).filter(|offset| log.index_of(*offset).is_some()) {
@@ -73,6 +77,7 @@ fn read_segment(storage: &Arc<RemoteStorage>) -> Result<(), RemoteError> {
         let read = RemoteRead { storage, log, request, local_start: end, locally_aborted: Some(Vec::new()) };
         read.run()?.1.into_iter().for_each(ReadAhead::run);
     }
+
     let storage = Arc::clone(storage);
     let offsets = Offset::ZERO..end;
     RemoteSearch { storage, log, offsets, target: Timestamp(2) }.run().map(drop)
@@ -104,6 +109,7 @@ fn record_seed(random: &mut Random) -> Vec<u8> {
         may_have_aborts: random.bool(),
         custom_metadata: random.bool().then(|| b"\x02\x01\x05\x05old/\x02\x04\x04key".to_vec().into()),
     };
+
     let state = *random.choose(&[SegmentState::CopyStarted, SegmentState::CopyFinished]);
     SegmentEvent::new(&Arc::new(segment), state).encode(BrokerId(1), Timestamp(0))
 }
@@ -112,6 +118,8 @@ fn record_seed(random: &mut Random) -> Vec<u8> {
 /// mutation of the indexes.
 fn objects_seed(random: &mut Random) -> Vec<u8> {
     let last = 1 + random.below(4) as i64;
+
+    // One batch for each offset, with its entries in the offset index and the time index.
     let mut log = Vec::new();
     let mut offsets = Vec::new();
     let mut times = Vec::new();
@@ -125,8 +133,11 @@ fn objects_seed(random: &mut Random) -> Vec<u8> {
         batch.append(Timestamp(offset), None, Some(&random.bytes()), &[]).expect("a small record fits");
         log.extend(batch.build());
     }
+
+    // An empty producer snapshot, and a transaction index with one aborted transaction.
     let no_producers = [&[0, 1][..], &crc32c(&[0; 4]).to_be_bytes(), &[0; 4]].concat();
     let aborted = [&[0, 0][..], &[5, 0, last, last + 1].map(i64::to_be_bytes).concat()].concat();
+
     let mut indexes = Vec::new();
     let mut positions = Vec::new();
     for (name, file) in [
@@ -139,6 +150,7 @@ fn objects_seed(random: &mut Random) -> Vec<u8> {
         positions.push(format!(r#""{name}":{{"position":{},"size":{}}}"#, indexes.len(), file.len()));
         indexes.extend(file);
     }
+
     let size = log.len();
     let positions = positions.join(",");
     let manifest = format!(

@@ -68,18 +68,23 @@ fn run_descriptor(input: &[u8]) -> bool {
     )
 }
 
+/// Runs every operation on a schema and a payload. Returns `true` if the schema parses.
 fn exercise(source: &Source, payload: &[u8]) -> bool {
     let Ok(schema) = source.parse() else { return false };
     let _ = (schema.check_defaults(), schema.serialized(), schema.normalized_text(), schema.resolved_text());
+
     if let Ok(text) = schema.text() {
         let stored = Source::new(source.schema_type, &*text).parse().expect("a stored text parses");
         assert_eq!(stored.text().as_ref(), Ok(&text), "printing is idempotent");
         let _ = stored.read_problems(&schema, Policy::Strict);
     }
+
     convert(&schema, payload);
     for document in DOCUMENTS.map(str::as_bytes).into_iter().chain([payload]) {
         let mut encoded = Vec::new();
         if schema.encode(document, None, JsonStyle::Plain, &mut encoded).is_ok() {
+            // An encoded Protobuf payload starts with one byte for the index of its message, which is
+            // skipped.
             convert(&schema, &encoded[usize::from(source.schema_type == SchemaType::Protobuf)..]);
         }
     }
@@ -139,6 +144,7 @@ fn json(random: &mut Random, depth: usize) -> String {
     format!("{{{}}}", Vec::from_iter((0..random.below(4)).map(|_| keyword(random))).join(","))
 }
 
+/// Generates a Protobuf file whose message `M` has three random fields. It need not be valid.
 fn protobuf(random: &mut Random) -> String {
     let (syntax, label) = [("proto3", ""), ("proto2", "optional")][random.below(2)];
     let mut fields = String::new();
@@ -161,6 +167,7 @@ fn protobuf(random: &mut Random) -> String {
             _ => format!("{label} {kind} {name} = {number}{option};"),
         };
     }
+
     let imports =
         ["any", "struct", "timestamp"].map(|name| format!("import 'google/protobuf/{name}.proto';")).concat();
     let rest = pick(
@@ -195,12 +202,15 @@ fn run_api(input: &[u8]) -> bool {
         read_only_reason: &|| None,
     };
     let workers = Workers::new(&POOL, Tenant::Unknown);
+
     for line in text.lines() {
         let mut parts = line.splitn(3, ' ').map(str::to_owned);
         let [method, path, body] = [(); 3].map(|()| parts.next().unwrap_or_default());
         for record in api::decide(&state, &Request { method, path, body }, &caller, &workers).records {
             state.replay(&record.key, record.value.as_deref(), &record.user).expect("the record is valid");
         }
+
+        // The line is also replayed as a stored record, with a tab between its key and its value.
         let _ = state.replay(
             line.split('\t').next().unwrap_or_default().as_bytes(),
             line.split('\t').nth(1).map(str::as_bytes),
@@ -210,6 +220,7 @@ fn run_api(input: &[u8]) -> bool {
     state.version_count() > 0
 }
 
+/// Generates eight lines for [`run_api`]: mostly requests, and some stored records.
 fn api_seed(random: &mut Random) -> Vec<u8> {
     let line = |random: &mut Random| {
         let subject = pick(random, "a|b|:.c:a|:.:a|:.c:");

@@ -18,6 +18,9 @@ pub fn begin(target: &'static str, number: u64) {
 pub fn start() {
     thread::spawn(|| {
         let mut last = *running();
+
+        // An execution hangs if it is the current one at two checks in a row. The name is empty before the
+        // first.
         loop {
             thread::sleep(HANG_TIMEOUT);
             let now = *running();
