@@ -145,12 +145,14 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
         !(options.publish && options.is_experiment()),
         "--publish needs the standard cases: omit --kinds, --only, --repetitions, --scale and $OTTLA_BIN"
     );
+
     let run = Run::open(options)?;
     let bench = Bench::new(options)?;
     let is_selected = |suite: &&Suite| match &options.suites[..] {
         [] => !run.has_completed(suite),
         names => names.iter().any(|name| name == suite.name),
     };
+
     let mut failed = Vec::new();
     for suite in SUITES.iter().filter(is_selected) {
         println!("\n== {}", suite.name);
@@ -159,16 +161,19 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
         if let Err(error) = (suite.run)(&bench, &mut report) {
             report.fail("The suite", &error);
         }
+
         if let Some(seconds) = bench.longest_step.take() {
             report.text(&format!("Longest step of an Ottla shard: {} ms.", report::short(seconds * 1000.0)));
         }
         println!("\n{}\n{} took {:.0} s", report.markdown(), suite.name, started.elapsed().as_secs_f64());
+
         if report.has_failed() {
             failed.push(suite.name);
         } else if !options.is_experiment() {
             run.complete(suite)?;
         }
     }
+
     let published = crate::root().join("bench");
     run.write_page(&published, if options.publish { Publish::Sections } else { Publish::CompleteRun })?;
     trash::empty()?;
@@ -197,11 +202,13 @@ impl<'a> Bench<'a> {
             Some(path) => fs::canonicalize(path).context("cannot find $OTTLA_BIN")?,
             None => crate::optimized::build_broker(if options.release { "release" } else { "dist" })?,
         };
+
         let dir = crate::root().join(format!("bench/.cache/data-{}", options.port));
         if dir.exists() {
             fs::remove_dir_all(&dir)?;
         }
         fs::create_dir_all(&dir)?;
+
         let (port_range_count, longest_step) = Default::default();
         Ok(Self { options, ottla, generator: generator::build()?, dir, port_range_count, longest_step })
     }

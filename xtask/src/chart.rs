@@ -93,6 +93,7 @@ pub fn draw(results: &str) -> anyhow::Result<String> {
         }
         y += 20;
     }
+
     let height = y - 16;
     let right = WIDTH - 20;
     // The background keeps the chart legible on a page whose colors differ from the browser's preference.
@@ -127,6 +128,7 @@ fn draw_row(svg: &mut String, row: &Row, [ottla, kafka]: [Median; 2], y: u32) ->
     let Row { title, detail, unit, .. } = row;
     writeln!(svg, r#"<text x="20" y="{}" class="title">{title}</text>"#, y + 13)?;
     writeln!(svg, r#"<text x="20" y="{}" class="note">{detail}</text>"#, y + 30)?;
+
     for (class, Median { value, spread }, y) in [("ottla", ottla, y + 1), ("kafka", kafka, y + 18)] {
         let spread = if spread.is_finite() { format!(" ±{spread}%") } else { String::new() };
         let length = (value / ottla.value.max(kafka.value) * BAR_LENGTH_MAX).max(1.0);
@@ -138,6 +140,7 @@ fn draw_row(svg: &mut String, row: &Row, [ottla, kafka]: [Median; 2], y: u32) ->
         )?;
         writeln!(svg, r#"<text x="{label_x:.0}" y="{label_y}" class="note">{value} {unit}{spread}</text>"#)?;
     }
+
     let (class, text) = verdict(ottla, kafka, unit);
     let right = WIDTH - 20;
     let middle = y + 22;
@@ -154,18 +157,24 @@ fn verdict(ottla: Median, kafka: Median, unit: &str) -> (&'static str, String) {
     if ottla.overlaps(kafka) {
         return ("note", "within the noise".to_owned());
     }
+
     let (class, word) = match (is_rate(unit), ottla.value > kafka.value) {
         (true, true) => ("better", "faster"),
         (true, false) => ("worse", "slower"),
         (false, true) => ("worse", "more"),
         (false, false) => ("better", "less"),
     };
+
+    // The factor is the higher figure divided by the lower one. A `sign` of -1 moves both toward each other
+    // by their spreads, which gives the lowest plausible factor, and +1 gives the highest.
     let (high, low) = if ottla.value > kafka.value { (ottla, kafka) } else { (kafka, ottla) };
     let factor = |sign: f64| {
         let factor = high.value * (100.0 + sign * high.spread) / (low.value * (100.0 - sign * low.spread));
         // A small difference must not be shown as a factor of 1.0.
         format!("{factor:.*}", usize::from(factor < 10.0) + usize::from(factor < 1.1))
     };
+
+    // With a spread of 100 % or more, the lower figure could be 0, so there is no highest factor.
     let factors = match spread {
         ..=SPREAD_MAX => factor(0.0),
         _ if low.spread >= 100.0 => format!("over {}", factor(-1.0)),

@@ -27,6 +27,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
         "Java producers send 1 KiB messages, and wait for each acknowledgment. Here a cell is Ottla / the broker\n\
          that the row names. Ottla and ActiveMQ Artemis 2.40 sync by default. The *limit* is that of the disk.",
     );
+
     let mut brokers = Vec::new();
     let mut contestants = Vec::new();
     let mut add = |name: &str, client: &[&str], jvm_pid: Option<u32>| {
@@ -35,6 +36,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
         contestants.push(Contestant::new(name, RefCell::new(client), jvm_pids));
         anyhow::Ok(())
     };
+
     for &kind in &bench.options.kinds {
         let broker = [bench.broker(kind, &[])?];
         let topics: &[_] = match kind {
@@ -43,6 +45,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
                 &[(DEFAULT_KAFKA, "default", ""), (SYNCED_KAFKA, "synced", "--config flush.messages=1")]
             }
         };
+
         for (name, topic, config) in topics {
             bench.load(&format!(
                 "create {} --topic {topic} --partitions 1 {config}",
@@ -52,6 +55,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
         }
         brokers.extend(broker);
     }
+
     let port = bench.free_ports()?;
     let artemis = Java::start(bench, &["serve", "artemis", &port.to_string()])?;
     add(ARTEMIS, &["artemis", &format!("127.0.0.1:{port}")], Some(artemis.process.id()))?;
@@ -60,6 +64,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     for (case, producers) in CASES {
         bench.case(report, case, |report| run_case(bench, report, case, producers, &contestants, &brokers));
     }
+
     report.text(&format!(
         "Artemis had the journal that `artemis create` would choose here: {}.",
         artemis.settings
@@ -68,6 +73,8 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     Ok(std::fs::remove_dir_all(bench.dir.join("artemis"))?)
 }
 
+/// Measures all contestants with `producers` producers, and writes one row for each broker that is compared
+/// with Ottla.
 fn run_case(
     bench: &Bench<'_>,
     report: &mut Report,
@@ -82,11 +89,14 @@ fn run_case(
         machine::quiesce(0);
         let figures =
             contestant.watch_jit(|| Figures::parse(&contestant.subject.borrow_mut().call(&command)?))?;
+
+        // The disk's limit is measured right after each of Ottla's rounds, except the warm-up.
         if contestant.name != "Ottla" || round == compare::Round::WarmUp {
             return Ok(figures);
         }
         Ok(figures.with("limit", workload::sync_limit(bench, producers, MESSAGE_SIZE)?.get("requests_per_s")))
     })?;
+
     for other in [ARTEMIS, SYNCED_KAFKA, DEFAULT_KAFKA] {
         let cell = |figure, format: fn(Median, Median) -> Cell| {
             format(medians.median("Ottla", figure), medians.median(other, figure))
@@ -117,6 +127,7 @@ impl Java {
         command.args(arguments).env("OTTLA_CACHE", std::path::absolute(crate::cache_dir())?);
         let mut process =
             command.current_dir(&bench.dir).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+
         let output = BufReader::new(process.stdout.take().context("no output")?).lines();
         let mut java = Self { process, output, settings: String::new() };
         java.settings = java.line_with("ready")?.trim_start_matches("ready").trim().to_owned();

@@ -116,6 +116,7 @@ impl Bench<'_> {
         let ports = (0..count).map(|_| self.free_ports()).collect::<anyhow::Result<Vec<_>>>()?;
         let voters: Vec<_> =
             (1..).zip(&ports).map(|(id, port)| format!("{id}@127.0.0.1:{}", port + 1)).collect();
+
         let mut nodes = Vec::new();
         for (id, port) in (1..).zip(ports) {
             let dir = self.dir.join(format!("node-{port}"));
@@ -128,8 +129,11 @@ impl Bench<'_> {
                 format!("listeners=PLAINTEXT://{address},CONTROLLER://127.0.0.1:{}", port + 1),
                 format!("log.dirs={}", dir.join("data").display()),
             ];
-            all.extend((kind == Kind::Ottla).then(|| format!("ottla.http.listener=127.0.0.1:{}", port + 3)));
+            if kind == Kind::Ottla {
+                all.push(format!("ottla.http.listener=127.0.0.1:{}", port + 3));
+            }
             all.extend(configs.iter().map(|config| (*config).to_owned()));
+
             nodes.push(Broker {
                 kind,
                 dir,
@@ -150,6 +154,7 @@ impl Bench<'_> {
 
     /// Returns the first of [`PORTS_PER_NODE`] free ports.
     pub fn free_ports(&self) -> anyhow::Result<u16> {
+        // The ranges are tried in turn, so that a range is not given out again before its node has bound it.
         let next = |_| self.port_range_count.fetch_add(1, Ordering::Relaxed) % PORT_RANGE_COUNT;
         let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
         let mut firsts = (0..PORT_RANGE_COUNT).map(next).map(|at| self.options.port + at * PORTS_PER_NODE);
@@ -190,10 +195,12 @@ pub fn start_all(nodes: &mut [Broker]) -> anyhow::Result<()> {
     let stopped = nodes.iter_mut().filter(|node| node.process.is_none());
     let commands: anyhow::Result<Vec<_>> = stopped.map(|node| Ok((node.prepare()?, node))).collect();
     let commands = commands?;
+
     let started = Instant::now();
     for (mut command, node) in commands {
         node.process = Some(command.spawn().with_context(|| format!("cannot run {command:?}"))?);
     }
+
     for index in 0..nodes.len() {
         while broker_count(&nodes[index].address).ok() != Some(nodes.len()) {
             nodes.iter_mut().try_for_each(Broker::ensure_running)?;
@@ -217,6 +224,7 @@ impl Broker {
         self.record_longest_step();
         let started = Instant::now();
         self.signal(Signal::TERM)?;
+
         while self.process.as_mut().context("the node is not running")?.try_wait()?.is_none() {
             ensure!(started.elapsed() < TIMEOUT, "the stop timed out:\n{}", self.output_tail());
             thread::sleep(Duration::from_millis(1));
@@ -289,12 +297,14 @@ impl Broker {
     pub fn metric(&self, prefix: &str) -> anyhow::Result<Vec<f64>> {
         let address = self.configs.iter().rev().find_map(|line| line.strip_prefix("ottla.http.listener="));
         let address = address.context("the node has no metrics")?;
+
         let mut stream = TcpStream::connect(address)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
         // The response to HTTP/1.0 is not chunked, and ends with the connection.
         stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes())?;
         let response = io::read_to_string(stream)?;
         ensure!(response.split(' ').nth(1) == Some("200"), "failed to scrape the metrics: {response}");
+
         let series = response.lines().filter(|line| line.starts_with(prefix));
         series.map(|line| Ok(line.rsplit(' ').next().unwrap_or_default().parse()?)).collect()
     }
@@ -324,9 +334,12 @@ impl Broker {
     fn prepare(&self) -> anyhow::Result<Command> {
         fs::create_dir_all(&self.dir)?;
         let properties = self.dir.join("server.properties");
+
+        // The map keeps only the last line of each key.
         let configs: BTreeMap<_, _> =
             self.configs.iter().map(|line| (line.split('=').next(), line)).collect();
         fs::write(&properties, configs.values().map(|line| format!("{line}\n")).collect::<String>())?;
+
         let (mut format, mut serve) = match self.kind {
             Kind::Ottla => (Command::new(&self.ottla), Command::new(&self.ottla)),
             Kind::Kafka => (kafka_tool("kafka.tools.StorageTool"), kafka_server(&self.dir)?),
@@ -335,15 +348,19 @@ impl Broker {
             format.arg("storage");
             serve.args(["serve", "--config"]);
         }
+
         if !self.dir.join("data/meta.properties").exists() {
             let output = format.args(["format", "--cluster-id", CLUSTER_ID, "--config"]).arg(&properties);
             let output = output.output()?;
             ensure!(output.status.success(), "{format:?}: {}", String::from_utf8_lossy(&output.stderr));
         }
+
+        // A wrapper becomes the program, and gets the node's command as its last arguments.
         if let [program, arguments @ ..] = &self.wrapper[..] {
             let inner = std::mem::replace(&mut serve, Command::new(program));
             serve.args(arguments).arg(inner.get_program()).args(inner.get_args());
         }
+
         let output = OpenOptions::new().create(true).append(true).open(self.dir.join("output.log"))?;
         serve.envs(self.environment.iter().cloned());
         serve.arg(properties).stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
@@ -399,6 +416,8 @@ pub fn rss_mb_max(nodes: &[Broker]) -> anyhow::Result<f64> {
 
 /// Returns the user and system CPU time in a `stat` file of /proc, in seconds.
 pub fn cpu_seconds(stat: &str) -> anyhow::Result<f64> {
+    // The program's name is in parentheses, and may contain spaces. After it, the user and the system time
+    // are the 12th and the 13th field, in ticks of 10 ms.
     let (_, fields) = stat.rsplit_once(')').context("no fields in the stat file")?;
     let ticks: Result<f64, _> = fields.split_whitespace().skip(11).take(2).map(str::parse::<f64>).sum();
     Ok(ticks? / 100.0)
@@ -430,13 +449,17 @@ fn kafka_server(dir: &Path) -> anyhow::Result<Command> {
 fn broker_count(address: &str) -> io::Result<usize> {
     // The size, Metadata v1, the correlation ID, an empty client ID and no topics.
     const REQUEST: [u8; 18] = [0, 0, 0, 14, 0, 3, 0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0];
+
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
     stream.write_all(&REQUEST)?;
+
     let mut size = [0; 4];
     stream.read_exact(&mut size)?;
     let mut response = Vec::new();
     stream.take(u32::from_be_bytes(size).into()).read_to_end(&mut response)?;
+
+    // The number of brokers follows the correlation ID.
     let count = response.get(4..).and_then(<[u8]>::first_chunk).ok_or(io::ErrorKind::UnexpectedEof)?;
     Ok(u32::from_be_bytes(*count) as usize)
 }

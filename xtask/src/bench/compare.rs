@@ -84,8 +84,8 @@ impl Medians {
     }
 }
 
-/// Returns `true` unless there are more than `window` rates, and the last `window` are hardly above the
-/// others.
+/// Returns `true` if the highest of the last `window` rates exceeds all earlier ones by [`RISE_MIN`], or if
+/// there are no earlier ones yet.
 fn is_rising(rates: &[f64], window: usize) -> bool {
     let (earlier, latest) = rates.split_at(rates.len().saturating_sub(window));
     let highest = |rates: &[f64]| rates.iter().copied().fold(0.0, f64::max);
@@ -102,21 +102,26 @@ pub fn measure<T>(
     contestants: &[Contestant<T>],
     mut round: impl FnMut(&Contestant<T>, Round) -> anyhow::Result<Figures>,
 ) -> anyhow::Result<Medians> {
+    // Warm up each contestant that has a JVM, until its rate is steady and its compiler is nearly idle.
     let mut is_steady = true;
     for contestant in contestants.iter().filter(|contestant| !contestant.jvm_pids.is_empty()) {
         let (window, count_max) =
             if contestant.is_first_case.replace(false) { FIRST_WARM_UP } else { LATER_WARM_UP };
+
         let mut rates = Vec::new();
         for _ in 0..bench.scaled(count_max) {
             let figures = round(contestant, Round::WarmUp)?;
             report.round(&format!("{case}, {}, warm-up", contestant.name), &figures);
             rates.push(RATES.iter().map(|name| figures.get(name)).find(|rate| *rate > 0.0).unwrap_or(0.0));
+
             if !is_rising(&rates, window) && figures.get("jit_share") < WARM_JIT_SHARE {
                 break;
             }
         }
         is_steady &= !is_rising(&rates, window);
     }
+
+    // The contestants take turns, so that a change in the machine's speed affects all of them alike.
     let mut rounds: Vec<_> = contestants.iter().map(|contestant| (contestant, Vec::new())).collect();
     for _ in 0..bench.options.repetitions {
         for (contestant, all) in &mut rounds {
@@ -125,15 +130,20 @@ pub fn measure<T>(
             all.push(figures);
         }
     }
-    Ok(Medians { rounds: rounds.into_iter().map(|(one, all)| (one.name.clone(), all)).collect(), is_steady })
+
+    Ok(Medians {
+        rounds: rounds.into_iter().map(|(contestant, all)| (contestant.name.clone(), all)).collect(),
+        is_steady,
+    })
 }
 
 /// Returns the paragraph on Kafka's warm-up in a suite. `rising` has the quoted names of the cases that were
 /// not steady, and `jit_share_max` is the highest `jit_share` of any case.
 pub fn describe_warm_up(rising: &[String], jit_share_max: f64) -> String {
-    let steady = match rising.is_empty() {
-        true => "was steady after every warm-up".to_owned(),
-        false => format!("was still rising after the warm-up of {}", rising.join(" and ")),
+    let steady = if rising.is_empty() {
+        "was steady after every warm-up".to_owned()
+    } else {
+        format!("was still rising after the warm-up of {}", rising.join(" and "))
     };
     let percent = short(jit_share_max * 100.0);
     format!(

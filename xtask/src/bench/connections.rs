@@ -38,6 +38,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     ];
     let cases = cases.map(|(name, clients)| Contestant::new(&name, clients, Vec::new()));
     let medians = compare::measure(bench, report, "clients", &cases, |case, _| round(bench, &case.subject))?;
+
     report.text(&format!(
         "Half of the active connections produce one record at a time with `acks=1`, and half long-poll. Each\n\
          partition has {CLIENTS_PER_PARTITION} of each in all cases, so the number of partitions grows with that of the connections. A\n\
@@ -52,6 +53,8 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
         "ratio of records/s",
         "goal",
     ]);
+
+    // The first case, with few connections, is the base of the ratios.
     let base = medians.get(&cases[0].name, "records_per_s");
     for (index, case) in cases.iter().enumerate() {
         let names = ["records_per_s", "requests_per_s", "cpu_us", "client_cpu_us"];
@@ -62,6 +65,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
         }
         report.row(&case.name, &cells);
     }
+
     let nodes = [bench.broker(Kind::Ottla, &[])?];
     let kb = bench
         .load(&format!("idle {} --connections {many}", broker::target(&nodes)))?
@@ -71,13 +75,18 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Measures one round of `clients` on a new broker.
 fn round(bench: &Bench<'_>, clients: &Clients) -> anyhow::Result<Figures> {
     machine::quiesce(0);
     let mut broker = bench.broker(Kind::Ottla, &[])?;
     broker.has_many_files = true;
+
     let target = broker::target(slice::from_ref(&broker)) + " --topic clients";
     let partitions = clients.active / 2 / CLIENTS_PER_PARTITION;
+
+    // The extra partition gets no records. The parked consumers wait on it.
     bench.load(&format!("create {target} --partitions {}", partitions + 1))?;
+
     let parked = clients.parked;
     let seconds = bench.scaled_seconds(SECONDS);
     bench.load(&format!(

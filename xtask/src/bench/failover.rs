@@ -33,6 +33,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Measures the pause after a `kill -9`. The load generator kills the node, and reports its index.
 fn run_kill(bench: &Bench<'_>, report: &mut Report, contestants: &[Nodes]) {
     report.text(
         "Three nodes lead six partitions with three replicas and `min.insync.replicas=2`. A producer writes to each\n\
@@ -40,24 +41,31 @@ fn run_kill(bench: &Bench<'_>, report: &mut Report, contestants: &[Nodes]) {
          longest time between two acknowledgments of any partition.",
     );
     report.table(&["failure", "pause, ms"]);
+
     let mut topic_count = 0;
     bench.case(report, KILL, |report| {
         let medians = compare::measure(bench, report, KILL, contestants, |contestant, _| {
             let mut nodes = contestant.subject.borrow_mut();
+
+            // This restarts the node that the previous round has killed.
             broker::start_all(&mut nodes)?;
+
             topic_count += 1;
             let target = format!("{} --topic failover{topic_count} --partitions 6", broker::target(&nodes));
             bench.load(&format!("create {target}"))?;
             let figures = bench.load(&format!("failover {target}"))?;
+
             nodes.iter().for_each(Broker::record_longest_step);
             nodes[figures.get("node_index") as usize].kill()?;
             Ok(figures)
         })?;
+
         report.row(KILL, &[medians.pair("gap_ms", Cell::costs)]);
         Ok(())
     });
 }
 
+/// Measures the pause of each real client in each of [`HANGS`].
 fn run_hangs(bench: &Bench<'_>, report: &mut Report, contestants: &[Nodes]) {
     report.text(
         "A node that hangs (SIGSTOP) keeps its connections open, like a machine that has lost power or its network.\n\
@@ -66,6 +74,7 @@ fn run_hangs(bench: &Bench<'_>, report: &mut Report, contestants: &[Nodes]) {
          refresh its metadata.",
     );
     report.table(&["failure and client", "other leaders' partitions, ms", "its own partitions, ms"]);
+
     let mut topic_count = 0;
     for [case, role] in HANGS {
         bench.case(report, case, |report| {
@@ -75,8 +84,10 @@ fn run_hangs(bench: &Bench<'_>, report: &mut Report, contestants: &[Nodes]) {
                 topic_count += 1;
                 hang(bench, &nodes, role, &format!("hang{topic_count}-"))
             })?;
+
             for [client, prefix] in CLIENTS {
-                let cells = ["others", "own"].map(|it| medians.pair(&format!("{prefix}_{it}"), Cell::costs));
+                let cells = ["others", "own"]
+                    .map(|partitions| medians.pair(&format!("{prefix}_{partitions}"), Cell::costs));
                 report.row(&format!("{case}, {client}"), &cells);
             }
             Ok(())
@@ -88,6 +99,7 @@ fn run_hangs(bench: &Bench<'_>, report: &mut Report, contestants: &[Nodes]) {
 fn hang(bench: &Bench<'_>, nodes: &[Broker], role: &str, topic_prefix: &str) -> anyhow::Result<Figures> {
     let compat = crate::root().join("compat");
     let join = |field: fn(&Broker) -> String| nodes.iter().map(field).collect::<Vec<_>>().join(",");
+
     let output =
         Command::new(crate::python::install("pytest", &compat.join("requirements.txt"))?.join("python"))
             .args(["-m", "ottla_compat.lib.hangs", &join(|node| node.address.clone())])
@@ -97,6 +109,7 @@ fn hang(bench: &Bench<'_>, nodes: &[Broker], role: &str, topic_prefix: &str) -> 
             .current_dir(&bench.dir)
             .stderr(Stdio::inherit())
             .output()?;
+
     ensure!(output.status.success(), "the clients have failed");
     Figures::parse(&String::from_utf8(output.stdout)?)
 }

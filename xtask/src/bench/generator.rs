@@ -38,6 +38,7 @@ impl Bench<'_> {
 pub fn build() -> anyhow::Result<PathBuf> {
     let dir = crate::root().join("bench/load");
     let target = path::absolute(crate::cache_dir().join("load"))?;
+
     let mut sources = vec![dir.join("Cargo.toml"), dir.join("Cargo.lock")];
     for entry in fs::read_dir(dir.join("src"))? {
         sources.push(entry?.path());
@@ -48,9 +49,13 @@ pub fn build() -> anyhow::Result<PathBuf> {
         fs::read(source)?.hash(&mut hasher);
     }
     let program = target.join(format!("ottla-load-{:016x}", hasher.finish()));
+
     fs::create_dir_all(&target)?;
     let lock = fs::File::create(target.join("lock"))?;
     lock.lock()?;
+
+    // The package is cleaned first, because Cargo may take the build of another checkout's sources for
+    // current.
     if !program.exists() {
         for action in ["clean", "build"] {
             let mut cargo = Command::new(env!("CARGO"));
@@ -60,5 +65,6 @@ pub fn build() -> anyhow::Result<PathBuf> {
         }
         fs::rename(target.join("release/ottla-load"), &program)?;
     }
+
     Ok(program)
 }

@@ -28,25 +28,22 @@ pub struct Options {
 ///
 /// Errors: a count has risen by [`RISE_MAX`] or is not recorded, or a measurement failed.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    let (suites, only, name, resume, publish) = Default::default();
-    let kinds = vec![Kind::Ottla];
     let repetitions = REPETITIONS;
-    let scale = 1.0;
-    let port = 24_200;
     let bench_options = super::Options {
-        suites,
-        kinds,
+        suites: Vec::new(),
+        kinds: vec![Kind::Ottla],
         repetitions,
-        scale,
-        only,
-        name,
-        resume,
-        publish,
+        scale: 1.0,
+        only: String::new(),
+        name: None,
+        resume: false,
+        publish: false,
         release: false,
         baseline: None,
-        port,
+        port: 24_200,
     };
     let bench = Bench::new(&bench_options)?;
+
     let mut measured = "request\tshards\tinstructions\n".to_owned();
     for shard_count in SHARD_COUNTS {
         let rounds = (0..repetitions).map(|_| Node::start(&bench, shard_count)?.count_instructions());
@@ -81,10 +78,14 @@ fn check(measured: &str, recorded: &str) -> anyhow::Result<()> {
         let before = recorded.lines().find_map(|line| line.strip_prefix(case)?.strip_prefix('\t'));
         let label = case.replace('\t', ", shards: ");
         let before: f64 = before.with_context(|| format!("{RECORDED} lacks \"{label}\""))?.parse()?;
+
         let rise = (count.parse::<f64>()? / before - 1.0) * 100.0;
         println!("{label}: {count} instructions, {rise:+.1} %");
-        risen.extend((rise >= RISE_MAX).then_some(label));
+        if rise >= RISE_MAX {
+            risen.push(label);
+        }
     }
+
     ensure!(
         risen.is_empty(),
         "more instructions than in {RECORDED} for: {}. If the cost is worth it, run with --record",

@@ -30,6 +30,7 @@ pub fn description() -> String {
     let memory_gb = field("/proc/meminfo", "MemTotal")
         .and_then(|size| size.trim_end_matches(" kB").parse::<u64>().ok())
         .map(|kib| (kib * 1024 / 1_000_000_000).to_string());
+
     let [cores, cpu, memory_gb, file_system, kernel, rustc, java] = [
         std::thread::available_parallelism().ok().map(|count| count.to_string()),
         field("/proc/cpuinfo", "model name"),
@@ -40,6 +41,7 @@ pub fn description() -> String {
         stdout_of("java", &["--version"]).and_then(|text| text.lines().next().map(str::to_owned)),
     ]
     .map(|value| value.unwrap_or_else(|| "unknown".to_owned()));
+
     format!(
         "* **Machine:** {cores} cores ({cpu}), {memory_gb} GB of memory, {file_system}, {kernel}.\n\
          * **Programs:** {rustc}; Apache Kafka 4.3.1 on {java}, with its default heap of 1 GB.\n"

@@ -55,6 +55,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
          {LINK_MB_PER_S} MB/s. The goal for the lag is 50 ms above the one-way delay."
     ));
     report.table(&["one-way delay", "MB/s", "CPU s/GB", "lag p50, ms", "lag p99, ms", "goal"]);
+
     let mut goals = Vec::new();
     for (case, delay_ms) in
         [("none, 6 partitions", 0), ("20 ms, 1 partition", 20), ("50 ms, 1 partition", 50)]
@@ -64,24 +65,31 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
             let size = if delay_ms == 0 { 600_000_000 } else { 150_000_000 };
             let rates = testbed.throughput(report, case, size)?;
             let lags = testbed.lag(report, case)?;
-            let pair = |medians: &Medians, name| [OTTLA, MIRROR_MAKER].map(|it| medians.median(it, name));
+
+            let pair = |medians: &Medians, figure| {
+                [OTTLA, MIRROR_MAKER].map(|contestant| medians.median(contestant, figure))
+            };
             let rate = pair(&rates, "mb_per_s");
             let cpu = pair(&rates, "cpu_s_per_gb");
             let p50 = pair(&lags, "p50_ms");
             let p99 = pair(&lags, "p99_ms");
+
             let mut cells = vec![Cell::rates(rate[0], rate[1])];
             cells.extend([cpu, p50, p99].map(|[own, other]| Cell::costs(own, other)));
             cells.push(Goal::AtMost(delay_ms as f64 + 50.0).check(p99[0].value));
-            let [rate, cpu] = [rate, cpu].map(|pair| pair.map(|it| it.value));
             report.row(case, &cells);
+
+            // Two of the cases also have goals in the second table.
+            let [own_rate, other_rate] = rate.map(|median| median.value);
+            let [own_cpu, other_cpu] = cpu.map(|median| median.value);
             match delay_ms {
                 0 => goals.extend([
-                    ("throughput, times MirrorMaker's", rate[0] / rate[1], Goal::AtLeast(3.0)),
-                    ("CPU time per GB, % of MirrorMaker's", cpu[0] / cpu[1] * 100.0, Goal::AtMost(20.0)),
+                    ("throughput, times MirrorMaker's", own_rate / other_rate, Goal::AtLeast(3.0)),
+                    ("CPU time per GB, % of MirrorMaker's", own_cpu / other_cpu * 100.0, Goal::AtMost(20.0)),
                 ]),
                 50 => goals.push((
                     "link of 50 ms busy, %",
-                    rate[0] / LINK_MB_PER_S * 100.0,
+                    own_rate / LINK_MB_PER_S * 100.0,
                     Goal::AtLeast(85.0),
                 )),
                 _ => {}
@@ -89,31 +97,41 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
             Ok(())
         });
     }
+
     let case = "planned promotion of 1,000 partitions, with its quiet time of 2 s, in s";
     bench.case(report, case, |_| {
         goals.push((case, promotion_seconds(bench)?, Goal::AtMost(5.0)));
         Ok(())
     });
+
     report.table(&["figure", "Ottla", "goal"]);
-    goals.into_iter().for_each(|(name, value, goal)| report.row(name, &[value.into(), goal.check(value)]));
+    for (name, value, goal) in goals {
+        report.row(name, &[value.into(), goal.check(value)]);
+    }
     Ok(())
 }
 
 impl<'a> Testbed<'a> {
+    /// Starts the source and both targets, with a link of the one-way delay `delay_ms` unless that is 0, and
+    /// waits until both targets have copied their topics.
     fn start(bench: &'a Bench<'a>, delay_ms: u64) -> anyhow::Result<Self> {
         let mut source = bench.nodes(Kind::Ottla, 1, &CONFIGS)?.remove(0);
         let link = Link { delay: Duration::from_millis(delay_ms), bytes_per_s: LINK_MB_PER_S * 1e6 };
-        let proxy = (delay_ms > 0).then(|| Proxy::start(source.port, link)).transpose()?;
+        let proxy = if delay_ms > 0 { Some(Proxy::start(source.port, link)?) } else { None };
         let address = proxy.as_ref().map_or(source.address.clone(), |proxy| proxy.address.to_string());
         source.configs.push(format!("advertised.listeners=PLAINTEXT://{address}"));
         source.start()?;
+
         let partition_count = if delay_ms == 0 { 6 } else { 1 };
         let mut contestants = Vec::new();
         for name in [OTTLA, MIRROR_MAKER] {
             let topics = [("backlog", partition_count), ("live", 1)].map(|(topic, count)| {
                 format!("--broker {} --topic {name}-{topic} --partitions {count}", source.address)
             });
-            topics.iter().try_for_each(|topic| bench.load(&format!("create {topic}")).map(drop))?;
+            for topic in &topics {
+                bench.load(&format!("create {topic}"))?;
+            }
+
             let target = match name {
                 OTTLA => Target::with_mirror(bench, &address)?,
                 _ => Target::with_mirror_maker(bench, &address, partition_count + 1)?,
@@ -121,6 +139,7 @@ impl<'a> Testbed<'a> {
             for topic in topics {
                 bench.load(&format!("copied {topic} --copy {}", target.node.address))?;
             }
+
             let jvm_pids = target.mirror_maker.iter().map(Child::id).collect();
             contestants.push(Contestant::new(name, target, jvm_pids));
         }
@@ -137,23 +156,30 @@ impl<'a> Testbed<'a> {
             let count = self.partition_count;
             let topic =
                 format!("--broker {} --topic {name}-backlog --partitions {count}", self.source.address);
+
             machine::quiesce(2 * size);
+
+            // The backlog is produced while the copying is paused, so that the round measures only the
+            // copying.
             target.set_paused(bench, true)?;
             bench.load(&format!(
                 "produce {topic} --connections {count} --depth 4 --requests {requests} --records {BATCH_RECORDS} \
                  --size {RECORD_SIZE} --acks -1"
             ))?;
+
             let before = target.cpu_seconds()?;
             let figures = contestant.watch_jit(|| {
                 target.set_paused(bench, false)?;
                 bench.load(&format!("copied {topic} --copy {}", target.node.address))
             })?;
+
             let mb_per_s = figures.get("records_per_s") * RECORD_SIZE as f64 / 1e6;
             let gb = (requests * BATCH_RECORDS * RECORD_SIZE) as f64 / 1e9;
             Ok(figures.with("mb_per_s", mb_per_s).with("cpu_s_per_gb", (target.cpu_seconds()? - before) / gb))
         })
     }
 
+    /// Measures the time from the source to a consumer of the copy, at a fixed rate.
     fn lag(&self, report: &Report, case: &str) -> anyhow::Result<Medians> {
         let bench = self.bench;
         let source = &self.source.address;
@@ -183,12 +209,14 @@ impl Target {
         Ok(target)
     }
 
+    /// Starts a node, and a MirrorMaker that copies the topics of the contestant [`MIRROR_MAKER`] to it.
     fn with_mirror_maker(bench: &Bench<'_>, source: &str, task_count: u64) -> anyhow::Result<Self> {
         let node = bench.broker(Kind::Ottla, &CONFIGS)?;
         let path = bench.dir.join("mirror-maker.properties");
         let topics = ["", "checkpoints.topic.", "heartbeats.topic.", "offset-syncs.topic."];
         let topics = topics.into_iter().chain(["offset.storage.", "status.storage.", "config.storage."]);
         let factors: String = topics.map(|prefix| format!("{prefix}replication.factor=1\n")).collect();
+
         let properties = format!(
             "clusters=a,b\na.bootstrap.servers={source}\nb.bootstrap.servers={}\na->b.enabled=true\n\
              a->b.topics={MIRROR_MAKER}-.*\ntasks.max={task_count}\nemit.heartbeats.enabled=false\n\
@@ -196,6 +224,7 @@ impl Target {
              session.timeout.ms=60000\n{factors}",
             node.address
         );
+
         fs::write(&path, properties)?;
         let log = File::create(path.with_extension("log"))?;
         let mut command = Command::new(crate::root().join("bench/mirror-maker"));
@@ -246,10 +275,12 @@ fn promotion_seconds(bench: &Bench<'_>) -> anyhow::Result<f64> {
     source.has_many_files = true;
     let count = bench.scaled(1_000);
     bench.load(&format!("create --broker {} --topic {OTTLA}-wide --partitions {count}", source.address))?;
+
     for _ in 0..bench.options.repetitions {
         let mut target = Target::with_mirror(bench, &source.address)?;
         target.node.has_many_files = true;
         target.command(bench, "status source --wait 2m")?;
+
         machine::quiesce(0);
         let started = Instant::now();
         target.command(bench, "promote source --yes")?;

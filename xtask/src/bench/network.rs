@@ -46,18 +46,25 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
          TCP, so the figures do not include the limits of its windows."
     ));
     report.table(&["one-way delay", "MB/s", "link busy, %", "timeouts", "longest step, ms", "goal"]);
+
     for (case, delay_ms, configs) in CASES {
         bench.case(report, case, |report| {
             let link = Link { delay: Duration::from_millis(delay_ms), bytes_per_s: LINK_MB_PER_S * 1e6 };
             let mut nodes = bench.nodes(Kind::Ottla, 3, configs)?;
             let _proxies = connect_through_proxies(&mut nodes, link)?;
             broker::start_all(&mut nodes)?;
-            let (rate, longest_step_ms, timeouts) = measure(bench, report, case, &nodes)?;
+
+            let Measurement { rate, longest_step_ms, timeouts } = measure(bench, report, case, &nodes)?;
             let busy_percent = rate.value / LINK_MB_PER_S * 100.0;
             let mut cells = vec![rate.into(), busy_percent.into()];
             cells.extend([(timeouts.len() as u64).into(), longest_step_ms.into()]);
-            cells.extend(configs.is_empty().then(|| Goal::AtLeast(BUSY_PERCENT_MIN).check(busy_percent)));
+
+            // The goal applies only to the default configs.
+            if configs.is_empty() {
+                cells.push(Goal::AtLeast(BUSY_PERCENT_MIN).check(busy_percent));
+            }
             report.row(case, &cells);
+
             ensure!(timeouts.is_empty(), "timeouts have fired:\n{}", timeouts.join("\n"));
             Ok(())
         });
@@ -77,24 +84,31 @@ fn connect_through_proxies(nodes: &mut [Broker], link: Link) -> anyhow::Result<V
         voters.push(format!("{id}@{}", controller.address));
         proxies.extend([data, controller]);
     }
+
     for node in nodes {
         node.configs.push(format!("controller.quorum.voters={}", voters.join(",")));
     }
     Ok(proxies)
 }
 
-/// Runs the rounds of a case. Returns their MB/s, the longest step in milliseconds, and the log lines of the
-/// timeouts that fired meanwhile.
-fn measure(
-    bench: &Bench<'_>,
-    report: &Report,
-    case: &str,
-    nodes: &[Broker],
-) -> anyhow::Result<(Median, f64, Vec<String>)> {
+/// The results of the rounds of one case.
+struct Measurement {
+    /// The throughput in MB/s.
+    rate: Median,
+    /// The longest step of any shard.
+    longest_step_ms: f64,
+    /// The log lines of the timeouts that fired during the rounds.
+    timeouts: Vec<String>,
+}
+
+/// Runs the rounds of a case.
+fn measure(bench: &Bench<'_>, report: &Report, case: &str, nodes: &[Broker]) -> anyhow::Result<Measurement> {
     let target = format!("{} --topic replicated --partitions 1", broker::target(nodes));
     bench.load(&format!("create {target} --config min.insync.replicas=2"))?;
-    // Connections fail, and a controller is elected, while the nodes start.
+
+    // Connections fail, and a controller is elected, while the nodes start. Those log lines do not count.
     let earlier: Vec<usize> = nodes.iter().map(|node| timeouts(node).len()).collect();
+
     let seconds = bench.scaled_seconds(8.0);
     let mut rounds = Vec::new();
     for _ in 0..bench.options.repetitions {
@@ -104,12 +118,17 @@ fn measure(
         report.round(case, &figures);
         rounds.push(figures.get("mb_per_s"));
     }
+
     let mut longest_step: f64 = 0.0;
     for node in nodes {
         longest_step = node.metric(LONGEST_STEP_METRIC)?.into_iter().fold(longest_step, f64::max);
     }
     let fired = nodes.iter().zip(earlier).flat_map(|(node, count)| timeouts(node).split_off(count));
-    Ok((Median::of(&rounds), longest_step * 1000.0, fired.collect()))
+    Ok(Measurement {
+        rate: Median::of(&rounds),
+        longest_step_ms: longest_step * 1000.0,
+        timeouts: fired.collect(),
+    })
 }
 
 /// Returns the lines of a node's log that have one of the [`TIMEOUT_EVENTS`].

@@ -33,6 +33,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
         "restart, s",
         "restart after kill -9, s",
     ]);
+
     for count in [5_000, 100_000].map(|count| bench.scaled(count)) {
         let case = format!("{count} partitions");
         bench.case(report, &case, |report| {
@@ -43,26 +44,30 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the figures of one row.
+/// Returns the figures of one row for `count` partitions, in the order of the table's columns.
 fn measure(bench: &Bench<'_>, count: u64) -> anyhow::Result<[f64; 8]> {
     machine::quiesce(0);
     let mut broker = bench.broker(Kind::Ottla, &[])?;
     broker.has_many_files = true;
     let empty_mb = broker.rss_mb()?;
     let created = all(bench, "create", count, &broker)?;
+
     thread::sleep(Duration::from_secs_f64(bench.scaled_seconds(SETTLE_SECONDS)));
     let before = broker.cpu_seconds()?;
     let seconds = bench.scaled_seconds(IDLE_SECONDS);
     thread::sleep(Duration::from_secs_f64(seconds));
     let idle_percent = (broker.cpu_seconds()? - before) / seconds * 100.0;
     let rss_mb = broker.rss_mb()?;
+
     let stopped = broker.stop()?;
     broker.start()?;
     let ready = broker.ready_seconds;
     let restarted = ready + all(bench, "writable", count, &broker)?;
+
     broker.kill()?;
     broker.start()?;
     let recovered = broker.ready_seconds + all(bench, "writable", count, &broker)?;
+
     let kb_each = (rss_mb - empty_mb) * 1000.0 / count as f64;
     Ok([created, rss_mb, kb_each, idle_percent, stopped, ready, restarted, recovered])
 }

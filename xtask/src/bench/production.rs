@@ -179,6 +179,8 @@ impl Suite<'_> {
         self.bench.load(&create).map(drop)
     }
 
+    /// Measures one case. Each round has a new topic, and adds the figures `rate` and `cpu_us` (per
+    /// operation).
     fn measure(&self, report: &Report, case: &Case) -> anyhow::Result<Medians> {
         let batch_file = match case.load {
             Load::Compressed(codec) => {

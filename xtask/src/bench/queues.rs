@@ -32,9 +32,11 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
          2.40, with scheduled messages and message groups. Both sync. A delayed message is due after 1 to 2 s, and Ottla's\n\
          consumer reads with `read_committed`. Each of 32 workers takes 10 ms per message, which allows 3,200 messages/s.",
     );
+
     let ottla = bench.broker(Kind::Ottla, &ONE_REPLICA)?;
     let port = bench.free_ports()?;
     let artemis = Java::start(bench, &["serve", "artemis", &port.to_string()])?;
+
     let mut contestants = Vec::new();
     for (name, program, address, broker_pid) in [
         (OTTLA, "kafka-queues", ottla.address.clone(), None),
@@ -44,6 +46,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
         let jvm_pids = broker_pid.into_iter().chain([client.process.id()]).collect();
         contestants.push(Contestant::new(name, RefCell::new(client), jvm_pids));
     }
+
     let seconds = bench.scaled_seconds(ROUND_SECONDS);
     let measure = |report: &mut Report, case: &str, command: String, figures: &[Figure]| {
         bench.case(report, case, |report| {
@@ -58,19 +61,25 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
             Ok(())
         });
     };
+
     report.table(&["case", "late p50, ms", "late p99, ms"]);
     let lateness: [Figure; 2] = [("p50_ms", Cell::costs), ("p99_ms", Cell::costs)];
     measure(report, "10,000 delayed messages/s", format!("delays {RELEASE_RATE} {seconds}"), &lateness);
+
     report.table(&["case", "messages/s"]);
     for (case, queue) in
         [("32 workers, unordered", "unordered"), ("32 workers, 1,000 keys in order", "ordered")]
     {
         measure(report, case, format!("{queue} {seconds}"), &[("messages_per_s", Cell::rates)]);
     }
+
     drop(artemis);
     report.text("Ottla alone, with records that are due in 1 to 7 days. The memory is the process's, without mapped files.");
     report.table(&["case", "memory, MB", "scan after a restart, s"]);
     let case = "10 million pending records";
+
+    // The memory is the larger one of two states: after the records were produced, and after a restart, in
+    // which the broker has to scan them again.
     let mut ottla = ottla;
     bench.case(report, case, |report| {
         let count = bench.scaled(PENDING_COUNT);
@@ -83,6 +92,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
             }
             anyhow::Ok((began.elapsed().as_secs_f64(), ottla.anonymous_mb()?))
         };
+
         let (_, loaded_mb) = scan(&ottla)?;
         ottla.stop()?;
         ottla.start()?;

@@ -81,6 +81,7 @@ impl Run {
         let default_name = if options.is_experiment() { "experiment" } else { "results" };
         let dir =
             crate::root().join("bench/.cache/runs").join(options.name.as_deref().unwrap_or(default_name));
+
         let crates = stdout_of("git", &["rev-parse", "HEAD:crates"]).unwrap_or_default();
         if options.resume {
             Self::resume(dir, &crates, origin(options))
@@ -96,6 +97,7 @@ impl Run {
             let _ = fs::remove_dir_all(&previous);
             fs::rename(&dir, previous)?;
         }
+
         fs::create_dir_all(&dir)?;
         fs::write(dir.join("crates"), crates)?;
         fs::write(dir.join("machine.md"), machine)?;
@@ -116,6 +118,7 @@ impl Run {
                 fs::remove_file(path)?;
             }
         }
+
         let mut report = Report::new(self.path(suite.name, "md"), suite.title);
         report.text(&self.origin);
         Ok(report)
@@ -136,7 +139,11 @@ impl Run {
         let machine = fs::read_to_string(self.dir.join("machine.md"))?;
         let page = self.page(&machine, |suite| self.section(suite))?;
         write_page_and_chart(&self.dir, &page)?;
-        let missing: Vec<_> = SUITES.iter().filter(|s| !self.has_completed(s)).map(|s| s.name).collect();
+
+        // A complete run replaces the published page. An incomplete one changes it only with `--publish`, and
+        // then only the sections that it has completed.
+        let missing: Vec<_> =
+            SUITES.iter().filter(|suite| !self.has_completed(suite)).map(|suite| suite.name).collect();
         if missing.is_empty() {
             self.publish_pictures(published)?;
             write_page_and_chart(published, &page)
@@ -176,8 +183,11 @@ impl Run {
         })
     }
 
+    /// Returns the whole page: the introduction with `machine`, the summary, and the text that `section`
+    /// returns for each suite. The figures of the summary are read back from those sections.
     fn page(&self, machine: &str, section: impl Fn(&Suite) -> String) -> anyhow::Result<String> {
         let section_by_name = |name| SUITES.iter().find(|suite| suite.name == name).map(&section);
+
         let mut summary = String::new();
         for [label, unit, suite, row, column] in SUMMARY {
             match pair(&section_by_name(*suite).unwrap_or_default(), row, column) {
@@ -190,12 +200,16 @@ impl Run {
                     let mark = if is_loss { LOSS_MARK } else { "" };
                     summary += &format!("| {label} | {ottla} | {kafka} | {unit} | {mark} |\n");
                 }
+
+                // A suite that has not completed may lack the figure. In a complete one, a row or a column
+                // was renamed.
                 None => ensure!(
                     !self.path(suite, "complete").exists(),
                     "the suite {suite} has no `{column}` for `{row}`, which the summary needs"
                 ),
             }
         }
+
         let sections: String = SUITES.iter().map(&section).collect();
         let loss_count =
             sections.lines().filter(|line| line.starts_with('|') && line.contains(LOSS_MARK)).count();
@@ -252,6 +266,7 @@ fn origin(options: &Options) -> String {
         format!(" All sizes and durations below are scaled by {}.", options.scale)
     };
     let build = if options.release { ", without link-time optimization" } else { "" };
+
     format!("Measured on {date}, at commit `{commit}`{changes}{build}.{experiment}{scale}")
 }
 

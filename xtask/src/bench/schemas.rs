@@ -30,9 +30,12 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
          produce 100 records per request with `acks=all`. Memory is the process's, without mapped files.",
     );
     report.table(&["case", "result", "goal"]);
+
     let port = bench.free_ports()?;
     let [registry, rest] = [port, port + 1].map(|port| format!("127.0.0.1:{port}"));
     let configs = [format!("ottla.registry.listener={registry}"), format!("ottla.rest.listener={rest}")];
+
+    // Each row is the median of several calls of its `measure`.
     let row =
         |report: &mut Report, case: &str, goal: Goal, measure: &mut dyn FnMut() -> anyhow::Result<f64>| {
             bench.case(report, case, |report| {
@@ -43,6 +46,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
                 Ok(())
             });
         };
+
     row(report, "memory of an unused registry, MB", Goal::AtMost(2.0), &mut || {
         Ok(idle_mb(&bench.broker(Kind::Ottla, &[&configs[0]])?)? - idle_mb(&bench.broker(Kind::Ottla, &[])?)?)
     });
@@ -53,7 +57,8 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     let seconds = bench.scaled_seconds(ROUND_SECONDS);
     row(report, "CPU time added by validating ids, %", Goal::AtMost(10.0), &mut || {
         let measure = |topic, level| cpu_per_gb(bench, &broker, topic, level);
-        // The first write after a pause pays for fresh pages, and the symmetric order cancels a drift.
+        // The first write after a pause pays for fresh pages, so it is discarded. The order plain, validated,
+        // validated, plain cancels a drift in the machine's speed.
         measure("plain", "none")?;
         let first = measure("plain", "none")?;
         let validated = measure("validated", "id")? + measure("validated", "id")?;
@@ -87,6 +92,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     row(report, "memory of 100,000 versions, MB", Goal::AtMost(200.0), &mut || {
         Ok(idle_mb(&broker)? - empty_mb)
     });
+
     let lookups: Vec<_> = (1..=count).map(lookup).collect();
     row(report, "lookups by id per CPU-second", Goal::AtLeast(20_000.0), &mut || {
         let before = broker.cpu_seconds()?;
@@ -104,11 +110,13 @@ fn idle_mb(broker: &Broker) -> anyhow::Result<f64> {
 fn cpu_per_gb(bench: &Bench<'_>, broker: &Broker, topic: &str, level: &str) -> anyhow::Result<f64> {
     let target = format!("--broker {} --topic {topic} --partitions 1", broker.address);
     bench.load(&format!("create {target} --config ottla.value.schema.validation={level}"))?;
+
     let requests = bench.scaled(40_000);
     machine::quiesce(requests * 16_384);
     let shape = "--connections 4 --depth 4 --records 16 --size 1024 --acks 1";
     let figures =
         bench.load(&format!("produce {target} {shape} --requests {requests} --pid {}", broker.pid()))?;
+
     bench.load(&format!("delete --broker {} --topic {topic}", broker.address))?;
     Ok(figures.get("cpu_s_per_gb"))
 }
@@ -152,10 +160,12 @@ fn call(address: &str, request: &str) -> anyhow::Result<()> {
 /// Sends a request and reads its response. Errors: the status is not 200.
 fn exchange(stream: &mut BufReader<TcpStream>, request: &str) -> anyhow::Result<()> {
     stream.get_mut().write_all(request.as_bytes())?;
+
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         ensure!(stream.read_line(&mut head)? > 0, "the connection was closed");
     }
+
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
     let mut body = vec![0; length.context("the response has no length")?.parse()?];
     stream.read_exact(&mut body)?;
@@ -173,6 +183,7 @@ fn rate(address: &str, requests: &[String], seconds: f64) -> anyhow::Result<f64>
         let mut timely = own.take_while(|_| Instant::now() < end);
         timely.try_fold(0.0, |count, request| exchange(&mut stream, request).map(|()| count + 1.0))
     };
+
     thread::scope(|scope| {
         let threads: Vec<_> = (0..CONNECTION_COUNT).map(|index| scope.spawn(move || repeat(index))).collect();
         threads.into_iter().map(|thread| Ok(thread.join().expect("a client does not panic")? / seconds)).sum()

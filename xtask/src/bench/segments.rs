@@ -44,8 +44,10 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
         anyhow::Ok(Contestant::new(name, Node::start(bench, count, filled)?, Vec::new()))
     });
     let nodes: Vec<_> = nodes.into_iter().collect::<Result<_, _>>()?;
+
     machine::quiesce(0);
     let restart = compare::measure(bench, report, "restart", &nodes, |node, _| node.subject.restart(bench))?;
+
     report.text(&format!(
         "The small node has {FEW} segments in the measured partition. The large one has {many} there, and\n\
          {total} in all. Segments are small, and their files are in the page cache. One request is in flight\n\
@@ -53,6 +55,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     ));
     report.table(&["operation", "small, µs", "large, µs", "ratio", "goal"]);
     add_row(report, "seek by offset, first read of a segment after a restart", &restart);
+
     let mut case = |case: &str, round: &mut dyn FnMut(&Node) -> anyhow::Result<Figures>| {
         bench.case(report, case, |report| {
             let medians = compare::measure(bench, report, case, &nodes, |node, _| round(&node.subject))?;
@@ -60,6 +63,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
             Ok(())
         });
     };
+
     let count = bench.scaled(REQUEST_COUNT);
     case("seek by offset, among ten segments", &mut |node| node.seek(bench, "offset", count, FEW));
     case("seek by offset, among all segments *", &mut |node| {
@@ -69,12 +73,16 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     case("retention pass that deletes nothing", &mut |node| node.retention_pass(bench));
     case("produce", &mut |node| node.probe(bench, count, "produce"));
     case("tail read", &mut |node| node.probe(bench, count, "tail"));
+
+    // Each batch is more than `segment.ms` later than the previous one, also across rounds, so each one
+    // rolls.
     let mut timestamp = now_ms();
     case("produce that rolls, with the sync of the closed segment", &mut |node| {
         timestamp += ROLL_COUNT * ROLL_STEP_MS;
         let operation = format!("produce --first-timestamp {timestamp} --timestamp-step {ROLL_STEP_MS}");
         node.probe(bench, ROLL_COUNT, &operation)
     });
+
     report.text(
         "\\* Not the same work on both nodes: the files of ten segments stay open and in the CPU's caches. A\n\
          node keeps segment files open up to an eighth of its limit of file descriptors.",
@@ -113,16 +121,20 @@ impl Node {
             "log.initial.task.delay.ms=0",
             &format!("log.message.timestamp.after.max.ms={}", i64::MAX),
         ];
+
         let mut broker = bench.broker(Kind::Ottla, &configs)?;
         broker.has_many_files = true;
         on_all_partitions(bench, &broker, "create")?;
         broker.stop()?;
+
+        // The segments are written as files while the node is stopped.
         let first_timestamp = now_ms() - DAY_MS;
         for partition in 0..filled {
             let dir = broker.dir.strip_prefix(&bench.dir)?.join(format!("data/{TOPIC}-{partition}"));
             let contents = format!("--segments {segment_count} --first-timestamp {first_timestamp}");
             bench.load(&format!("fill --dir {} {contents}", dir.display()))?;
         }
+
         broker.start()?;
         on_all_partitions(bench, &broker, "writable")?;
         Ok(Self { broker: RefCell::new(broker), segment_count, first_timestamp })
@@ -134,9 +146,11 @@ impl Node {
         let stop_s = broker.stop()?;
         broker.start()?;
         let open_s = broker.ready_seconds + on_all_partitions(bench, &broker, "writable")?;
+
         wait_until_idle(&broker)?;
         let anonymous_mb = broker.anonymous_mb()?;
         drop(broker);
+
         let figures = self.seek(bench, "offset", FEW - 1, FEW - 1)?;
         Ok(figures.with("stop_s", stop_s).with("open_s", open_s).with("anonymous_mb", anonymous_mb))
     }

@@ -43,6 +43,7 @@ const CASES: [Case; 4] = [
 pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     let measured = SHARD_COUNTS.into_iter().map(|shard_count| measure(bench, report, shard_count));
     let measured: Vec<Vec<Figures>> = measured.collect::<Result<_, _>>()?;
+
     report.text(
         "Costs per request, with `acks=1`. Every connection uses every partition equally often. One request is\n\
          in flight at a time, so each message wakes a thread; under load, messages share their wakeups.\n\
@@ -57,19 +58,21 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
         "instructions",
         "CPU, µs",
     ]);
+
     let mut models = Vec::new();
     for (index, case) in CASES.iter().enumerate() {
         let mut points = Vec::new();
         for (shard_count, figures) in SHARD_COUNTS.into_iter().zip(measured.iter().map(|all| &all[index])) {
             let mut cells = vec![Cell::from(u64::from(shard_count))];
             cells.extend(
-                ["messages", "copied_bytes", "instructions", "cpu_us"].map(|it| figures.get(it).into()),
+                ["messages", "copied_bytes", "instructions", "cpu_us"].map(|name| figures.get(name).into()),
             );
             report.row(case.name, &cells);
             points.push((other_shards(case.partition_count, shard_count), figures.get("instructions")));
         }
         models.push(Model::fit(&points));
     }
+
     report_models(report, &models);
     Ok(())
 }
@@ -80,11 +83,13 @@ fn report_models(report: &mut Report, models: &[Model]) {
          its limits. Instructions are a + b·min(k, S)·(1 − 1/S), for k partitions in a request and S shards. The\n\
          speedup is the rate of requests relative to one shard, with a shard for each core but one.",
     );
+
     let headings =
         MODEL_CORE_COUNTS.map(|cores| [format!("{cores} cores: instructions"), "speedup".to_owned()]);
     let mut columns = vec!["request", "a", "b", "largest error of the fit"];
     columns.extend(headings.iter().flatten().map(String::as_str));
     report.table(&columns);
+
     for (case, model) in CASES.iter().zip(models) {
         let error = format!("{} %", short(model.error_max * 100.0));
         let mut cells = vec![model.base.into(), model.per_shard.into(), error.as_str().into()];
@@ -164,6 +169,8 @@ impl<'a> Node<'a> {
 fn measure(bench: &Bench<'_>, report: &Report, shard_count: u32) -> anyhow::Result<Vec<Figures>> {
     let mut node = Node::start(bench, shard_count)?;
     let mut all = Vec::new();
+
+    // The counters and the CPU time come from a run at full speed, and the instructions from a second one.
     for case in &CASES {
         let before = counters(&node.broker)?;
         let figures = node.probe(case, node.request_count)?;
@@ -172,6 +179,7 @@ fn measure(bench: &Bench<'_>, report: &Report, shard_count: u32) -> anyhow::Resu
             [0, 1].map(|index| (after[index] - before[index]) / node.request_count as f64);
         all.push(figures.with("messages", messages).with("copied_bytes", copied_bytes));
     }
+
     for ((name, instructions), figures) in node.count_instructions()?.into_iter().zip(&mut all) {
         *figures = figures.clone().with("instructions", instructions);
         report.round(&format!("{name}, {shard_count} shards"), figures);
@@ -199,10 +207,12 @@ pub(super) fn take_instructions(broker: &Broker) -> anyhow::Result<f64> {
     let output =
         vgdb.args([&format!("--pid={}", broker.pid()), "dump"]).output().context("cannot run vgdb")?;
     ensure!(output.status.success(), "vgdb: {}", String::from_utf8_lossy(&output.stderr));
+
     // Dumps are numbered from 1.
     let paths = (1..).map(|number| broker.dir.join(format!("callgrind.{number}")));
     let dump =
         fs::read_to_string(paths.take_while(|path| path.exists()).last().context("no dump of Callgrind")?)?;
+
     let total = dump.lines().find_map(|line| line.strip_prefix("totals: "));
     Ok(total.context("no total in the dump of Callgrind")?.trim().parse()?)
 }

@@ -21,15 +21,18 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
          the first start.",
     );
     report.table(&["case", "first start, ms", "idle memory, MB", "restart, ms"]);
+
     let contestants: Vec<_> = bench
         .options
         .kinds
         .iter()
         .map(|&kind| Contestant::new(&kind.to_string(), kind, Vec::new()))
         .collect();
+
     bench.case(report, CASE, |report| {
-        let medians =
-            compare::measure(bench, report, CASE, &contestants, |one, _| round(bench, one.subject))?;
+        let medians = compare::measure(bench, report, CASE, &contestants, |contestant, _| {
+            round(bench, contestant.subject)
+        })?;
         report.row(CASE, &["start_ms", "rss_mb", "restart_ms"].map(|name| medians.pair(name, Cell::costs)));
         Ok(())
     });
@@ -42,6 +45,7 @@ fn round(bench: &Bench<'_>, kind: Kind) -> anyhow::Result<Figures> {
     thread::sleep(Duration::from_secs_f64(bench.scaled_seconds(IDLE_SECONDS)));
     let figures =
         Figures::default().with("start_ms", broker.ready_seconds * 1000.0).with("rss_mb", broker.rss_mb()?);
+
     bench.load(&format!("create --broker {} --topic one --partitions 1", broker.address))?;
     broker.stop()?;
     broker.start()?;

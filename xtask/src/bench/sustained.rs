@@ -180,6 +180,7 @@ fn report_whole_run(report: &mut Report, all: &[Series]) {
     }
 }
 
+/// Adds the table of the p99 and the duration of each event, and of the period before the first one.
 fn report_events(report: &mut Report, all: &[Series], seconds: f64) {
     report.text(
         "In the second half, the nodes also compact a million records each, serve a consumer 1 GB from the disk, and\n\
@@ -221,6 +222,7 @@ fn measure_floor(bench: &Bench<'_>) -> anyhow::Result<Series> {
     Ok(Series { name: FLOOR.to_owned(), figures, samples: read_samples(bench)?, events: Vec::new() })
 }
 
+/// Runs the steady load on a new cluster of `program`, with each of [`Event::ALL`] at its time.
 fn measure(bench: &Bench<'_>, clients: &Clients<'_>, program: &Program) -> anyhow::Result<Series> {
     let nodes = bench.start(program, NODE_COUNT, &BROKER_CONFIGS)?;
     let target = broker::target(&nodes);
@@ -251,6 +253,8 @@ fn measure(bench: &Bench<'_>, clients: &Clients<'_>, program: &Program) -> anyho
     let mut events = Vec::new();
     for event in Event::ALL {
         wait_until(started + Duration::from_secs_f64(event.start_share() * seconds), &nodes);
+
+        // The cold read and the rebuild must read this topic from the disk.
         evict(&nodes[0], OLD_TOPIC)?;
 
         let event_start = started.elapsed().as_secs_f64();

@@ -53,6 +53,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Lets Ottla and the sink in turn write the same backlog to a new table, which is deleted after each round.
 fn measure_backlog(bench: &Bench<'_>, report: &Report) -> anyhow::Result<Medians> {
     let mut testbed = Testbed::start(bench)?;
     let worker = ConnectWorker::start(bench, &testbed.node)?;
@@ -76,6 +77,7 @@ fn measure_backlog(bench: &Bench<'_>, report: &Report) -> anyhow::Result<Medians
     })
 }
 
+/// Adds the description of the backlog case, and its table of Ottla's figures beside the sink's.
 fn report_backlog(report: &mut Report, medians: &Medians) {
     report.text(&format!(
         "Here a cell is Ottla / Apache Iceberg's sink 1.12.0, with {task_count} tasks in one Connect worker, and Apicurio's Avro\n\
@@ -240,7 +242,8 @@ impl<'a> Testbed<'a> {
             || self.node.table_status(TOPIC).map(drop),
         )?;
 
-        // With its memo, the next round's table would stop, because this one is missing.
+        // The topic's memo records the table that this round has written. The next round's table would stop
+        // if it found the memo, because that table is deleted by then.
         self.node.run(&format!("table stop {TOPIC}"))?;
         self.node.run(&format!("topic alter {TOPIC} --set ottla.iceberg.memo="))?;
         Ok(figures.with("idle_mb", idle_mb))
@@ -268,6 +271,7 @@ impl<'a> Testbed<'a> {
         start: impl FnOnce() -> anyhow::Result<()>,
         ensure_running: impl Fn() -> anyhow::Result<()>,
     ) -> anyhow::Result<Figures> {
+        // In Ottla's rounds the node is also the writer, and must not be counted twice.
         let mut pids = vec![self.node.broker.pid(), writer_pid];
         pids.dedup();
         let cpu_seconds = || pids.iter().map(|&pid| processes::cpu_seconds(pid)).sum::<anyhow::Result<f64>>();

@@ -128,9 +128,12 @@ fn cells(case: &Case, medians: &Medians) -> Vec<Cell> {
         _ => vec![
             medians.pair("mb_per_s", Cell::rates),
             medians.pair("requests_per_s", Cell::rates),
-            medians.pair("mb_per_s", |ottla, kafka| match ottla.overlaps(kafka) {
-                true => "within the spread".into(),
-                false => (ottla.value / kafka.value).into(),
+            medians.pair("mb_per_s", |ottla, kafka| {
+                if ottla.overlaps(kafka) {
+                    "within the spread".into()
+                } else {
+                    (ottla.value / kafka.value).into()
+                }
             }),
             medians.pair("p99_ms", Cell::costs),
             medians.pair("cpu_s_per_gb", Cell::costs),
@@ -144,6 +147,8 @@ fn run(bench: &Bench<'_>, report: &mut Report, setup: Setup, cases: &[Case]) -> 
     let testbed = Testbed::start(bench, setup)?;
     let mut jit_share = 0.0_f64;
     let mut rising = Vec::new();
+
+    // Consecutive cases with the same columns share a table.
     for group in cases.chunk_by(|one, next| columns(one) == columns(next)) {
         report.table(columns(&group[0]));
         for case in group {
@@ -151,14 +156,18 @@ fn run(bench: &Bench<'_>, report: &mut Report, setup: Setup, cases: &[Case]) -> 
                 let medians = testbed.measure(report, case)?;
                 report.row(case.name, &cells(case, &medians));
                 jit_share = jit_share.max(medians.pair("jit_share", |_, kafka| kafka.value));
-                rising.extend((!medians.is_steady).then(|| format!("\"{}\"", case.name)));
+                if !medians.is_steady {
+                    rising.push(format!("\"{}\"", case.name));
+                }
                 Ok(())
             });
         }
     }
+
     let rss_mb = |kind| testbed.nodes(kind).map_or(Ok(f64::NAN), broker::rss_mb_max).map(Median::from);
     report.table(&["after all loads", "MB"]);
     report.row("resident memory of a node", &[Cell::costs(rss_mb(Kind::Ottla)?, rss_mb(Kind::Kafka)?)]);
+
     if testbed.nodes(Kind::Kafka).is_some() {
         report.text(&compare::describe_warm_up(&rising, jit_share));
     }

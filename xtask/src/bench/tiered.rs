@@ -83,10 +83,12 @@ impl Topic {
         let load = format!("--requests {count} --records {RECORDS_PER_BATCH} --size {VALUE_SIZE}");
         let target = format!("--broker {} --topic {}", leader.address, self.name);
         bench.load(&format!("produce {target} {load} --acks 1 --depth 4"))?;
+
         if self.is_tiered {
             let has_only_tail = || Ok(self.local_segments(leader)?.len() == 1);
             wait_until("the history is only in the store", has_only_tail)
                 .with_context(|| leader.output_tail())?;
+
             let object_count = self.remote_segments(store)?.len() as u64;
             ensure!(
                 object_count == self.segment_count,

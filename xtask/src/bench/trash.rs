@@ -33,6 +33,7 @@ fn remove_trees(paths: &[PathBuf]) -> io::Result<()> {
     if paths.is_empty() {
         return Ok(());
     }
+
     let is_dir = |path: &Path| path.symlink_metadata().is_ok_and(|metadata| metadata.is_dir());
     let mut children = Vec::new();
     for dir in paths.iter().filter(|path| is_dir(path)) {
@@ -41,6 +42,7 @@ fn remove_trees(paths: &[PathBuf]) -> io::Result<()> {
         }
     }
     remove_trees(&children)?;
+
     let remove = |path: &PathBuf| if is_dir(path) { fs::remove_dir(path) } else { fs::remove_file(path) };
     thread::scope(|scope| {
         let chunks = paths.chunks(paths.len().div_ceil(THREAD_COUNT));

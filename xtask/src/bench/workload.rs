@@ -134,13 +134,18 @@ impl<'a> Testbed<'a> {
         for &kind in &bench.options.kinds {
             // By default a topic's files would be deleted a minute later, in the middle of another round.
             let mut configs = vec!["log.segment.delete.delay.ms=100"];
-            configs.extend((kind == Kind::Kafka).then_some("log.initial.task.delay.ms=100"));
+            if kind == Kind::Kafka {
+                configs.push("log.initial.task.delay.ms=100");
+            }
+
             let mut nodes = bench.nodes(kind, node_count as usize, &configs)?;
             if setup == Setup::Tls {
                 add_tls_listener(bench, &mut nodes[0])?;
             }
             broker::start_all(&mut nodes)?;
-            let jvm_pids = nodes.iter().filter(|_| kind == Kind::Kafka).map(Broker::pid).collect();
+
+            let jvm_pids =
+                if kind == Kind::Kafka { nodes.iter().map(Broker::pid).collect() } else { Vec::new() };
             contestants.push(Contestant::new(&kind.to_string(), nodes, jvm_pids));
         }
         Ok(Self { bench, setup, contestants, topic_count: Cell::new(0) })
@@ -162,6 +167,7 @@ impl<'a> Testbed<'a> {
         })
     }
 
+    /// Runs one round of `case` on a new topic, and deletes the topic.
     fn round(
         &self,
         case: &Case,
@@ -171,6 +177,8 @@ impl<'a> Testbed<'a> {
         let bench = self.bench;
         let nodes = &contestant.subject[..];
         let topic = format!("load{}", self.topic_count.replace(self.topic_count.get() + 1));
+
+        // `written_size` is the most that the round writes with all replicas, for which memory is prepared.
         let (partitions, written_size) = match case.load {
             Load::Produce(shape, _) => {
                 (shape.partitions, ROUND_SIZE_MAX.min(ROUND_REQUESTS_MAX * shape.request_size()))
@@ -179,6 +187,9 @@ impl<'a> Testbed<'a> {
             Load::JavaProducer(_) => (6, JAVA_RECORD_COUNT * JAVA_RECORD_SIZE * nodes.len() as u64),
             Load::EndToEnd(_) | Load::FollowerRead => (1, 0),
         };
+
+        // Only the measured load uses TLS. The topic is created, filled and deleted through the plain
+        // listener.
         let on_topic = format!("--topic {topic} --partitions {partitions}");
         let plain = format!("{} {on_topic}", broker::target(nodes));
         let target = match (self.setup, &nodes[0]) {
@@ -191,17 +202,21 @@ impl<'a> Testbed<'a> {
             }
             _ => plain.clone(),
         };
+
         let config =
             if nodes[0].kind == Kind::Ottla { case.ottla_config } else { case.kafka_config }.or(case.config);
         bench.load(&format!(
             "create {plain} {}",
-            config.map(|it| format!("--config {it}")).unwrap_or_default()
+            config.map(|config| format!("--config {config}")).unwrap_or_default()
         ))?;
+
+        // A fetch needs records to read. Any other measured round starts on a quiet machine.
         if let Load::Fetch(shape) = case.load {
             bench.load(&produce(&plain, shape, Acks::One, bench.scaled(FETCHED_SIZE)))?;
         } else if round == Round::Measured {
             machine::quiesce(bench.scaled(written_size));
         }
+
         let [lead_in, seconds] =
             [LEAD_IN_SECONDS, ROUND_SECONDS].map(|seconds| bench.scaled_seconds(seconds));
         let timed =
@@ -223,6 +238,8 @@ impl<'a> Testbed<'a> {
                 timed(format!("latency {target} --rate 2000 --size 1024 --acks {}", acks as i8))
             }
         });
+
+        // The topic is deleted even if the load has failed, whose error comes first.
         let deleted = bench.load(&format!("delete {plain}")).and_then(|_| wait_for_deletion(nodes, &topic));
         figures.and_then(|figures| deleted.map(|()| figures))
     }
@@ -232,6 +249,7 @@ impl<'a> Testbed<'a> {
         let cpu_seconds = || nodes.iter().map(Broker::cpu_seconds).sum::<anyhow::Result<f64>>();
         let before = cpu_seconds()?;
         let count = self.bench.scaled(JAVA_RECORD_COUNT);
+
         let mut command = broker::kafka_tool("org.apache.kafka.tools.ProducerPerformance");
         let load =
             format!("--topic {topic} --num-records {count} --record-size {JAVA_RECORD_SIZE} --throughput -1");
@@ -242,6 +260,7 @@ impl<'a> Testbed<'a> {
             command.args(["security.protocol=SSL", "ssl.truststore.type=PEM"]);
             command.arg(format!("ssl.truststore.location={}", self.bench.dir.join("ca.crt").display()));
         }
+
         let output = command.output()?;
         let printed = String::from_utf8(output.stdout)?;
         let errors = String::from_utf8_lossy(&output.stderr);
@@ -264,7 +283,9 @@ impl<'a> Testbed<'a> {
             fs::remove_file(&file)?;
             figures
         };
+
         match (case.load, self.setup) {
+            // Where Ottla syncs, the disk is the limit. Otherwise it is a server that only moves the bytes.
             (Load::Produce(shape, Acks::All), Setup::OneNode | Setup::Tls) if case.ottla_config.is_none() => {
                 sync_limit(bench, shape.in_flight(), shape.request_size())
             }
@@ -338,6 +359,7 @@ fn add_tls_listener(bench: &Bench<'_>, node: &mut Broker) -> anyhow::Result<()> 
     ensure!(output.status.success(), "no certificates: {}", String::from_utf8_lossy(&output.stderr));
     let pki = String::from_utf8(output.stdout)?.trim().to_owned();
     fs::copy(format!("{pki}/ca.crt"), bench.dir.join("ca.crt"))?;
+
     let [plain, controller, tls] = [0, 1, 2].map(|offset| format!("127.0.0.1:{}", node.port + offset));
     node.configs.extend([
         format!("listeners=PLAINTEXT://{plain},CONTROLLER://{controller},SSL://{tls}"),

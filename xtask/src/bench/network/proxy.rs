@@ -38,6 +38,7 @@ impl Proxy {
     pub fn start(port: u16, link: Link) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let address = listener.local_addr()?;
+
         let is_closed = Arc::<AtomicBool>::default();
         let must_end = Arc::clone(&is_closed);
         let acceptor = thread::spawn(move || {
@@ -46,6 +47,7 @@ impl Proxy {
                 let _ = forward_both_ways(client, port, link);
             }
         });
+
         Ok(Self { address, is_closed, acceptor: Some(acceptor) })
     }
 }
@@ -70,6 +72,9 @@ fn forward_both_ways(client: TcpStream, port: u16, link: Link) -> io::Result<()>
 fn forward(mut from: TcpStream, mut to: TcpStream, link: Link) -> io::Result<()> {
     to.set_nodelay(true)?;
     let (sender, in_transit) = mpsc::sync_channel::<(Instant, Vec<u8>)>(CHUNKS_MAX);
+
+    // `idle_at` is the time at which the link has sent all chunks so far. A chunk starts then, or now if the
+    // link is idle, and arrives one delay after it is sent.
     thread::spawn(move || {
         let mut buffer = vec![0; CHUNK_SIZE];
         let mut idle_at = Instant::now();
@@ -80,6 +85,7 @@ fn forward(mut from: TcpStream, mut to: TcpStream, link: Link) -> io::Result<()>
             }
         }
     });
+
     thread::spawn(move || {
         for (arrival, chunk) in in_transit {
             thread::sleep(arrival.saturating_duration_since(Instant::now()));

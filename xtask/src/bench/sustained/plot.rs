@@ -71,6 +71,7 @@ impl Panel {
         self.top + (1.0 - share) * PLOT_HEIGHT
     }
 
+    /// Appends the panel of `series`: its name, the grid, a band for each event, and the p99 of each second.
     fn draw(&self, svg: &mut String, series: &Series) -> anyhow::Result<()> {
         let top = self.top;
         let title_y = top - 8.0;

@@ -37,6 +37,7 @@ struct Partition {
 pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     let store = SeaweedFs::start()?;
     let nodes = start_nodes(bench, 3, &store)?;
+
     let tail_batches = bench.scaled(TAIL_BATCHES).max(SEGMENT_BATCHES_MIN.div_ceil(TAILS_PER_SEGMENT));
     let segment_batches = tail_batches * TAILS_PER_SEGMENT;
     let mut partitions = Vec::new();
@@ -47,9 +48,11 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
         topic.fill(bench, &nodes[0], &store)?;
         partitions.push(Contestant::new(case, Partition { topic, node_index: Cell::new(0) }, Vec::new()));
     }
+
     let medians = compare::measure(bench, report, "move", &partitions, |partition, _| {
         partition.subject.move_to_next_node(bench, &nodes)
     })?;
+
     report.text(
         "**Moves.** The only replica of an idle partition is reassigned to another of three nodes, without a\n\
          throttle. A move lasts from the request until the new node is the leader. The nodes share one disk, and\n\
@@ -67,18 +70,23 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
 }
 
 impl Partition {
+    /// Moves the replica, checks that it has all records, and adds the figure `local_mb`: its size on the new
+    /// node.
     fn move_to_next_node(&self, bench: &Bench<'_>, nodes: &[Broker]) -> anyhow::Result<Figures> {
         let topic = self.topic;
         self.node_index.update(|index| (index + 1) % nodes.len());
         machine::quiesce(topic.history_size());
         let figures = reassign(bench, nodes, topic, self.node_index.get())?;
+
         let produced = (topic.segment_count * topic.segment_batches + topic.tail_batches) * RECORDS_PER_BATCH;
         let end = figures.get("end_offset");
         ensure!(end > produced as f64, "{} ends at offset {end} after {produced} records", topic.name);
+
         let mut local_size = 0;
         for (_, path) in topic.local_segments(&nodes[self.node_index.get()])? {
             local_size += fs::metadata(path)?.len();
         }
+
         nodes.iter().for_each(Broker::record_longest_step);
         Ok(figures.with("local_mb", megabytes(local_size)))
     }
@@ -88,6 +96,7 @@ impl Partition {
 fn reassign(bench: &Bench<'_>, nodes: &[Broker], topic: Topic, index: usize) -> anyhow::Result<Figures> {
     let target = broker::target(nodes);
     let figures = bench.load(&format!("reassign {target} --topic {} --node {}", topic.name, index + 1))?;
+
     // The prefix also matches a directory that has been renamed for its deletion.
     let prefix = format!("{}-0", topic.name);
     for other in nodes.iter().filter(|node| node.port != nodes[index].port) {

@@ -50,6 +50,7 @@ struct History {
 pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     let mut history = History::write(bench)?;
     let size = history.topic.history_size();
+
     let [small, large] = HISTORY_PER_CACHE.map(|ratio| Reader::Consumer((size / ratio).max(1 << 20)));
     let readers = [Reader::Plain(1), Reader::Plain(8), small, large];
     let readers = readers.map(|reader| Contestant::new(&reader.label(), reader, Vec::new()));
@@ -57,6 +58,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
         Reader::Plain(count) => history.download(count),
         Reader::Consumer(cache_size) => history.consume(bench, cache_size),
     })?;
+
     report.text(&format!(
         "**Cold reads.** A partition has {} MB in {SEGMENT_COUNT} segments that are only in the store. One consumer reads\n\
          all of them from a node that has just started, with one fetch of 1 MiB in flight. The store's own\n\
@@ -76,7 +78,9 @@ fn report_throughput(report: &mut Report, readers: &[Contestant<Reader>], median
         let [rate, cpu] = ["mb_per_s", "cpu_s_per_gb"].map(|figure| medians.median(name, figure));
         let share = rate.value / limit * 100.0;
         let mut cells = vec![rate.into(), share.into(), cpu.into()];
-        cells.extend(matches!(subject, Reader::Consumer(_)).then(|| SHARE_PERCENT.check(share)));
+        if matches!(subject, Reader::Consumer(_)) {
+            cells.push(SHARE_PERCENT.check(share));
+        }
         report.row(name, &cells);
     }
 }
@@ -103,16 +107,19 @@ fn report_memory(report: &mut Report, readers: &[Contestant<Reader>], medians: &
 fn measure_other_client(bench: &Bench<'_>, report: &mut Report, history: &History) -> anyhow::Result<()> {
     let live = format!("{} --topic {LIVE_TOPIC}", broker::target(slice::from_ref(&history.node)));
     bench.load(&format!("create {live} --partitions 1 --config {TIERED}"))?;
+
     report.text(
         "**Another client** produces 2,000 records/s of 1 KiB to another topic of the node, and reads its tail.\n\
          Both latencies are counted from the time at which a record is due. The cold read has the larger cache,\n\
          and no quota.",
     );
     report.table(&["case", "produce p99, ms", "tail read p99, ms", "cold read, MB/s"]);
+
     let seconds = bench.scaled_seconds(LIVE_SECONDS);
     // A history that exceeds the cache is cold again when the consumer starts over.
     let consume = history.topic.consume_arguments(&history.node, history.end);
     let consume = format!("{consume} --seconds {}", seconds + 2.0 * MARGIN_SECONDS);
+
     let sides = [("alone", false), ("during a cold read", true)];
     let sides = sides.map(|(name, has_cold_read)| Contestant::new(name, has_cold_read, Vec::new()));
     for (case, acks) in [("acks=1", 1), ("acks=all", -1)] {
@@ -120,16 +127,20 @@ fn measure_other_client(bench: &Bench<'_>, report: &mut Report, history: &Histor
         let medians = compare::measure(bench, report, case, &sides, |side, _| {
             machine::quiesce(0);
             thread::scope(|scope| {
-                let cold = side.subject.then(|| scope.spawn(|| bench.load(&consume)));
+                // The cold read runs on a second thread, from before the measurement until after it.
+                let has_cold_read = side.subject;
+                let cold = if has_cold_read { Some(scope.spawn(|| bench.load(&consume))) } else { None };
                 let figures = bench.load(&format!("latency {live} {load} --seconds {seconds}"))?;
                 let Some(cold) = cold else { return Ok(figures) };
                 let cold = cold.join().expect("running a program does not panic")?;
                 Ok(figures.with("cold_mb_per_s", cold.get("mb_per_s")))
             })
         })?;
+
         history.node.record_longest_step();
         for Contestant { name, .. } in &sides {
-            let figures = ["produce_p99_ms", "p99_ms", "cold_mb_per_s"].map(|it| medians.median(name, it));
+            let figures =
+                ["produce_p99_ms", "p99_ms", "cold_mb_per_s"].map(|figure| medians.median(name, figure));
             report.row(&format!("{case}, {name}"), &figures.map(Into::into));
         }
     }
@@ -154,6 +165,7 @@ impl History {
             segment_batches: bench.scaled(SEGMENT_BATCHES).max(SEGMENT_BATCHES_MIN),
             tail_batches: 1,
         };
+
         let store = SeaweedFs::start()?;
         let node = start_nodes(bench, 1, &store)?.remove(0);
         topic.create(bench, slice::from_ref(&node))?;
@@ -169,8 +181,10 @@ impl History {
         self.node.configs.push(format!("ottla.remote.cache.bytes={cache_size}"));
         machine::quiesce(2 * cache_size);
         self.node.start()?;
+
         let before_mb = self.node.rss_mb()?;
         let figures = self.topic.consume(bench, &self.node, self.end)?;
+
         let local_start = self.topic.local_segments(&self.node)?.first().map(|(offset, _)| *offset);
         ensure!(local_start == Some(self.end), "the disk has offsets from {local_start:?}, not {}", self.end);
         Ok(figures.with("before_mb", before_mb).with("peak_mb", self.node.rss_peak_mb()?))
@@ -192,10 +206,12 @@ impl History {
         for key in self.topic.remote_segments(&self.store)? {
             curl.args(["--output", "/dev/null", &format!("{}/{BUCKET}/{key}", self.store.endpoint())]);
         }
+
         let started = Instant::now();
         let output = curl.output().context("cannot run curl: install version 7.75 or newer")?;
         let seconds = started.elapsed().as_secs_f64();
         ensure!(output.status.success(), "curl failed: {}", String::from_utf8_lossy(&output.stderr));
+
         let size =
             String::from_utf8(output.stdout)?.lines().map(str::parse::<u64>).sum::<Result<u64, _>>()?;
         ensure!(size >= self.topic.history_size(), "curl has downloaded only {size} bytes");
