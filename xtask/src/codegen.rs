@@ -37,15 +37,19 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
         ensure!(stale.is_empty(), "generated files are out of date (run `cargo xtask codegen`): {stale:?}");
         return Ok(());
     }
+
     for path in &stale {
         match expected.get(path) {
             Some(text) => {
                 fs::create_dir_all(path.parent().context("a generated file has no parent directory")?)?;
                 fs::write(path, text).with_context(|| format!("writing {}", path.display()))?;
             }
+
+            // A stale file that is not expected belongs to a message that no schema has any more.
             None => fs::remove_file(path)?,
         }
     }
+
     println!("{} files generated, {} changed", expected.len(), stale.len());
     Ok(())
 }
@@ -57,13 +61,15 @@ fn source_dir() -> PathBuf {
 /// Parses all schema files, in alphabetical order.
 fn read_schemas() -> anyhow::Result<Vec<Message>> {
     let dir = crate::root().join("crates/protocol/schema");
-    let mut files: Vec<PathBuf> = fs::read_dir(&dir)?
-        .map(|entry| Ok(entry?.path()))
-        .collect::<anyhow::Result<Vec<_>>>()?
-        .into_iter()
-        .filter(|path| path.extension().is_some_and(|extension| extension == "txt"))
-        .collect();
+    let mut files = Vec::new();
+    for entry in fs::read_dir(&dir)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "txt") {
+            files.push(path);
+        }
+    }
     files.sort();
+
     let mut messages = Vec::new();
     for file in files {
         let text = fs::read_to_string(&file)?;
@@ -79,12 +85,14 @@ fn generate() -> anyhow::Result<BTreeMap<PathBuf, String>> {
     for message in &messages {
         files.insert(format!("messages/{}.rs", names::snake(&message.name)), message::module(message)?);
     }
+
     files.insert("messages.rs".to_owned(), kinds::index(&messages));
     files.insert("messages/request.rs".to_owned(), kinds::requests(&messages));
     files.insert("messages/response.rs".to_owned(), kinds::responses(&messages));
     files.insert("messages/metadata_record.rs".to_owned(), kinds::metadata_records(&messages));
     files.insert("fuzzing/catalog.rs".to_owned(), kinds::catalog(&messages));
     files.insert("fuzzing/arbitrary.rs".to_owned(), arbitrary::module(&messages));
+
     format_all(&files)
 }
 
@@ -98,6 +106,7 @@ fn format_all(files: &BTreeMap<String, String>) -> anyhow::Result<BTreeMap<PathB
         fs::write(&path, format!("{HEADER}{text}"))?;
         paths.push(path);
     }
+
     let output = Command::new("rustfmt")
         .args(["--edition", "2024", "--config-path"])
         .arg(crate::root())
@@ -105,6 +114,7 @@ fn format_all(files: &BTreeMap<String, String>) -> anyhow::Result<BTreeMap<PathB
         .output()
         .context("running rustfmt")?;
     ensure!(output.status.success(), "rustfmt: {}", String::from_utf8_lossy(&output.stderr));
+
     let mut formatted = BTreeMap::new();
     for (name, path) in files.keys().zip(&paths) {
         formatted.insert(source_dir().join(name), fs::read_to_string(path)?);
@@ -120,6 +130,7 @@ fn stale_files(expected: &BTreeMap<PathBuf, String>) -> anyhow::Result<Vec<PathB
             stale.push(path.clone());
         }
     }
+
     for dir in ["messages", "fuzzing"] {
         let Ok(entries) = fs::read_dir(source_dir().join(dir)) else { continue };
         for entry in entries {

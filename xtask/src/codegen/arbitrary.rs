@@ -26,6 +26,8 @@ use crate::types::Uuid;
     text
 }
 
+/// Appends the implementation of `Arbitrary` for `structure`. A field has its default in the versions that
+/// lack it, so that the value survives encoding and decoding.
 fn implementation(text: &mut String, module: &str, structure: &Struct) {
     let path = |name: &str| format!("messages::{module}::{name}");
     let mut fields = String::new();
@@ -38,8 +40,11 @@ fn implementation(text: &mut String, module: &str, structure: &Struct) {
         };
         writeln!(fields, "{name}: {value},").expect("writing to a String cannot fail");
     }
+
+    // An unused parameter gets an underscore, because the generated code must compile without warnings.
     let version = if types::needs_version(structure) { "version" } else { "_version" };
     let source = if structure.fields.is_empty() { "_random" } else { "random" };
+
     write!(
         text,
         "impl Arbitrary for {} {{
@@ -53,7 +58,7 @@ fn implementation(text: &mut String, module: &str, structure: &Struct) {
 }
 
 fn default(field: &Field, path: &dyn Fn(&str) -> String) -> String {
-    let default = types::default(field).0;
+    let default = types::default(field).expression;
     match &field.shape {
         Shape::One(Type::Struct(name)) => default.replace(name, &path(name)),
         _ => default,
@@ -69,6 +74,7 @@ fn random(field: &Field, path: &dyn Fn(&str) -> String) -> String {
         Shape::Array(Type::Struct(name)) => format!("random.array(version, {}::arbitrary)", path(name)),
         Shape::Array(kind) => format!("random.list(Random::{})", method(kind)),
     };
+
     // A tagged field with its default value is omitted on the wire, so make both cases common.
     let plain = match field.tag {
         Some(_) if field.nullable.is_none() => {
@@ -76,6 +82,8 @@ fn random(field: &Field, path: &dyn Fn(&str) -> String) -> String {
         }
         _ => plain,
     };
+
+    // A nullable field is null half of the time, but only in the versions that allow that.
     let Some(nullable) = field.nullable else { return plain };
     let default = default(field, path);
     let optional = match field.tag {
@@ -84,6 +92,7 @@ fn random(field: &Field, path: &dyn Fn(&str) -> String) -> String {
         }
         _ => format!("random.bool().then(|| {plain})"),
     };
+
     match types::condition(nullable, field.versions) {
         None => optional,
         Some(condition) => format!("if {condition} {{ {optional} }} else {{ Some({plain}) }}"),

@@ -17,6 +17,7 @@ pub fn index(messages: &[Message]) -> String {
     let mut names: Vec<String> = messages.iter().map(|message| names::snake(&message.name)).collect();
     names.extend(["metadata_record", "request", "response"].map(str::to_owned));
     names.sort();
+
     let mut text = "//! Every message and stored record of Kafka, a module each.
 
 pub use crate::message::{Message, Request, Response, StoredRecord};
@@ -38,6 +39,8 @@ pub fn requests(messages: &[Message]) -> String {
 /// Generates `messages/response.rs`, the enum of all responses.
 pub fn responses(messages: &[Message]) -> String {
     let responses = of_kind(messages, Kind::Response);
+
+    // The match arms of the two methods that only responses have.
     let mut errors = String::new();
     let mut throttles = String::new();
     for message in &responses {
@@ -51,6 +54,7 @@ pub fn responses(messages: &[Message]) -> String {
         writeln!(throttles, "Self::{api}(body) => body.set_throttle_time_ms(throttle_time_ms),")
             .expect("writing to a String cannot fail");
     }
+
     let methods = format!(
         "
     /// Creates the response that fails a whole request with `error`. Returns `None` if this version of the
@@ -71,15 +75,18 @@ pub fn responses(messages: &[Message]) -> String {
     }}
 "
     );
+
     let uses = "use crate::error::ErrorCode;\nuse crate::message::{Message, Response};";
     dispatch("response", "Response", &responses, uses, &methods)
 }
 
 /// Generates the enum of `messages`, with the additional imports `uses` and the additional `methods`.
 fn dispatch(word: &str, suffix: &str, messages: &[&Message], uses: &str, methods: &str) -> String {
+    // `arms` joins one piece of code for each message, given the names of its API and of its type.
     let arms = |arm: &dyn Fn(&str, &str) -> String| -> String {
         messages.iter().map(|message| arm(api_name(message), &message.name)).collect()
     };
+
     let imports: String = messages
         .iter()
         .map(|message| format!("use super::{}::{};\n", names::snake(&message.name), message.name))
@@ -88,6 +95,7 @@ fn dispatch(word: &str, suffix: &str, messages: &[&Message], uses: &str, methods
         .iter()
         .map(|message| format!("/// {}.\n{}({}),\n", describe(message), api_name(message), message.name))
         .collect();
+
     let keys = arms(&|api, _| format!("Self::{api}(_) => ApiKey::{api},\n"));
     let decodes =
         arms(&|api, name| format!("ApiKey::{api} => {name}::decode(reader, version).map(Self::{api}),\n"));
@@ -99,6 +107,7 @@ fn dispatch(word: &str, suffix: &str, messages: &[&Message], uses: &str, methods
             }}\n\n"
         )
     });
+
     format!(
         "//! A {word} of any API.
 
@@ -143,9 +152,12 @@ impl {suffix}Kind {{
 /// Generates `messages/metadata_record.rs`, the enum of all metadata records and their framing.
 pub fn metadata_records(messages: &[Message]) -> String {
     let records = of_kind(messages, Kind::Metadata);
+
+    // `arms` joins one piece of code for each record, given the names of its variant and of its type.
     let arms = |arm: &dyn Fn(&str, &str) -> String| -> String {
         records.iter().map(|message| arm(variant(message), &message.name)).collect()
     };
+
     let imports: String = records
         .iter()
         .map(|message| format!("use super::{}::{};\n", names::snake(&message.name), message.name))
@@ -154,6 +166,7 @@ pub fn metadata_records(messages: &[Message]) -> String {
         .iter()
         .map(|message| format!("/// {}.\n{}({}),\n", describe(message), variant(message), message.name))
         .collect();
+
     let types = arms(&|variant, name| format!("Self::{variant}(_) => {name}::RECORD_TYPE,\n"));
     let decodes = arms(&|variant, name| {
         format!("{name}::RECORD_TYPE => {name}::decode(reader, version).map(Self::{variant})?,\n")
@@ -166,6 +179,7 @@ pub fn metadata_records(messages: &[Message]) -> String {
             }}\n\n"
         )
     });
+
     format!(
         "//! A metadata record of any type, in the frame that the metadata log and its snapshots hold.
 
@@ -228,6 +242,7 @@ pub fn catalog(messages: &[Message]) -> String {
             format!("Entry::{of}::<messages::{module}::{}>(),\n", message.name)
         })
         .collect();
+
     format!(
         "//! Every message, to be chosen by name or number.
 

@@ -11,9 +11,11 @@ use super::{names, types};
 pub fn module(message: &Message) -> anyhow::Result<String> {
     let mut text = format!("//! `{}` and what it holds.\n\n", message.name);
     text.push_str(&imports(message));
+
     let (top, nested) = message.structs.split_first().context("a message is a struct")?;
     definition(&mut text, &format!("{}.", describe(message)), top);
     message_impl(&mut text, message, top);
+
     for structure in nested {
         let doc = format!("`{}` in `{}`.", structure.name, message.name);
         definition(&mut text, &doc, structure);
@@ -37,10 +39,12 @@ pub fn module(message: &Message) -> anyhow::Result<String> {
     Ok(text)
 }
 
+/// Returns the `use` lines of the message's module. They name only what it uses, to avoid warnings.
 fn imports(message: &Message) -> String {
     let uses = |kind: &Type| {
         message.structs.iter().flat_map(|structure| &structure.fields).any(|field| types::uses(field, kind))
     };
+
     let mut text = "use std::ops::RangeInclusive;\n\n".to_owned();
     if uses(&Type::Bytes) || uses(&Type::Records) {
         text.push_str("use bytes::Bytes;\n\n");
@@ -51,6 +55,7 @@ fn imports(message: &Message) -> String {
     if error_code(message).is_some() {
         text.push_str("use crate::error::ErrorCode;\n");
     }
+
     text.push_str("use crate::message::{self, Message");
     text.push_str(match message.kind {
         Kind::Request => ", Request",
@@ -59,6 +64,7 @@ fn imports(message: &Message) -> String {
         _ => ", StoredRecord",
     });
     text.push_str("};\n");
+
     if message.kind == Kind::Request {
         let response = message.name.replace("Request", "Response");
         writeln!(text, "use crate::messages::{}::{response};", names::snake(&response))
@@ -84,15 +90,18 @@ pub fn describe(message: &Message) -> String {
         Kind::CoordinatorValue => format!("Value of coordinator records of type {number}"),
         Kind::RemoteLog => format!("Remote log metadata record of type {number}"),
     };
+
     let flexible = match message.flexible_from {
         None => ", never flexible".to_owned(),
         Some(from) if from <= message.versions.first => ", flexible".to_owned(),
         Some(from) => format!(", flexible from {from}"),
     };
-    let unstable = match message.latest_unstable {
-        true => format!("; {} is not stable yet", message.versions.last),
-        false => String::new(),
+    let unstable = if message.latest_unstable {
+        format!("; {} is not stable yet", message.versions.last)
+    } else {
+        String::new()
     };
+
     format!("{what}: {}{flexible}{unstable}", versions(message.versions))
 }
 
@@ -103,9 +112,12 @@ fn versions(versions: Versions) -> String {
     }
 }
 
+/// Appends the definition of `structure`, with its `Default`. That is derived unless Kafka's default of a
+/// field differs from Rust's.
 fn definition(text: &mut String, doc: &str, structure: &Struct) {
-    let is_derived = structure.fields.iter().all(|field| types::default(field).1);
+    let is_derived = structure.fields.iter().all(|field| types::default(field).is_rust_default);
     let derive = if is_derived { ", Default" } else { "" };
+
     let mut fields = String::new();
     for field in &structure.fields {
         let name = names::field(&field.name);
@@ -113,19 +125,21 @@ fn definition(text: &mut String, doc: &str, structure: &Struct) {
         writeln!(fields, "/// {doc}\npub {name}: {},", types::rust_type(field))
             .expect("writing to a String cannot fail");
     }
+
     let name = &structure.name;
     write!(
         text,
         "/// {doc}\n#[derive(Clone, Debug, PartialEq{derive})]\npub struct {name} {{\n{fields}}}\n\n"
     )
     .expect("writing to a String cannot fail");
+
     if is_derived {
         return;
     }
     let defaults: String = structure
         .fields
         .iter()
-        .map(|field| format!("{}: {},\n", names::field(&field.name), types::default(field).0))
+        .map(|field| format!("{}: {},\n", names::field(&field.name), types::default(field).expression))
         .collect();
     write!(text, "impl Default for {name} {{\nfn default() -> Self {{\nSelf {{\n{defaults}}}\n}}\n}}\n\n")
         .expect("writing to a String cannot fail");
@@ -134,6 +148,7 @@ fn definition(text: &mut String, doc: &str, structure: &Struct) {
 /// Returns a field's doc comment: Kafka's name, and the properties that its Rust type does not show.
 fn field_doc(field: &Field, structure: &Struct) -> String {
     let mut doc = format!("`{}`", field.name);
+
     if let Some(part) = part_of(field.versions, structure.versions) {
         write!(doc, ", {part}").expect("writing to a String cannot fail");
     }
@@ -146,7 +161,8 @@ fn field_doc(field: &Field, structure: &Struct) -> String {
     if field.is_key {
         doc.push_str(", key");
     }
-    match types::default(field).0.as_str() {
+
+    match types::default(field).expression.as_str() {
         "None" => {}
         // The default is an empty value and not null, which is easy to miss.
         default if field.nullable.is_some() => {
@@ -157,6 +173,7 @@ fn field_doc(field: &Field, structure: &Struct) -> String {
         }
         _ => {}
     }
+
     doc.push('.');
     doc
 }
@@ -171,12 +188,14 @@ fn part_of(part: Versions, all: Versions) -> Option<String> {
     }
 }
 
+/// Appends the implementations of `Message`, and of the trait for the message's kind.
 fn message_impl(text: &mut String, message: &Message, top: &Struct) {
     let decode = decode_body(message, top);
     let encode = encode_body(message, top);
     let Versions { first, last } = message.versions;
     let name = &message.name;
     let flexible_from = message.flexible_from.map_or("None".to_owned(), |from| format!("Some({from})"));
+
     write!(
         text,
         "impl Message for {name} {{
@@ -196,6 +215,7 @@ fn message_impl(text: &mut String, message: &Message, top: &Struct) {
         }}\n\n"
     )
     .expect("writing to a String cannot fail");
+
     let number = message.number.unwrap_or_default();
     match message.kind {
         Kind::Request => {
@@ -218,13 +238,17 @@ fn message_impl(text: &mut String, message: &Message, top: &Struct) {
     }
 }
 
+/// Appends the implementation of `Response`, and `from_error` if the response has a top-level error code.
 fn response_impl(text: &mut String, message: &Message, top: &Struct) {
     let name = &message.name;
     let api = api_name(message);
-    let setter = match top.fields.iter().any(|field| names::field(&field.name) == "throttle_time_ms") {
-        true => "(&mut self, throttle_time_ms: i32) { self.throttle_time_ms = throttle_time_ms; }",
-        false => "(&mut self, _: i32) {}",
+    let has_throttle_time = top.fields.iter().any(|field| names::field(&field.name) == "throttle_time_ms");
+    let setter = if has_throttle_time {
+        "(&mut self, throttle_time_ms: i32) { self.throttle_time_ms = throttle_time_ms; }"
+    } else {
+        "(&mut self, _: i32) {}"
     };
+
     write!(
         text,
         "impl Response for {name} {{
@@ -234,6 +258,7 @@ fn response_impl(text: &mut String, message: &Message, top: &Struct) {
         }}\n\n"
     )
     .expect("writing to a String cannot fail");
+
     if error_code(message).is_none() {
         return;
     }
@@ -253,7 +278,11 @@ fn response_impl(text: &mut String, message: &Message, top: &Struct) {
 
 /// Returns the top-level error code field of a response, if it has one.
 pub fn error_code(message: &Message) -> Option<&Field> {
-    let top = message.structs.first().filter(|_| message.kind == Kind::Response)?;
+    if message.kind != Kind::Response {
+        return None;
+    }
+
+    let top = message.structs.first()?;
     top.fields.iter().find(|field| names::field(&field.name) == "error_code")
 }
 
@@ -263,11 +292,14 @@ pub fn api_name(message: &Message) -> &str {
     name.strip_suffix("Request").or_else(|| name.strip_suffix("Response")).unwrap_or(name)
 }
 
+/// Returns the body of the `decode` function of `structure`.
 fn decode_body(message: &Message, structure: &Struct) -> String {
+    // The ordinary fields are read in order. A tagged field starts with its default, because it follows them
+    // on the wire, and may be absent.
     let mut fields = String::new();
     for field in &structure.fields {
         let name = names::field(&field.name);
-        let default = types::default(field).0;
+        let default = types::default(field).expression;
         let value = match types::condition(field.versions, structure.versions) {
             _ if field.tag.is_some() => default,
             None => types::read(field),
@@ -275,14 +307,18 @@ fn decode_body(message: &Message, structure: &Struct) -> String {
         };
         writeln!(fields, "{name}: {value},").expect("writing to a String cannot fail");
     }
+
     if message.flexible_from.is_none() {
         return format!("Ok(Self {{\n{fields}}})");
     }
+
     let tagged = tagged_fields(structure);
     let flexible = flexible_versions(message, structure);
     if tagged.is_empty() {
         return format!("let this = Self {{\n{fields}}};\nreader.skip_tagged_fields()?;\nOk(this)");
     }
+
+    // A tag that is unknown, or that this version does not have, is skipped.
     let mut arms = String::new();
     for (tag, field) in tagged {
         let guard = match types::condition(field.versions, flexible) {
@@ -293,6 +329,7 @@ fn decode_body(message: &Message, structure: &Struct) -> String {
         writeln!(arms, "{tag}{guard} => this.{name} = {},", types::read(field))
             .expect("writing to a String cannot fail");
     }
+
     format!(
         "let mut this = Self {{\n{fields}}};
         for _ in 0..reader.tagged_field_count()? {{
@@ -319,8 +356,11 @@ fn tagged_fields(structure: &Struct) -> Vec<(u32, &Field)> {
     tagged
 }
 
+/// Returns the body of the `encode` function of `structure`.
 fn encode_body(message: &Message, structure: &Struct) -> String {
     let mut text = String::new();
+
+    // Consecutive fields with the same versions share one condition.
     let plain: Vec<&Field> = structure.fields.iter().filter(|field| field.tag.is_none()).collect();
     for run in plain.chunk_by(|a, b| a.versions == b.versions) {
         let writes: String = run.iter().map(|field| types::write(field) + "\n").collect();
@@ -331,6 +371,7 @@ fn encode_body(message: &Message, structure: &Struct) -> String {
             }
         }
     }
+
     if message.flexible_from.is_none() {
         return text;
     }
@@ -339,6 +380,8 @@ fn encode_body(message: &Message, structure: &Struct) -> String {
         text.push_str("writer.no_tagged_fields();");
         return text;
     }
+
+    // The versions before the first flexible one end without tagged fields.
     let flexible_from = message.flexible_from.filter(|from| *from > structure.versions.first);
     if let Some(from) = flexible_from {
         writeln!(text, "if version < {from} {{ return; }}").expect("writing to a String cannot fail");
@@ -347,6 +390,8 @@ fn encode_body(message: &Message, structure: &Struct) -> String {
     text
 }
 
+/// Returns the code that writes the number of tagged fields, and then the fields. Only those that differ from
+/// their defaults are written. `flexible` has the versions in which the code runs.
 fn encode_tagged(flexible: Versions, tagged: &[(u32, &Field)]) -> String {
     let mut text = String::new();
     let mut counts = Vec::new();
@@ -357,6 +402,7 @@ fn encode_tagged(flexible: Versions, tagged: &[(u32, &Field)]) -> String {
             None => differs,
             Some(condition) => format!("{condition} && {differs}"),
         };
+
         let name = format!("has_{}", names::snake(&field.name));
         writeln!(text, "let {name} = {condition};").expect("writing to a String cannot fail");
         write!(
@@ -371,6 +417,7 @@ fn encode_tagged(flexible: Versions, tagged: &[(u32, &Field)]) -> String {
         .expect("writing to a String cannot fail");
         counts.push(format!("u32::from({name})"));
     }
+
     writeln!(text, "writer.unsigned_varint({});", counts.join(" + "))
         .expect("writing to a String cannot fail");
     text.push_str(&writes);

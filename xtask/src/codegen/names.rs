@@ -5,11 +5,15 @@ pub fn snake(name: &str) -> String {
     let name = name.replace("KRaft", "Kraft").replace("2Pc", "2pc");
     let characters: Vec<char> = name.chars().collect();
     let mut snake = String::new();
+
     for (i, &character) in characters.iter().enumerate() {
         let before = i.checked_sub(1).map(|i| characters[i]);
         let after = characters.get(i + 1);
         let starts_word = match before {
             None => false,
+
+            // A capital starts a word unless it continues an acronym, whose last capital belongs to the next
+            // word: `TLSConfig` becomes `tls_config`.
             Some(before) if character.is_ascii_uppercase() => {
                 !before.is_ascii_uppercase() || after.is_some_and(char::is_ascii_lowercase)
             }
@@ -20,6 +24,7 @@ pub fn snake(name: &str) -> String {
                     && after.is_some_and(char::is_ascii_lowercase)
             }
         };
+
         if starts_word {
             snake.push('_');
         }

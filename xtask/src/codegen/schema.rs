@@ -109,11 +109,16 @@ impl Versions {
 /// Parses one schema file. Errors: a line is malformed or a message is inconsistent.
 pub fn parse(text: &str) -> anyhow::Result<Vec<Message>> {
     let mut messages: Vec<Message> = Vec::new();
+
+    // Indentation is nesting, one space for each level. `parents[depth - 1]` is the struct to which a line
+    // with that indentation belongs.
     let mut parents: Vec<Parent> = Vec::new();
+
     for (index, line) in text.lines().enumerate() {
         if line.starts_with('#') || line.trim().is_empty() {
             continue;
         }
+
         let context = || format!("line {}: {line}", index + 1);
         let depth = line.len() - line.trim_start().len();
         if depth == 0 {
@@ -128,6 +133,7 @@ pub fn parse(text: &str) -> anyhow::Result<Vec<Message>> {
             parents.extend(parent);
         }
     }
+
     for message in &messages {
         check(message).with_context(|| message.name.clone())?;
     }
@@ -141,6 +147,7 @@ struct Parent {
     versions: Versions,
 }
 
+/// Parses the first line of a message, such as `request 0 ProduceRequest v3-13 flex9+`.
 fn parse_message(line: &str) -> anyhow::Result<Message> {
     let mut words = line.split_whitespace().peekable();
     let kind = match words.next().context("empty")? {
@@ -154,19 +161,24 @@ fn parse_message(line: &str) -> anyhow::Result<Message> {
         "remote-log" => Kind::RemoteLog,
         other => bail!("unknown kind {other}"),
     };
+
     let number = words.next_if(|word| word.starts_with(|c: char| c.is_ascii_digit()));
     let number = number.map(str::parse).transpose()?;
     ensure!(number.is_none() == matches!(kind, Kind::Header | Kind::Data), "missing or unexpected number");
+
     let name = words.next().context("no name")?.to_owned();
     let versions = words.next().and_then(|word| word.strip_prefix('v')).context("no versions")?;
     let versions = Versions::parse(versions, 0)?;
+
     let flexible = words.next().and_then(|word| word.strip_prefix("flex")).context("no flexible versions")?;
     let flexible_from = match flexible {
         "none" => None,
         _ => Some(flexible.strip_suffix('+').context("flexible versions must end with +")?.parse()?),
     };
+
     let latest_unstable = words.next_if_eq(&"unstable").is_some();
     ensure!(words.next().is_none(), "too many words");
+
     let structs = vec![Struct { name: name.clone(), versions, fields: Vec::new() }];
     Ok(Message { kind, number, name, versions, flexible_from, latest_unstable, structs })
 }
@@ -177,12 +189,14 @@ fn parse_line(line: &str, message: &mut Message, parent: Parent) -> anyhow::Resu
     if let Some(name) = line.strip_prefix("struct ") {
         return Ok(Some(add_struct(message, name, message.versions)));
     }
+
     let field = parse_field(line, message.versions.last, parent.versions)?;
     let versions = field.versions;
     let nested = match &field.shape {
         Shape::One(Type::Struct(name)) | Shape::Array(Type::Struct(name)) => Some(name.clone()),
         _ => None,
     };
+
     message.structs[parent.structure].fields.push(field);
     Ok(nested.map(|name| add_struct(message, &name, versions)))
 }
@@ -200,9 +214,12 @@ fn add_struct(message: &mut Message, name: &str, versions: Versions) -> Parent {
     Parent { structure, versions: message.structs[structure].versions }
 }
 
+/// Parses a field: `NAME:TYPE`, followed by its attributes. `last` is the message's last version, at which an
+/// open range ends. Without a range of its own, the field has the versions of its `parent`.
 fn parse_field(line: &str, last: i16, parent: Versions) -> anyhow::Result<Field> {
     let mut words = line.split_whitespace();
     let (name, type_name) = words.next().and_then(|word| word.split_once(':')).context("no type")?;
+
     let (is_nullable, type_name) = match type_name.strip_prefix('?') {
         Some(rest) => (true, rest),
         None => (false, type_name),
@@ -211,6 +228,7 @@ fn parse_field(line: &str, last: i16, parent: Versions) -> anyhow::Result<Field>
         Some(element) => Shape::Array(parse_type(element)),
         None => Shape::One(parse_type(type_name)),
     };
+
     let mut field = Field {
         name: name.to_owned(),
         shape,
@@ -222,6 +240,7 @@ fn parse_field(line: &str, last: i16, parent: Versions) -> anyhow::Result<Field>
         is_ignorable: false,
         is_classic: false,
     };
+
     while let Some(word) = words.next() {
         if let Some(versions) = word.strip_prefix('v') {
             field.versions = Versions::parse(versions, last)?;
@@ -243,6 +262,8 @@ fn parse_field(line: &str, last: i16, parent: Versions) -> anyhow::Result<Field>
             }
         }
     }
+
+    // A `?` before the type makes the field nullable in all its versions, which are known only now.
     if is_nullable {
         field.nullable = Some(field.versions);
     }
@@ -285,6 +306,7 @@ fn check(message: &Message) -> anyhow::Result<()> {
             }
         }
     }
+
     // If a nested struct took no bytes on the wire, an array's count could claim any number of elements.
     for structure in &message.structs[1..] {
         ensure!(!structure.fields.is_empty(), "struct {} is used, but has no fields", structure.name);

@@ -46,13 +46,23 @@ pub fn uses(field: &Field, kind: &Type) -> bool {
     used == kind
 }
 
-/// Returns the field's default as an expression, and whether it equals the Rust type's `Default`.
-pub fn default(field: &Field) -> (String, bool) {
+/// The default of a field.
+pub struct DefaultValue {
+    /// The Rust expression for it.
+    pub expression: String,
+    /// `true` if it equals the `Default` of the field's Rust type.
+    pub is_rust_default: bool,
+}
+
+/// Returns the field's default. That of a nullable field is an empty value and not null, unless the schema
+/// states `null` or the field has records.
+pub fn default(field: &Field) -> DefaultValue {
     let is_optional = field.nullable.is_some();
     let is_records = matches!(field.shape, Shape::One(Type::Records));
     if field.default.as_deref() == Some("null") || (is_records && is_optional) {
-        return ("None".to_owned(), true);
+        return DefaultValue { expression: "None".to_owned(), is_rust_default: true };
     }
+
     let plain = match &field.shape {
         Shape::Array(_) => "Vec::new()".to_owned(),
         Shape::One(Type::Bool) => field.default.clone().unwrap_or("false".to_owned()),
@@ -63,11 +73,11 @@ pub fn default(field: &Field) -> (String, bool) {
         Shape::One(Type::F64) => field.default.clone().unwrap_or("0.0".to_owned()),
         Shape::One(_) => number(field.default.as_deref().unwrap_or("0")),
     };
+
     if is_optional {
-        return (format!("Some({plain})"), false);
+        return DefaultValue { expression: format!("Some({plain})"), is_rust_default: false };
     }
-    let is_rust_default = field.default.is_none();
-    (plain, is_rust_default)
+    DefaultValue { expression: plain, is_rust_default: field.default.is_none() }
 }
 
 /// Formats a number, with Rust's constants for the extremes and underscores in long numbers.
@@ -173,7 +183,7 @@ fn write_nullable(field: &Field, value: &str) -> String {
 /// Returns the condition under which the field differs from its default.
 pub fn differs_from_default(field: &Field) -> String {
     let value = format!("self.{}", names::field(&field.name));
-    let (default, is_rust_default) = default(field);
+    let DefaultValue { expression: default, is_rust_default } = default(field);
     match &field.shape {
         _ if default == "None" => format!("{value}.is_some()"),
         _ if field.nullable.is_some() => format!("{value} != {default}"),
