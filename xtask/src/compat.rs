@@ -281,9 +281,11 @@ impl BrokerOptions {
             Some(path) => path::absolute(path).context("invalid --binary")?,
             None => build.build()?,
         };
+
         let venv_bin = python::install("pytest", &crate::root().join("compat/requirements.txt"))?;
         let inherited = env::var_os("PATH").unwrap_or_default();
         let search_path = env::join_paths([venv_bin].into_iter().chain(env::split_paths(&inherited)))?;
+
         let configure = |line: &str, command: &mut Command| {
             command.env("PATH", &search_path).env("OTTLA_BIN", &binary);
             command.env("OTTLA_SHARDS", self.shards.to_string());
@@ -300,8 +302,6 @@ impl BrokerOptions {
 
 /// Runs the selected suites. Errors: one of them failed.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    options
-        .selection
-        .of(SUITES)?
-        .map_or(Ok(()), |suites| options.broker.run(Build::BROKER, &suites, options.jobs))
+    let Some(suites) = options.selection.of(SUITES)? else { return Ok(()) };
+    options.broker.run(Build::BROKER, &suites, options.jobs)
 }

@@ -16,10 +16,12 @@ pub fn install(program: &str, version: &str) -> anyhow::Result<PathBuf> {
     fs::create_dir_all(&cache)?;
     let lock = File::create(cache.join(format!("{program}.lock")))?;
     lock.lock()?;
+
     let prefix = cache.join(format!("{program}-{version}"));
     if !prefix.join(".complete").exists() {
         // An interrupted installation leaves a directory that micromamba does not accept.
         let _ = fs::remove_dir_all(&prefix);
+
         let mut command = Command::new("micromamba");
         command.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"]);
         command.arg("--prefix").arg(&prefix).arg(format!("{program}=={version}")).stdout(io::stderr());
@@ -28,5 +30,6 @@ pub fn install(program: &str, version: &str) -> anyhow::Result<PathBuf> {
         ensure!(status.success(), "micromamba failed to install {program} {version}");
         File::create(prefix.join(".complete"))?;
     }
+
     Ok(prefix.join("bin").join(program))
 }

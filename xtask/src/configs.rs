@@ -68,7 +68,10 @@ pub fn check() -> anyhow::Result<Vec<String>> {
         let declarations = read(&format!("{CONFIG}/{file}"))?;
         anyhow::ensure!(rows(&declarations, table).next().is_some(), "found no keys in {CONFIG}/{file}");
         wrong.extend(
-            sources.wrong_marks(&declarations, table).iter().map(|it| format!("{CONFIG}/{file}: {it}")),
+            sources
+                .wrong_marks(&declarations, table)
+                .iter()
+                .map(|message| format!("{CONFIG}/{file}: {message}")),
         );
     }
     Ok(wrong)
@@ -127,6 +130,8 @@ impl Sources {
         }
     }
 
+    /// Returns `true` if a reader contains `key` as a string literal, or the name of a constant with that
+    /// value.
     fn is_literal(&self, key: &str) -> bool {
         let literal = format!("\"{key}\"");
         let constant = self
@@ -152,18 +157,22 @@ impl Sources {
         let is_field_read = |Field { section, section_type, name: field }: &Field| {
             let path = format!("{section}.{field}");
             let end = format!(".{field}");
+
             // A file that receives one section names the section or its type.
             let whole = format!("config.{section}");
             let given = |source: &String| {
                 (has_text(source, section_type) || has_word(source, &whole)) && has_word(source, &end)
             };
+
             // The field may also be read through a type that stores the section.
             let kept = format!("self.config.{field}");
             let keeps = |source: &String| has_text(source, &format!("config: {section_type},"));
+
             self.readers.iter().any(|source| has_path(source, &path) || given(source))
                 || (self.readers.iter().any(keeps)
                     && self.readers.iter().any(|source| has_word(source, &kept)))
         };
+
         self.is_literal(key) || fields.iter().any(is_field_read)
     }
 }
@@ -206,6 +215,7 @@ fn broker_fields(source: &str) -> BTreeMap<String, Vec<Field>> {
     let mut section = None;
     let mut field = "";
     let mut keys = Vec::new();
+
     for line in source.lines().map(str::trim) {
         if let Some(rest) = line.strip_prefix("pub struct ") {
             section = rest.split(' ').next().and_then(|name| sections.get_key_value(name));
@@ -213,7 +223,13 @@ fn broker_fields(source: &str) -> BTreeMap<String, Vec<Field>> {
         } else if let Some(doc) = line.strip_prefix("///") {
             keys.extend(doc.split('`').skip(1).step_by(2));
         } else {
-            field = line.split_once(": ").map(|it| it.0).filter(|name| !name.contains(' ')).unwrap_or(field);
+            // A declaration can span several lines, so the name is that of the last line with `NAME: `.
+            if let Some((name, _)) = line.split_once(": ")
+                && !name.contains(' ')
+            {
+                field = name;
+            }
+
             for key in keys.drain(..).chain(key_of_row(line)) {
                 fields.entry(key.to_owned()).or_default().extend(section.map(|(section_type, section)| {
                     Field {
@@ -236,6 +252,7 @@ fn sections(source: &str) -> BTreeMap<String, String> {
     pairs.map(|(field, kind)| (kind.to_owned(), field.to_owned())).collect()
 }
 
+/// Maps each broker key in the rows `synonyms("TOPIC_KEY", ...)` of `source` to that topic key.
 fn synonyms(source: &str) -> BTreeMap<String, String> {
     let lines = source.lines().filter_map(|line| line.trim().strip_prefix("synonyms(\""));
     let mut synonyms = BTreeMap::new();
@@ -275,18 +292,21 @@ fn has_path(text: &str, path: &str) -> bool {
         .any(|at| !text[..at].ends_with(is_identifier) && !text[at + path.len()..].starts_with(is_identifier))
 }
 
+/// Adds the code in the file or directory `path` to `sources`, without test modules.
 fn collect(path: &Path, sources: &mut Vec<String>) -> anyhow::Result<()> {
     // Tests and the command line set configs; they do not read them.
     let is_writer = |name: &str| ["tests", "fuzzing", "preflight"].contains(&name);
     if path.file_stem().and_then(|name| name.to_str()).is_some_and(is_writer) {
         return Ok(());
     }
+
     if path.is_dir() {
         let entries = std::fs::read_dir(path).with_context(|| format!("cannot list {}", path.display()))?;
         let mut paths: Vec<PathBuf> = entries.filter_map(|entry| Some(entry.ok()?.path())).collect();
         paths.sort();
         return paths.iter().try_for_each(|path| collect(path, sources));
     }
+
     let source = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
     let code = source.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     sources.push(code.to_owned());

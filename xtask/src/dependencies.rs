@@ -103,7 +103,7 @@ fn violations(package: &str, used: &[String]) -> Vec<String> {
             .iter()
             .filter(|dependency| dependency.starts_with("ottla"))
             .filter(|dependency| {
-                !allowed.replace("CORE", CORE).split(' ').any(|it| it == short_name(dependency))
+                !allowed.replace("CORE", CORE).split(' ').any(|name| name == short_name(dependency))
             })
             .map(|dependency| format!("{package} must not depend on {dependency}: move the shared code down"))
             .collect(),
@@ -114,6 +114,7 @@ fn short_name(package: &str) -> &str {
     package.strip_prefix("ottla-").unwrap_or(package)
 }
 
+/// Reads the graph from `cargo metadata`, in which a normal dependency has no `kind`.
 fn dependencies() -> anyhow::Result<Graph> {
     let output = Command::new("cargo")
         .args(["metadata", "--no-deps", "--format-version", "1"])
@@ -121,6 +122,7 @@ fn dependencies() -> anyhow::Result<Graph> {
         .output()
         .context("cannot run cargo metadata")?;
     let metadata: Value = serde_json::from_slice(&output.stdout).context("cargo metadata is not JSON")?;
+
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let packages = metadata["packages"].as_array().context("cargo metadata names no packages")?;
     Ok(packages

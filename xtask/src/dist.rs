@@ -128,12 +128,15 @@ fn stage(binary: &Path, prefix: &Path) -> anyhow::Result<()> {
     let root = crate::root();
     let packed = prefix.join("bin/ottla");
     copy(binary, &packed)?;
+
     // The release build is stripped already, but `--binary` may name any build.
     output_of(Command::new("strip").arg(&packed))?;
+
     output_of(Command::new(&packed).arg("man").arg(prefix.join("share/man/man1")))?;
     for (shell, path) in COMPLETIONS {
         write(&prefix.join(path), output_of(Command::new(&packed).args(["completion", shell]))?)?;
     }
+
     for (source, path) in FILES {
         copy(&root.join(source), &prefix.join(path))?;
     }
@@ -154,6 +157,7 @@ fn copy(source: &Path, target: &Path) -> anyhow::Result<()> {
         }
         return Ok(());
     }
+
     target.parent().map(fs::create_dir_all).transpose()?;
     fs::copy(source, target).map(drop).with_context(|| format!("cannot copy {}", source.display()))
 }

@@ -18,6 +18,7 @@ pub fn run() -> anyhow::Result<()> {
         let status = command.current_dir(root()).status().context("cannot run cargo")?;
         ensure!(status.success(), "failed to write the reference pages");
     }
+
     // The command line is defined in the binary, so the binary prints its reference.
     let mut command = Command::new("cargo");
     command.args(["run", "--quiet", "--bin", "ottla", "--", "reference"]).stderr(Stdio::inherit());

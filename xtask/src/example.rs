@@ -126,14 +126,20 @@ pub struct Options {
 
 /// Runs the selected example. Errors: an unknown name, a missing prerequisite, or a failed build or example.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    let Some(name) = options.name.as_deref().filter(|_| !options.list) else {
-        EXAMPLES.iter().for_each(|example| println!("{:20} {}", example.name, example.description));
-        return Ok(());
+    let name = match options.name.as_deref() {
+        Some(name) if !options.list => name,
+        _ => {
+            for example in EXAMPLES {
+                println!("{:20} {}", example.name, example.description);
+            }
+            return Ok(());
+        }
     };
     let example = EXAMPLES.iter().find(|example| example.name == name).with_context(|| {
         let names: Vec<&str> = EXAMPLES.iter().map(|example| example.name).collect();
         format!("no example `{name}`; the examples are {}", names.join(", "))
     })?;
+
     let started = Instant::now();
     println!("Building {name}; the first build also downloads its libraries");
     let dir = crate::root().join("examples").join(name);
@@ -149,14 +155,15 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
         fs::remove_dir_all(&output_dir).with_context(|| format!("cannot remove {}", output_dir.display()))?;
     }
     fs::create_dir_all(&output_dir).with_context(|| format!("cannot create {}", output_dir.display()))?;
+
     let (address, broker) = match &options.bootstrap_server {
         Some(address) => (address.clone(), None),
         None => {
-            let (address, broker) = Broker::start(example, options.binary.as_deref(), &output_dir)?;
+            let broker = Broker::start(example, options.binary.as_deref(), &output_dir)?;
             if example.uses_schemas {
                 command.args(["--registry", &broker.registry]);
             }
-            (address, Some(broker))
+            (broker.address.clone(), Some(broker))
         }
     };
 
@@ -208,13 +215,16 @@ fn run_tests(dir: &Path, options: &Options) -> anyhow::Result<()> {
         options.bootstrap_server.is_none() && options.arguments.is_empty(),
         "these tests start their own brokers, and take no arguments"
     );
+
     let binary = broker_binary(options.binary.as_deref())?;
     let bin = python::install("example-testing", &dir.join("python/requirements.txt"))?;
     let mut pytest = Command::new(bin.join("pytest"));
     pytest.args(["--quiet", "-p", "no:cacheprovider"]).env("OTTLA_BIN", &binary);
     ensure!(pytest.current_dir(dir.join("python")).status()?.success(), "the pytest example failed");
+
     find_java()?;
     maven(Command::new("mvn").arg("test").env("OTTLA_BIN", &binary), &dir.join("java"))?;
+
     let status = optimized::cargo().args(["test", "--quiet"]).current_dir(dir.join("rust")).status()?;
     ensure!(status.success(), "the Rust example failed");
     println!("The pytest, JUnit and Rust examples passed");
@@ -230,6 +240,7 @@ fn maven(command: &mut Command, dir: &Path) -> anyhow::Result<()> {
         .output()
         .ok()
         .context("Maven is missing: install it, on Debian or Ubuntu with `apt-get install maven`")?;
+
     let log = [output.stdout, output.stderr].concat();
     let log = String::from_utf8_lossy(&log);
     ensure!(output.status.success(), "Maven failed in {}:\n{}", dir.display(), log.trim_end());
@@ -267,17 +278,20 @@ fn java_version(output: &str) -> Option<u32> {
 struct Broker {
     process: Child,
     binary: PathBuf,
+    /// The `HOST:PORT` of its listener.
+    address: String,
     /// The URL of its schema registry.
     registry: String,
     _data_dir: tempfile::TempDir,
 }
 
 impl Broker {
-    /// Starts a broker on a free port, with its log in `output_dir`. Returns its address too.
-    fn start(example: &Example, binary: Option<&Path>, output_dir: &Path) -> anyhow::Result<(String, Self)> {
+    /// Starts a broker on a free port, with its log in `output_dir`.
+    fn start(example: &Example, binary: Option<&Path>, output_dir: &Path) -> anyhow::Result<Self> {
         let binary = broker_binary(binary)?;
         let data_dir = tempfile::tempdir_in(output_dir)?;
         let log = output_dir.join("broker.log");
+
         let process = Command::new(&binary)
             .args(["serve", "--listen", "127.0.0.1:0", "--data-dir"])
             // A node writes its tables beside its data directory, and they must be removed too.
@@ -288,16 +302,23 @@ impl Broker {
             .stderr(fs::File::create(&log)?)
             .spawn()
             .with_context(|| format!("cannot start {}", binary.display()))?;
-        let mut broker = Self { process, binary, registry: String::new(), _data_dir: data_dir };
+        let mut broker =
+            Self { process, binary, address: String::new(), registry: String::new(), _data_dir: data_dir };
+
+        // The broker prints the URL of its registry before the line that reports that it is ready.
         let stdout = broker.process.stdout.as_mut().context("the broker has no stdout")?;
-        let mut lines = BufReader::new(stdout).lines().map_while(Result::ok).inspect(|line| {
+        for line in BufReader::new(stdout).lines().map_while(Result::ok) {
             broker.registry.extend(line.strip_prefix("registry "));
-        });
-        let address = lines.find_map(|line| ready_address(&line).map(str::to_owned));
-        match address {
-            Some(address) => Ok((address, broker)),
-            None => bail!("the broker did not start:\n{}", fs::read_to_string(log)?.trim_end()),
+            if let Some(address) = ready_address(&line) {
+                address.clone_into(&mut broker.address);
+                break;
+            }
         }
+
+        if broker.address.is_empty() {
+            bail!("the broker did not start:\n{}", fs::read_to_string(log)?.trim_end());
+        }
+        Ok(broker)
     }
 
     /// Waits until the diagnosis has no warning, except about the free space of this machine's disk.

@@ -17,7 +17,9 @@ pub struct Options {
 pub fn run(options: &Options) -> anyhow::Result<()> {
     let files = source::read_all(&options.root.clone().unwrap_or_else(crate::root))?;
     let counts = count(&files);
-    counts.iter().for_each(|(name, lines)| println!("{lines:>7} {name}"));
+    for (name, lines) in &counts {
+        println!("{lines:>7} {name}");
+    }
     println!("{:>7} total", counts.values().sum::<usize>());
     Ok(())
 }
@@ -32,6 +34,7 @@ fn count(files: &[SourceFile]) -> BTreeMap<&str, usize> {
             let parts = token.text.lines().zip(token.line..);
             lines.extend(parts.filter(|(part, _)| !part.trim().is_empty()).map(|(_, line)| line));
         }
+
         let name = file.path.split_once("/src/").map_or(file.path, |(name, _)| name);
         *counts.entry(name).or_default() += lines.len();
     }

@@ -63,7 +63,8 @@ impl Build {
 
         let directory = match self.profile {
             Profile::Core => {
-                // Only the intermediate files are shared: running tests use `debug/ottla`.
+                // The binaries get a directory of their own, because running tests use `debug/ottla`. Only
+                // the intermediate files are shared with the tests.
                 let binaries = target_dir().join("optimized");
                 command.arg("--target-dir").arg(&binaries);
                 command.args(SHARED_FEATURES);

@@ -37,6 +37,8 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Compares Ottla with one version of Kafka: the tables, and then the messages in both directions.
+/// `is_complete` is `true` if that version has every version of every message.
 fn compare(
     dir: &Path,
     kafka: &Kafka,
@@ -46,20 +48,24 @@ fn compare(
 ) -> anyhow::Result<()> {
     let seed = options.seed.to_string();
     let samples = options.samples.to_string();
+
     println!("comparing the tables with Kafka {version}:");
     let tables = dir.join(format!("{version}-tables.txt"));
     kafka.run(&["tables", text(&tables)?])?;
     let of_4_3 = if is_complete { &[][..] } else { &["--kafka-4-3"] };
     ours(&[&["tables", text(&tables)?], of_4_3].concat())?;
+
     println!("Kafka {version} encodes, Ottla decodes and re-encodes:");
     let theirs = dir.join(format!("{version}-theirs.bin"));
     kafka.run(&["write", &seed, &samples, text(&theirs)?])?;
     let complete = if is_complete { &["--complete"][..] } else { &[] };
     ours(&[&["check", text(&theirs)?], complete].concat())?;
+
     println!("Ottla encodes, Kafka {version} decodes and re-encodes:");
     let ours_file = dir.join("ours.bin");
     ours(&["write", "--seed", &seed, "--samples", &samples, text(&ours_file)?])?;
     kafka.run(&["check", text(&ours_file)?])?;
+
     fs::remove_file(theirs)?;
     fs::remove_file(ours_file)?;
     Ok(())
@@ -82,6 +88,7 @@ fn resolve_jars(dir: &Path, version: &str) -> anyhow::Result<Vec<PathBuf>> {
         ensure!(status.success(), "mvn could not fetch the jars of Kafka {version} into {}", libs.display());
         fs::write(&complete, "")?;
     }
+
     let mut jars = Vec::new();
     for entry in fs::read_dir(&libs)? {
         let path = entry?.path();
@@ -104,6 +111,7 @@ impl Kafka {
         fs::create_dir_all(classes)?;
         let class_path: Vec<&Path> = jars.iter().map(PathBuf::as_path).chain([classes]).collect();
         let class_path = env::join_paths(class_path)?.into_string().ok().context("a path is not UTF-8")?;
+
         let status = Command::new("javac")
             .args(["-J-XX:TieredStopAtLevel=1", "-encoding", "UTF-8", "-cp", &class_path, "-d"])
             .arg(classes)

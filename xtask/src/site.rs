@@ -46,6 +46,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
         ensure!(command.status()?.success(), "there are broken links in {}", dir.display());
         Ok(())
     };
+
     check_links(&root(), DOCUMENTS)?;
 
     let book = tempfile::tempdir()?;
@@ -54,9 +55,11 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     copy(&root().join("docs/book.toml"), &book.path().join("book.toml"))?;
     copy(&root().join("docs/book.css"), &book.path().join("book.css"))?;
     copy(&root().join("crates/console/assets/logo.svg"), &book.path().join("theme/favicon.svg"))?;
+
     let site = path::absolute(optimized::target_dir().join("site"))?;
     let status = Command::new(mdbook).arg("build").arg(book.path()).arg("--dest-dir").arg(&site).status()?;
     ensure!(status.success(), "mdBook failed");
+
     // mdBook derives anchors by its own rules, and `stage` rewrites only inline links.
     check_links(&site, &["**/*.html"])?;
     println!("{}", site.join("index.html").display());
@@ -67,12 +70,14 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
 fn stage(root: &Path, staging: &Path, source_url: &str) -> anyhow::Result<()> {
     let read =
         |path: &str| fs::read_to_string(root.join(path)).with_context(|| format!("cannot read {path}"));
+
     let mut pages = BTreeSet::new();
     let summary = map_links(&read(SUMMARY)?, |target| {
         let page = resolve(SUMMARY, target)?;
         pages.insert(page.clone());
         Some(staged_name(&page))
     });
+
     for dir in COMPLETE_DIRS {
         ensure_listed(root, dir, &pages)?;
     }
@@ -82,20 +87,26 @@ fn stage(root: &Path, staging: &Path, source_url: &str) -> anyhow::Result<()> {
     for page in &pages {
         let text = read(page)?;
         ensure!(!text.contains("```mermaid"), "{page}: the site cannot show Mermaid; use an SVG file");
+
+        // A link to an image stays, and the image is copied. A link to another page of the site gets that
+        // page's staged name. A link to any other file leads to the repository.
         let text = map_links(&text, |target| {
             let (file, anchor) = target.split_at(target.find('#').unwrap_or(target.len()));
             // URLs, and code that only looks like a link, name no file.
             let path = resolve(page, file).filter(|path| !file.is_empty() && root.join(path).exists())?;
+
             if IMAGE_EXTENSIONS.iter().any(|extension| path.ends_with(extension)) {
                 images.insert(path);
                 return None;
             }
+
             let prefix =
                 if pages.contains(&path) { staged_name(file) } else { format!("{source_url}/{path}") };
             Some(prefix + anchor)
         });
         write(&staging.join(staged_name(page)), &text)?;
     }
+
     images.iter().try_for_each(|image| copy(&root.join(image), &staging.join(image)))
 }
 

@@ -41,6 +41,7 @@ fn read_dir(dir: &Path, prefix: &str, files: &mut Vec<SourceFile>) -> anyhow::Re
         if name.starts_with('.') || ["target", "node_modules"].contains(&name.as_str()) {
             continue;
         }
+
         if entry.file_type()?.is_dir() {
             read_dir(&entry.path(), &format!("{path}/"), files)?;
         } else if [".rs", ".py", ".java", ".md"].iter().any(|extension| name.ends_with(extension)) {
@@ -102,19 +103,26 @@ pub fn tokenize(text: &str) -> Vec<Token<'_>> {
 /// Returns the class and the length in bytes of the token at the start of `rest`.
 fn next_token(rest: &str, first: char) -> (Kind, usize) {
     let is_word = |character: char| character.is_alphanumeric() || character == '_';
+
+    // Returns the position after the first `end` at or after `from`.
     let through =
         |from: usize, end: &str| rest[from..].find(end).map_or(rest.len(), |at| from + at + end.len());
+
     match first {
         '/' if rest.starts_with("//") => (Kind::Comment, rest.find('\n').unwrap_or(rest.len())),
         '/' if rest.starts_with("/*") => (Kind::Comment, through(2, "*/")),
         ':' if rest.starts_with("::") => (Kind::Punctuation, 2),
         '"' => (Kind::Literal, quoted_length(rest)),
-        // A lifetime has no closing quote.
+        // A character literal starts with an escape, or has its closing quote after one character. Anything
+        // else is a lifetime.
         '\'' if rest.starts_with("'\\") || rest.chars().nth(2) == Some('\'') => {
             (Kind::Literal, quoted_length(rest))
         }
         _ if is_word(first) => {
             let end = rest.find(|character| !is_word(character)).unwrap_or(rest.len());
+
+            // The word may be the prefix of a raw string, such as `r#"..."#`, which ends with a quote and as
+            // many `#` as it starts with.
             let quote = rest.len() - rest[end..].trim_start_matches('#').len();
             if matches!(&rest[..end], "r" | "br" | "cr") && rest[quote..].starts_with('"') {
                 (Kind::Literal, through(quote + 1, &format!("\"{}", &rest[end..quote])))
@@ -170,11 +178,15 @@ pub struct Code<'a> {
 pub fn production_code(files: &[SourceFile]) -> Vec<Code<'_>> {
     let is_test_path =
         |path: &str| path.split('/').any(|part| matches!(part, "tests" | "tests.rs" | "examples"));
+
     let mut code = Vec::new();
     let mut test_modules = Vec::new();
     for file in files.iter().filter(|file| file.is_rust() && !is_test_path(&file.path)) {
         let mut all = tokenize(&file.text);
         all.retain(|token| token.kind != Kind::Comment);
+
+        // Keep the tokens one by one, but skip a test item as a whole. `#[cfg(test)] mod NAME;` also makes
+        // the files of that module test code.
         let mut tokens = Vec::new();
         let mut rest = &all[..];
         while let Some(first) = rest.first() {
@@ -190,10 +202,12 @@ pub fn production_code(files: &[SourceFile]) -> Vec<Code<'_>> {
             }
             rest = after;
         }
+
         code.push(Code { path: &file.path, tokens });
     }
+
     let is_in =
-        |path: &str, module: &str| path.strip_prefix(module).is_some_and(|it| it.starts_with(['/', '.']));
+        |path: &str, module: &str| path.strip_prefix(module).is_some_and(|rest| rest.starts_with(['/', '.']));
     code.retain(|file| !test_modules.iter().any(|module| is_in(file.path, module)));
     code
 }
@@ -207,6 +221,9 @@ pub fn module_dir(path: &str) -> &str {
 fn item_length(tokens: &[Token<'_>]) -> usize {
     let mut at = 0;
     let mut angle_depth = 0;
+
+    // Brackets are skipped as a whole. A comma ends a field, but not within generics or a `where` clause. The
+    // `>` of `->` closes nothing.
     while let Some(token) = tokens.get(at) {
         let next = at + group_length(&tokens[at..]);
         match token.text {

@@ -63,7 +63,9 @@ impl Selection {
     pub fn of<'a>(&self, tier: &'a [Suite]) -> anyhow::Result<Option<Vec<&'a Suite>>> {
         let suites = self.chosen(tier)?;
         if self.list {
-            suites.iter().for_each(|suite| println!("{:20} {}", suite.name, suite.description));
+            for suite in &suites {
+                println!("{:20} {}", suite.name, suite.description);
+            }
             return Ok(None);
         }
         Ok(Some(suites))
@@ -75,6 +77,7 @@ impl Selection {
         for name in self.suites.iter().chain(&self.except) {
             ensure!(names.contains(&name.as_str()), "no suite `{name}`; the suites are {}", names.join(", "));
         }
+
         let is_chosen = |suite: &&Suite| {
             let is_in = |names: &[String]| names.iter().any(|name| name == suite.name);
             (self.suites.is_empty() || is_in(&self.suites)) && !is_in(&self.except)
@@ -93,15 +96,21 @@ pub fn run(suites: &[&Suite], jobs: usize, configure: Configure<'_>) -> anyhow::
     let (exclusive, shared): (Vec<&Suite>, Vec<&Suite>) = suites.iter().partition(|suite| suite.is_exclusive);
     let mut reports = run_concurrently(&exclusive, 1, configure);
     reports.extend(run_concurrently(&shared, jobs.clamp(1, shared.len().max(1)), configure));
+
     println!();
     for report in &reports {
         let result = if report.error.is_some() { "FAILED" } else { "passed" };
         let cases =
             if report.passed > 0 { format!(", {} cases passed", report.passed) } else { String::new() };
         println!("{:20} {result} in {} s{cases}", report.name, report.elapsed.as_secs());
-        report.error.iter().for_each(|error| println!("    {error:#}"));
-        report.failure_lines.iter().for_each(|line| println!("    {line}"));
+        if let Some(error) = &report.error {
+            println!("    {error:#}");
+        }
+        for line in &report.failure_lines {
+            println!("    {line}");
+        }
     }
+
     let failed = reports.iter().filter(|report| report.error.is_some()).count();
     println!("suites: {} passed, {failed} failed", reports.len() - failed);
     ensure!(failed == 0, "to repeat one suite, add its name to the command");
@@ -123,7 +132,8 @@ struct Report {
 
 const FAILURE_LINES_MAX: usize = 10;
 
-/// With one job the output is printed as it arrives; with more, each suite's output is printed when it ends.
+/// Runs `suites` on `jobs` threads, each of which takes the next suite that has not started. With one job the
+/// output is printed as it arrives; with more, each suite's output is printed when it ends.
 fn run_concurrently(suites: &[&Suite], jobs: usize, configure: Configure<'_>) -> Vec<Report> {
     let next = AtomicUsize::new(0);
     let worker = || {
@@ -141,12 +151,15 @@ fn run_concurrently(suites: &[&Suite], jobs: usize, configure: Configure<'_>) ->
         }
         reports
     };
+
     thread::scope(|scope| {
         let workers: Vec<_> = (0..jobs).map(|_| scope.spawn(worker)).collect();
         workers.into_iter().flat_map(|worker| worker.join().expect("a worker panicked")).collect()
     })
 }
 
+/// Runs the commands of `suite` until one fails, and passes each line of their output to `print`. `timeout`
+/// applies to all of them together.
 fn run_suite(
     suite: &Suite,
     timeout: Duration,
@@ -155,8 +168,11 @@ fn run_suite(
 ) -> Report {
     let started = Instant::now();
     let mut report = Report { name: suite.name, ..Report::default() };
+
     let result = suite.commands.iter().try_for_each(|line| {
         print(&format!("$ {line}"));
+
+        // The numbers of passed and failed cases, from the last line that reports them.
         let mut counts = None;
         let mut on_line = |text: &str| {
             print(text);
@@ -166,6 +182,7 @@ fn run_suite(
                 report.failure_lines.push(text.trim().to_owned());
             }
         };
+
         let status = run_command(line, configure, started + timeout, &mut on_line)?
             .with_context(|| format!("`{line}` timed out after {} minutes", suite.timeout_minutes))?;
         report.passed += counts.map_or(0, |(passed, _)| passed);
@@ -198,22 +215,30 @@ fn run_command(
     on_line: &mut (dyn FnMut(&str) + Send),
 ) -> anyhow::Result<Option<ExitStatus>> {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
+
+    // Every descendant inherits this variable, by which `kill_marked` finds it.
     let marker = format!("OTTLA_SUITE_{}_{}", process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
+
     let mut words = line.split(' ');
     let program = words.next().unwrap_or_default();
     let mut command = match program {
         "cargo" => Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into())),
         _ => Command::new(program),
     };
+
     let (reader, writer) = io::pipe()?;
     command.args(words).current_dir(crate::root()).env(&marker, "1").env("PYTHONUNBUFFERED", "1");
     command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
     configure(line, &mut command);
+
     let mut child = command.spawn().with_context(|| format!("cannot run `{line}`"))?;
     // `command` holds the pipe's write end, and the reader only finishes once that is closed.
     drop(command);
+
     thread::scope(|scope| {
         scope.spawn(|| read_lines(reader, on_line));
+
+        // The kills also end the reader, because a surviving descendant would keep the pipe open.
         let status = wait_until(&mut child, deadline);
         let _ = child.kill();
         let _ = child.wait();

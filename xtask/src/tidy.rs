@@ -31,7 +31,11 @@ pub fn run() -> anyhow::Result<()> {
         ("comment style", rates.check()),
         ("guide", check_guide(&files)),
     ];
-    checks.iter().flat_map(|(_, violations)| violations).for_each(|violation| println!("{violation}"));
+
+    for violation in checks.iter().flat_map(|(_, violations)| violations) {
+        println!("{violation}");
+    }
+
     println!("{rates}");
     for (name, violations) in &checks {
         match violations.len() {
@@ -39,6 +43,7 @@ pub fn run() -> anyhow::Result<()> {
             count => println!("FAIL {name}: {count} violations"),
         }
     }
+
     ensure!(checks.iter().all(|(_, violations)| violations.is_empty()), "tidy failed: fix the lines above");
     Ok(())
 }

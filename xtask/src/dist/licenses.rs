@@ -30,7 +30,10 @@ pub fn collect() -> anyhow::Result<String> {
     let linked: BTreeSet<_> = tree.lines().map(|line| line.trim_end_matches(" (*)")).collect();
     let metadata = cargo("metadata --locked --format-version 1 --filter-platform host-tuple")?;
     let metadata: Value = serde_json::from_str(&metadata).context("cargo metadata is not JSON")?;
+
     let mut report = format!("{INTRODUCTION}\n");
+
+    // Many crates have the same license text, which is printed once, below the names of all its files.
     let mut files_by_text = BTreeMap::<String, Vec<String>>::new();
     for package in metadata["packages"].as_array().context("cargo metadata names no packages")? {
         let field = |name: &str| package[name].as_str().unwrap_or_default();
@@ -39,6 +42,7 @@ pub fn collect() -> anyhow::Result<String> {
         if !linked.contains(name.as_str()) {
             continue;
         }
+
         ensure!(!field("license").is_empty(), "{name} declares no license");
         let dir = Path::new(field("manifest_path")).parent().context("a manifest has no directory")?;
         let files = license_files(dir)?;
@@ -46,12 +50,14 @@ pub fn collect() -> anyhow::Result<String> {
         if files.is_empty() {
             writeln!(report, "    has no license file; authors: {}", package["authors"])?;
         }
+
         for path in files {
             let text = String::from_utf8_lossy(&fs::read(&path)?).trim_end().replace("\r\n", "\n");
             let source = format!("{name}: {}", path.strip_prefix(dir)?.display());
             files_by_text.entry(text).or_default().push(source);
         }
     }
+
     let mut texts: Vec<_> = files_by_text.iter().map(|(text, sources)| (sources.join("\n"), text)).collect();
     texts.sort();
     let rule = "=".repeat(80);

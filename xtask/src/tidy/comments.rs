@@ -53,13 +53,16 @@ impl Rates {
                 let lowercase = token.text.to_lowercase();
                 let words = lowercase.split(|character: char| !character.is_alphabetic() && character != '_');
                 let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
+
                 rates.words += words.len();
                 rates.pronouns += words.iter().filter(|word| PRONOUNS.contains(word)).count();
                 rates.speech_verbs += words.iter().filter(|word| SPEECH_VERBS.contains(word)).count();
+
+                // Only the first line of a type's doc comment counts for the question words.
                 if is_doc(token) && !tokens[..index].last().is_some_and(is_doc) && is_type(&tokens[index..]) {
                     rates.type_comments += 1;
                     rates.questions +=
-                        usize::from(words.first().is_some_and(|it| QUESTION_WORDS.contains(it)));
+                        usize::from(words.first().is_some_and(|word| QUESTION_WORDS.contains(word)));
                 }
             }
         }

@@ -38,7 +38,8 @@ pub fn check(files: &[SourceFile]) -> Vec<String> {
     violations
 }
 
-/// Returns line numbers, which start at 1.
+/// Returns the numbers, from 1, of the lines that parse a `Value`, or that declare a field of that type in a
+/// type with `Deserialize`.
 fn offending_lines(text: &str) -> Vec<usize> {
     let tests_start = ["\nmod tests {", "\n#[test]"].into_iter().filter_map(|marker| text.find(marker)).min();
     let code = &text[..tests_start.unwrap_or(text.len())];
@@ -47,6 +48,9 @@ fn offending_lines(text: &str) -> Vec<usize> {
     }
 
     let mut numbers = Vec::new();
+
+    // `derive_indent` is set within a type that derives `Deserialize`. The type ends at the next line of code
+    // that has this indentation, and ends with `}` or `;`.
     let mut derive_indent = None;
     let mut previous = "";
     for (index, indented) in code.lines().enumerate() {

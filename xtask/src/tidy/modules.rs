@@ -49,6 +49,7 @@ type Path<'a> = Vec<&'a str>;
 pub fn check_server(files: &[SourceFile]) -> Vec<String> {
     let (code, reexports) = crate_code(files, SERVER_ROOT);
     let layer = |module: &str| SERVER_LAYERS.iter().position(|modules| modules.contains(&module));
+
     let mut violations = Vec::new();
     for file in &code {
         let module = module_of(file);
@@ -57,6 +58,8 @@ pub fn check_server(files: &[SourceFile]) -> Vec<String> {
             violations.push(format!("{}:1: give `{own}` a layer in xtask/src/tidy/modules.rs", file.path));
             continue;
         };
+
+        // A path such as `crate::Item` counts as the path from which `lib.rs` has imported that item.
         for (line, _, path) in imports(&module, &file.tokens) {
             let reexport = reexports.iter().find(|reexport| reexport.last() == path.first());
             let Some(other) = reexport.unwrap_or(&path).first().filter(|other| *other != own) else {
@@ -77,22 +80,26 @@ pub fn check_server(files: &[SourceFile]) -> Vec<String> {
 /// Returns one message for each violation in `broker`.
 pub fn check_broker(files: &[SourceFile]) -> Vec<String> {
     let (code, reexports) = crate_code(files, BROKER_ROOT);
+
     let mut violations = Vec::new();
     for file in &code {
         let module = module_of(file);
         let mut report = |line, message: String| violations.push(format!("{}:{line}: {message}", file.path));
+
         if let ["shard", child, ..] = module[..]
             && rank(child).is_none()
         {
             let advice = "move it into a component, or give it a rank in xtask/src/tidy/modules.rs";
             report(1, format!("`{child}` is not a component of `shard`: {advice}"));
         }
+
         for (line, from, path) in imports(&module, &file.tokens) {
             let reexport = reexports.iter().find(|reexport| reexport.last() == path.first());
             if let Some(reason) = forbidden(&from, reexport.unwrap_or(&path)) {
                 report(line, format!("imports `crate::{}`, but {reason}", path.join("::")));
             }
         }
+
         if module != ["shard"] {
             for (line, what) in uses_of_shard(&file.tokens) {
                 let advice = "write a method of a component, or take the components that the code uses";
@@ -125,12 +132,11 @@ fn forbidden(from: &[&str], to: &[&str]) -> Option<String> {
         (["shard", own, ..], ["shard", rest @ ..]) => {
             let own_rank = rank(own)?;
             match rest.first().and_then(|other| Some((other, rank(other)?))) {
-                Some((other, other_rank)) => (other != own && other_rank >= own_rank).then(|| {
-                    format!(
-                        "`{own}` may import only components of a lower rank than its own, and `{other}` is not \
-                         one: return an event to the caller, or move the item down"
-                    )
-                }),
+                Some((other, other_rank)) if other != own && other_rank >= own_rank => Some(format!(
+                    "`{own}` may import only components of a lower rank than its own, and `{other}` is not \
+                     one: return an event to the caller, or move the item down"
+                )),
+                Some(_) => None,
                 None => Some(format!(
                     "`{own}` may import only from lower components, not from shard.rs: move the item into one"
                 )),
@@ -159,8 +165,11 @@ fn imports<'a>(module: &[&'a str], tokens: &[Token<'a>]) -> Vec<(usize, Path<'a>
     let mut inline: Vec<(&str, usize)> = Vec::new();
     let mut found = Vec::new();
     let mut at = 0;
+
     while at < tokens.len() {
         inline.retain(|(_, end)| at < *end);
+
+        // Each arm returns the number of tokens that it has consumed.
         at += match &tokens[at..] {
             [keyword, name, brace, ..] if keyword.text == "mod" && brace.text == "{" => {
                 inline.push((name.text, at + 2 + group_length(&tokens[at + 2..])));
@@ -190,6 +199,7 @@ fn expand<'a>(tokens: &[Token<'a>], mut path: Path<'a>, leaves: &mut Vec<Path<'a
     let mut at = 0;
     while let Some(token) = tokens.get(at) {
         match token.text {
+            // In `a::{b, c::d}`, each tree in the braces continues the path so far.
             "{" => {
                 let end = at + group_length(&tokens[at..]);
                 while at + 1 < end {
@@ -207,12 +217,14 @@ fn expand<'a>(tokens: &[Token<'a>], mut path: Path<'a>, leaves: &mut Vec<Path<'a
             name if token.kind == Kind::Word || name == "*" => path.push(name),
             _ => break,
         }
+
         at += 1;
         if !starts_with(&tokens[at..], &["::"]) {
             break;
         }
         at += 1;
     }
+
     leaves.push(path);
     at
 }

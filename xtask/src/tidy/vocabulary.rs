@@ -67,8 +67,11 @@ fn find_banned(text: &str) -> Vec<(usize, &'static str, &'static str)> {
     let banned = BANNED.iter().flat_map(|(forms, advice)| forms.iter().map(move |form| (*form, *advice)));
     let flat = flatten(text);
     let mut found = Vec::new();
-    // The two views have equal offsets: one keeps the line breaks, the other lets a phrase span them.
+
+    // `joined` has spaces instead of line breaks, so that a phrase can span lines. A position in it is also
+    // one in `flat`, which gives the line number.
     let joined = flat.replace('\n', " ");
+
     for (phrase, advice) in banned {
         let first = phrase.split(' ').next().unwrap_or(phrase);
         for (at, _) in joined.match_indices(first).filter(|(at, _)| joined[..*at].ends_with(' ')) {
@@ -78,6 +81,7 @@ fn find_banned(text: &str) -> Vec<(usize, &'static str, &'static str)> {
             }
         }
     }
+
     found.sort_unstable();
     found
 }
