@@ -52,7 +52,7 @@ fn credentials(configs: SaslConfigs<'_>, mechanism: &str, is_bound: bool) -> any
     let enabled = configs.get_or_default("sasl.enabled.mechanisms");
     ensure!(
         !is_bound || list(&enabled.value).any(|name| name == mechanism),
-        "{} must include name",
+        "{} must include it",
         enabled.key
     );
 
