@@ -34,7 +34,7 @@ pub enum CoordinatorType {
 /// Cached metadata of a topic.
 #[derive(Clone, Debug)]
 pub struct Topic {
-    /// The topic id.
+    /// The topic id, which changes if the topic is deleted and created again.
     pub id: Uuid,
     /// Leader id of each partition; -1 for none.
     pub leaders: Vec<i32>,
@@ -46,7 +46,7 @@ pub struct Client {
     pub sim: Sim,
     /// The handle of the history, for the checks that apply to every client.
     pub context: ClientContext,
-    /// The client id.
+    /// The client id, which is sent in every request and names the client in the trace.
     pub name: String,
     user: Arc<str>,
     links: BTreeMap<usize, LinkId>,
@@ -70,11 +70,14 @@ impl<R: Request> PendingResponse<R> {
     /// Waits for the response and decodes it. Errors: the request timed out or the connection closed.
     pub async fn get(self) -> Result<R::Response, RequestError> {
         let bytes = self.pending.await?;
+
+        // The first four bytes are the length prefix.
         let mut reader = Reader::new(&bytes[4..]);
         let decoded = frame::decode_response_head(&mut reader, R::API_KEY, self.version)
             .and_then(|_| <R::Response as Message>::decode(&mut reader, self.version));
         let response = decoded.unwrap_or_else(|error| panic!("a response to {}: {error}", R::NAME));
         assert!(reader.finish().is_ok(), "trailing bytes after a response to {}", R::NAME);
+
         Ok(response)
     }
 }
@@ -118,15 +121,19 @@ impl Client {
         let link = self.link(machine);
         self.next_correlation_id += 1;
         let correlation_id = self.next_correlation_id;
+
         let mut writer = Writer::new();
         let start = frame::begin_request(&mut writer, R::API_KEY, version, correlation_id, Some(&self.name));
         request.encode(&mut writer, version);
         frame::end_frame(&mut writer, start, 0).unwrap_or_else(|error| panic!("{error}"));
+
+        // A simulated request has no length prefix, so the first four bytes are dropped.
         let frame = Frame {
             api: R::API_KEY,
             bytes: writer.into_vec().split_off(4),
             must_be_timely: must_be_timely(R::API_KEY),
         };
+
         let pending = self.sim.send(link, correlation_id, frame, timeout);
         PendingResponse { pending, version, request: PhantomData }
     }
@@ -154,7 +161,9 @@ impl Client {
     /// Closes all connections.
     pub fn disconnect_all(&mut self) {
         let machines: Vec<usize> = self.links.keys().copied().collect();
-        machines.into_iter().for_each(|machine| self.disconnect(machine));
+        for machine in machines {
+            self.disconnect(machine);
+        }
     }
 
     /// Sends a request and waits for its response for at most [`TIMEOUT`]. Disconnects on failure.
@@ -207,8 +216,10 @@ impl Client {
         let node = self.any_node();
         let response = self.call(node, &request).await.ok()?;
         let topic = response.topics.into_iter().next().filter(|topic| topic.error_code == 0)?;
+
         let mut leaders = vec![-1; topic.partitions.len()];
         for partition in topic.partitions {
+            // An isolated node may report a former leader, so the leader of the highest epoch wins.
             let reported = (partition.leader_epoch, partition.leader_id);
             let newest = self.leaders.entry((topic.topic_id, partition.partition_index)).or_insert(reported);
             if reported.0 >= newest.0 {
@@ -218,6 +229,7 @@ impl Client {
                 *leader = newest.1;
             }
         }
+
         Some(Topic { id: topic.topic_id, leaders })
     }
 
@@ -227,6 +239,7 @@ impl Client {
             if let Some(topic) = self.topics.get(name) {
                 return topic.clone();
             }
+
             match self.fetch_metadata(name).await {
                 Some(topic) => drop(self.topics.insert(name.to_owned(), topic)),
                 None => self.backoff().await,
@@ -239,9 +252,13 @@ impl Client {
         loop {
             let topic = self.topic(name).await;
             let leader = topic.leaders.get(partition as usize).copied().unwrap_or(-1);
+
+            // The node with id `n` runs on machine `n - 1`. The conversion fails for -1, which means no
+            // leader.
             if let Ok(leader) = usize::try_from(leader - 1) {
                 return (topic.id, leader);
             }
+
             self.topics.remove(name);
             self.backoff().await;
         }
@@ -269,6 +286,7 @@ impl Client {
             if let Some(node) = self.coordinators.get(&(of, key.to_owned())) {
                 return *node;
             }
+
             let request = FindCoordinatorRequest {
                 key_type: of as i8,
                 coordinator_keys: vec![key.to_owned()],
@@ -277,6 +295,7 @@ impl Client {
             let node = self.any_node();
             let found =
                 self.call(node, &request).await.ok().and_then(|found| found.coordinators.into_iter().next());
+
             match found.filter(|found| found.error_code == 0) {
                 Some(found) => {
                     let node = usize::try_from(found.node_id - 1).unwrap_or(0);
@@ -304,6 +323,7 @@ impl Client {
                 ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_NOT_AVAILABLE
             )
         });
+
         if is_gone {
             self.coordinators.clear();
         }

@@ -12,7 +12,9 @@ pub(crate) struct EventQueue {
     /// Due time, sequence number and slab index of each event.
     order: BinaryHeap<Reverse<(u64, u64, usize)>>,
     events: Vec<Option<Event>>,
+    /// The indexes of the empty slots of `events`.
     free: Vec<usize>,
+    /// Number of events scheduled so far, which is also the sequence number of the latest one.
     planned: u64,
     /// Sequence number of the event that is being handled.
     current: u64,

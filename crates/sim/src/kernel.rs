@@ -128,6 +128,7 @@ impl Kernel {
     pub fn new(seed: u64, options: RunOptions, is_verbose: bool) -> Sim {
         let mut random = Random::new(seed ^ TIERING_STREAM);
         let tiering = (random.range(0, 100) < options.tiering_percent).then(|| Tiering::choose(&mut random));
+
         Rc::new(Self {
             tiering,
             trash: TrashConfig::choose(seed),
@@ -311,6 +312,8 @@ impl Kernel {
     pub fn run_tasks(&self) {
         loop {
             let Some(id) = self.ready.borrow_mut().pop_front() else { return };
+
+            // The task leaves the map while it is polled, because it may spawn other tasks.
             let Some(mut task) = self.tasks.borrow_mut().remove(&id) else { continue };
             self.current.set(id);
             let is_done = task.future.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready();
@@ -350,10 +353,12 @@ impl Kernel {
         Sleep { sim: Rc::clone(self), until: self.now() + nanos, is_armed: false }
     }
 
-    /// Waits for a random think time in `low..high` nanoseconds, multiplied by the think time factor.
+    /// Waits for a random think time in `low..high` nanoseconds, multiplied by the think time factor. The
+    /// factor never extends it beyond `THINK_TIME_MAX`, and never shortens it.
     pub fn think(self: &Rc<Self>, low: u64, high: u64) -> Sleep {
         let nanos = self.range(low, high);
-        self.sleep(nanos.max(nanos.saturating_mul(self.think_time_factor()).min(THINK_TIME_MAX)))
+        let extended = nanos.saturating_mul(self.think_time_factor()).min(THINK_TIME_MAX);
+        self.sleep(nanos.max(extended))
     }
 
     /// Returns `true` if the think time factor is above 1.
@@ -383,6 +388,7 @@ impl Future for Sleep {
         if self.sim.now() >= self.until {
             return Poll::Ready(());
         }
+
         if !self.is_armed {
             self.is_armed = true;
             self.sim.after(self.until - self.sim.now(), Event::Wake(self.sim.current_task()));

@@ -116,7 +116,7 @@ pub struct PlannedCrash {
 /// The machine of one node.
 pub struct Machine {
     index: usize,
-    /// The disk.
+    /// The disk, which keeps its contents across restarts of the broker.
     pub disk: SimulatedDisk,
     /// The sizes of the file systems of its log directories.
     pub(crate) volumes: Volumes,
@@ -159,16 +159,19 @@ impl Machine {
     #[must_use]
     pub fn new(index: usize, sim: &Sim, cluster_config: ClusterConfig) -> Self {
         let disk = SimulatedDisk::new(sim.random(crate::random::Random::next_u64));
+
         // A new disk has no faults, so these calls cannot fail.
         for log_dir in log_dirs(sim) {
             let _ = disk.create_dir_all(Path::new(log_dir));
         }
         let _ = disk.sync_dir(Path::new("/"));
+
         let directory_id = if cluster_config.formats_itself() {
             Uuid::ZERO
         } else {
             format_disk(index, &disk, sim, cluster_config)
         };
+
         Self {
             index,
             disk,
@@ -245,12 +248,14 @@ impl Machine {
     /// Starts the broker. Errors: the reason why it failed to start.
     pub fn start(&mut self, sim: &Sim) -> Result<(), String> {
         self.incarnations += 1;
+
         // A node that starts behind cannot know that while only one other node runs
         // (docs/design/recovery.md#clocks).
         self.wall_error = self.wall_error.max(-COMMON_ERROR_MAX);
         self.mount_volumes();
         self.disk.set_time(self.wall(sim));
         let now = Now { wall: self.wall(sim), mono: Monotonic(0) };
+
         let config = Arc::new(StaticConfig::from_iter(self.configs(sim)));
         let layers = ConfigLayers::of_static(Arc::clone(&config));
         let resolved = BrokerConfig::resolve(&layers).map_err(|error| error.to_string())?;
@@ -263,16 +268,18 @@ impl Machine {
             shard_count: self.shard_count,
             process_memory: Default::default(),
             // Dead-letter queues need the feature levels of Kafka 4.4.
-            release_version: "4.4".parse().ok().filter(|_| self.cluster_config.formats_itself()),
+            release_version: if self.cluster_config.formats_itself() { "4.4".parse().ok() } else { None },
             auto_format: AutoFormat::Always {
                 cluster_id: Some(sim.cluster_id().to_owned()),
                 scram_credentials: Vec::new(),
             },
         };
+
         let seed = || sim.random(crate::random::Random::next_u64);
         self.disk.shared().files().set_limit(FILES_MAX);
         let booted =
             Node::boot(self.disk.shared(), &setup, now, seed()).map_err(|error| error.to_string())?;
+
         let factory = ShardFactory {
             shard_count: self.shard_count,
             identity: Identity {
@@ -288,22 +295,29 @@ impl Machine {
             budgets: BrokerBudgets::default(),
             remote_storage: sim.tiering.as_ref().map(Tiering::storage),
         };
+
         let start = BrokerStart { image: booted.image, log_dirs: booted.log_dirs };
         let mut shards = Vec::new();
         if booted.is_cluster_mode {
             // The data shards start later, once the node has the cluster metadata.
             shards.resize_with(usize::from(self.shard_count), || None);
+
+            // The extra shard, whose id is `shard_count`, serves the controller listener and starts at once.
             shards.push(Some(factory.make(sim, self.shard_count, &start, now)?));
         } else {
             for id in 0..self.shard_count {
                 shards.push(Some(factory.make(sim, id, &start, now)?));
             }
         }
+
         let mut process =
             Process::new(self.index, self.incarnations, sim.now(), booted.node, factory, shards);
+
+        // In a cluster, each node's monotonic clock runs at a slightly different rate.
         if sim.nodes() > 1 {
             process.clock_rate = sim.range(1000 - CLOCK_RATE_ERROR, 1000 + CLOCK_RATE_ERROR);
         }
+
         process.start(sim);
         self.process = Some(process);
         Ok(())
@@ -345,12 +359,15 @@ impl Machine {
         let text = |value: &str| value.to_owned();
         let listeners = [ListenerId::Clients, ListenerId::Controller]
             .map(|listener_id| format!("{}://node{id}:{}", listener_id.name(), listener_id.port()));
+
         // Nodes beyond the quorum are brokers only.
-        let (roles, listeners) = match self.index < VOTERS_MAX || self.is_new_voter(sim) {
-            true => ("broker,controller", listeners.join(",")),
-            false => ("broker", listeners[0].clone()),
+        let (roles, listeners) = if self.index < VOTERS_MAX || self.is_new_voter(sim) {
+            ("broker,controller", listeners.join(","))
+        } else {
+            ("broker", listeners[0].clone())
         };
         let min_isr = replicas.min(self.cluster_config.isr_size_min).to_string();
+
         let mut configs = vec![
             ("node.id", id.to_string()),
             ("process.roles", text(roles)),
@@ -399,10 +416,12 @@ impl Machine {
             ("log.segment.delete.delay.ms", text("3000")),
             ("metadata.log.max.record.bytes.between.snapshots", text("20000")),
         ];
+
         configs.extend(self.quorum_configs(sim));
         if sim.has_audit_log {
             configs.push(("ottla.audit.enable", text("true")));
         }
+
         configs.extend(sim.trash.broker_configs());
         if sim.has_scrubber {
             // The rate allows eight steps per second, so that a pass is cheap and meets many faults.
@@ -410,6 +429,8 @@ impl Machine {
             configs.push(("ottla.scrubber.interval.ms", text("10000")));
             configs.push(("ottla.scrubber.io.max.bytes.per.second", text("524288")));
         }
+
+        // The configs of tiered storage replace those above with the same keys.
         if let Some(tiered) = sim.tiering.as_ref().map(|tiering| tiering.config.broker_configs()) {
             configs.retain(|(key, _)| tiered.iter().all(|(replaced, _)| replaced != key));
             configs.extend(tiered);
@@ -436,6 +457,7 @@ impl Machine {
             }
             _ => ("controller.quorum.bootstrap.servers", ids.map(|id| format!("node{id}:{port}")).collect()),
         };
+
         let joins = quorum == Quorum::AutoJoin && self.is_new_voter(sim);
         let mut configs = vec![
             (key, voters.join(",")),
@@ -445,6 +467,7 @@ impl Machine {
             ("controller.quorum.auto.join.enable", joins.to_string()),
             ("ottla.lost.log.dir.ids", Vec::from_iter(self.lost_dir_ids.clone()).join(",")),
         ];
+
         if has_short_metadata_log {
             let keys = [
                 "metadata.log.segment.ms",
@@ -480,13 +503,14 @@ fn format_disk(index: usize, disk: &SimulatedDisk, sim: &Sim, cluster_config: Cl
     let voter = |index| {
         (ReplicaKey::from_wire(broker_id(index).0, Uuid([index as u8 + 1; 16])), voter_endpoint(index))
     };
-    let quorum = match index < VOTERS_MAX {
-        _ if cluster_config.quorum == Quorum::Static => InitialQuorum::Static,
-        true if cluster_config.quorum != Quorum::Recovered => {
-            InitialQuorum::Controllers((0..VOTERS_MAX).map(voter).collect())
-        }
-        _ => InitialQuorum::Unknown,
+    let quorum = if cluster_config.quorum == Quorum::Static {
+        InitialQuorum::Static
+    } else if index < VOTERS_MAX && cluster_config.quorum != Quorum::Recovered {
+        InitialQuorum::Controllers((0..VOTERS_MAX).map(voter).collect())
+    } else {
+        InitialQuorum::Unknown
     };
+
     let options = FormatOptions {
         cluster_id: Some(sim.cluster_id().to_owned()),
         node_id: broker_id(index),
@@ -501,6 +525,7 @@ fn format_disk(index: usize, disk: &SimulatedDisk, sim: &Sim, cluster_config: Cl
         scram_credentials: Vec::new(),
         ignore_formatted: false,
     };
+
     let seed = sim.random(crate::random::Random::next_u64);
     let formatted = format::format(&disk.shared(), &options, Timestamp(EPOCH), seed);
     let (.., directory_id) = formatted.expect("a new disk has no faults").directories[0];
@@ -526,7 +551,8 @@ impl ShardFactory {
         let node_id: BrokerId = self.identity.node_id;
         let seed = sim.random(crate::random::Random::next_u64);
         let setup = ShardSetup {
-            // The simulated shards have few replicas.
+            // The simulated shards have few replicas, so half of them get a small step size. Otherwise a
+            // periodic task would always visit all replicas in one step.
             step_size: if seed.is_multiple_of(2) { 3 } else { ShardSetup::STEP_SIZE },
             schemas: None,
             secret_seed: secret_seed(id, now),
@@ -539,7 +565,7 @@ impl ShardFactory {
                 .with_log_levels(Arc::clone(&self.log_levels)),
             image: Arc::clone(&start.image),
             budgets: self.budgets.clone(),
-            remote_storage: self.remote_storage.clone().filter(|_| id < self.shard_count),
+            remote_storage: if id < self.shard_count { self.remote_storage.clone() } else { None },
             seed,
         };
         Shard::new(setup, now).map_err(|error| error.to_string())

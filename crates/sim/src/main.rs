@@ -118,10 +118,12 @@ fn main() {
     let arguments = Arguments::parse();
     assert!(!arguments.operator || arguments.nodes == 3, "--operator needs --nodes 3");
     assert!(arguments.force.is_none() || arguments.nodes >= 3, "--force needs --nodes 3 or more");
+
     #[cfg(feature = "planted-bugs")]
     if let Some(name) = &arguments.plant {
         std::process::exit(i32::from(!plant(name, arguments.options(), arguments.seeds)));
     }
+
     let is_clean = match arguments.seed {
         Some(seed) if arguments.minimize => run_minimized(seed, arguments.options()),
         Some(seed) => run_one(seed, arguments.options(), arguments.logs.as_deref()),
@@ -137,8 +139,11 @@ fn main() {
 fn plant(name: &str, options: RunOptions, seeds: (u64, u64)) -> bool {
     use ottla_protocol::planted::{Bug, plant};
     std::panic::set_hook(Box::new(|_| {}));
+
     let mut planted = 0;
     let mut found_count = 0;
+
+    // The options select the bugs. Features that those bugs do not need are switched off.
     let table_percent = if options.table_percent == 100 { 100 } else { 0 };
     let options = RunOptions { draws_combination: false, table_percent, ..options };
     let (bugs, options) = match options {
@@ -149,15 +154,19 @@ fn plant(name: &str, options: RunOptions, seeds: (u64, u64)) -> bool {
         RunOptions { nodes: 1, .. } => (&Bug::ALL[..], RunOptions { tiering_percent: 0, ..options }),
         _ => (&Bug::MULTI_NODE[..], RunOptions { tiering_percent: 0, ..options }),
     };
+
     // This bug needs a partition that stays offline for long, so the quorum must work without the partition's
     // replicas.
     let is_reachable = |bug: &Bug| *bug != Bug::AbandonElr || options.nodes > 3;
     let is_in_all = |bug: &Bug| name == "all" && is_reachable(bug);
+
     for bug in bugs.iter().copied().filter(|bug| is_in_all(bug) || name == format!("{bug:?}")) {
         plant(Some(bug));
         let found = (seeds.0..seeds.1).find_map(|seed| Some((seed, run(options, seed, false).violation?)));
         planted += 1;
         plant(None);
+
+        // A seed that fails without the bug too proves nothing about the bug.
         match found {
             Some((seed, _)) if run(options, seed, false).violation.is_some() => {
                 println!("{bug:?}: seed {seed} also fails without the bug\n  {}", options.command(seed));
@@ -169,6 +178,7 @@ fn plant(name: &str, options: RunOptions, seeds: (u64, u64)) -> bool {
             None => println!("{bug:?}: not found"),
         }
     }
+
     println!("{found_count} of {planted} planted bugs found");
     planted > 0 && found_count == planted
 }
@@ -176,6 +186,7 @@ fn plant(name: &str, options: RunOptions, seeds: (u64, u64)) -> bool {
 fn run_one(seed: u64, options: RunOptions, logs: Option<&str>) -> bool {
     ottla_sim::trash::reports::subscribe(logs);
     let outcome = run(options, seed, true);
+
     let counts = |counts: &BTreeMap<&str, u64>| {
         let counts = counts.iter().filter(|(_, count)| **count > 0);
         counts.map(|(name, count)| format!("{count} {name}")).collect::<Vec<_>>().join(", ")
@@ -183,6 +194,7 @@ fn run_one(seed: u64, options: RunOptions, logs: Option<&str>) -> bool {
     println!("faults: {}", counts(&outcome.faults));
     println!("operations: {}", counts(&outcome.operations));
     println!("trace {:016x}, {} events", outcome.hash, outcome.events);
+
     match &outcome.violation {
         None => println!("seed {seed} passed"),
         Some(violation) => println!("seed {seed} failed: {violation}\n  {}", options.command(seed)),
@@ -196,7 +208,10 @@ fn run_minimized(seed: u64, options: RunOptions) -> bool {
         println!("seed {seed} passed");
         return true;
     };
-    parts.iter().for_each(|(_, line)| println!("{line}"));
+    for (_, line) in &parts {
+        println!("{line}");
+    }
+
     println!("with only these parts, seed {seed} failed: {violation}\n  {}", options.command(seed));
     false
 }
@@ -223,7 +238,9 @@ impl Totals {
         for (sums, counts) in
             [(&mut self.faults, &outcome.faults), (&mut self.operations, &outcome.operations)]
         {
-            counts.iter().for_each(|(name, count)| *sums.entry(name).or_default() += count);
+            for (name, count) in counts {
+                *sums.entry(name).or_default() += count;
+            }
         }
     }
 
@@ -244,15 +261,24 @@ impl Totals {
     }
 }
 
-/// Returns the seeds that once failed, each with its think time factor, its percentages of the authorizer
-/// and of tiered storage, and 1 for an operator, 2 for a mirror, 3 for a drawn combination or 4 for only the
-/// clients of the trash and the audit log, and then its percentage of tables. They are the first word of each
-/// line of a file in `seeds/`.
+/// Returns the seeds that once failed, each with its options.
+///
+/// They are the first word of each line of a file in `seeds/`. That word has these numbers, separated by `/`.
+/// All but the first two are optional, and 0 by default.
+///
+/// 1. The seed.
+/// 2. The think time factor.
+/// 3. The percentage of seeds with an authorizer.
+/// 4. The percentage of seeds with tiered storage.
+/// 5. The kind of run: 1 for an operator, 2 for a mirror, 3 for a drawn combination, or 4 for only the
+///    clients of the trash and the audit log.
+/// 6. The percentage of seeds with a table.
 fn regressions(options: RunOptions) -> impl Iterator<Item = (u64, RunOptions)> {
     let file = match options.nodes {
         1 => include_str!("../seeds/regressions.txt"),
         _ => include_str!("../seeds/cluster-regressions.txt"),
     };
+
     let lines = file.lines().filter(|line| !line.starts_with('#'));
     lines.filter_map(move |line| {
         let mut numbers = line.split_whitespace().next()?.split('/').map_while(|number| number.parse().ok());
@@ -260,18 +286,19 @@ fn regressions(options: RunOptions) -> impl Iterator<Item = (u64, RunOptions)> {
         let think_time_factor = numbers.next()?;
         let authorizer_percent = numbers.next().unwrap_or(0);
         let tiering_percent = numbers.next().unwrap_or(0);
-        let extra = numbers.next();
+        let run_kind = numbers.next();
         let table_percent = numbers.next().unwrap_or(0);
-        let only = match extra {
+
+        let only = match run_kind {
             Some(4) => options.only.with_clients(&[Clients::Trash, Clients::AuditLog]),
             _ => options.only,
         };
         let options = RunOptions {
             only,
             table_percent,
-            has_operator: extra == Some(1),
-            has_mirror: extra == Some(2),
-            draws_combination: extra == Some(3),
+            has_operator: run_kind == Some(1),
+            has_mirror: run_kind == Some(2),
+            draws_combination: run_kind == Some(3),
             ..options
         };
         Some((seed, RunOptions { think_time_factor, authorizer_percent, tiering_percent, ..options }))
@@ -286,6 +313,7 @@ fn run_all(arguments: &Arguments) -> bool {
     std::panic::set_hook(Box::new(|_| {}));
     let mut totals = Totals::default();
     let mut failed = Vec::new();
+
     run_in_parallel(arguments, |(options, outcome, is_same)| {
         let seed = outcome.seed;
         totals.add(&outcome);
@@ -293,6 +321,7 @@ fn run_all(arguments: &Arguments) -> bool {
         if totals.seeds.is_multiple_of(PROGRESS) {
             eprintln!("{} seeds, {:.1} simulated hours", totals.seeds, totals.hours());
         }
+
         if let Some(violation) = &outcome.violation {
             println!("seed {seed}: {violation}");
         }
@@ -304,6 +333,7 @@ fn run_all(arguments: &Arguments) -> bool {
             failed.push(seed);
         }
     });
+
     totals.print();
     if !failed.is_empty() {
         failed.sort_unstable();
@@ -319,9 +349,13 @@ fn run_all(arguments: &Arguments) -> bool {
 fn run_in_parallel(arguments: &Arguments, mut report: impl FnMut(SeedResult)) {
     /// The stack size of a main thread.
     const STACK: usize = 8 << 20;
-    let range = (arguments.seeds.0..arguments.seeds.1).map(|seed| (seed, arguments.options()));
-    let seeds: Vec<_> =
-        regressions(arguments.options()).filter(|_| arguments.regressions).chain(range).collect();
+
+    let mut seeds = Vec::new();
+    if arguments.regressions {
+        seeds.extend(regressions(arguments.options()));
+    }
+    seeds.extend((arguments.seeds.0..arguments.seeds.1).map(|seed| (seed, arguments.options())));
+
     let next = AtomicUsize::new(0);
     let run_seeds = |sender: &mpsc::Sender<SeedResult>| {
         while let Some(&(seed, options)) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
@@ -334,6 +368,7 @@ fn run_in_parallel(arguments: &Arguments, mut report: impl FnMut(SeedResult)) {
             }
         }
     };
+
     let (sender, outcomes) = mpsc::channel();
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
@@ -341,6 +376,8 @@ fn run_in_parallel(arguments: &Arguments, mut report: impl FnMut(SeedResult)) {
             let thread = thread::Builder::new().stack_size(STACK);
             thread.spawn_scoped(scope, move || run_seeds(&sender)).expect("a thread can be started");
         }
+
+        // The results end when the last sender is dropped.
         drop(sender);
         outcomes.iter().for_each(&mut report);
     });

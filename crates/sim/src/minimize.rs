@@ -14,6 +14,7 @@ pub fn minimize(options: RunOptions, seed: u64) -> Option<(RunOptions, Outcome)>
     let with = |parts: &[Part]| RunOptions { only: parts.iter().copied().collect(), ..options };
     let mut smallest = run(options, seed, false);
     let rule = smallest.violation.as_ref()?.rule;
+
     let parts = reduce(smallest.parts.iter().map(|(part, _)| *part).collect(), |parts| {
         let outcome = run(with(parts), seed, false);
         let fails = outcome.violation.as_ref().is_some_and(|violation| violation.rule == rule);
@@ -22,6 +23,7 @@ pub fn minimize(options: RunOptions, seed: u64) -> Option<(RunOptions, Outcome)>
         }
         fails
     });
+
     Some((with(&parts), smallest))
 }
 
@@ -39,6 +41,7 @@ fn reduce<T: Copy>(mut parts: Vec<T>, mut fails: impl FnMut(&[T]) -> bool) -> Ve
                 parts = rest;
             }
         }
+
         if step == 1 && parts.len() == count {
             return parts;
         }

@@ -207,16 +207,16 @@ impl Network {
     /// Returns the connections that one incarnation of a node has accepted.
     #[must_use]
     pub fn accepted_by(&self, machine: usize, incarnation: u64) -> Vec<LinkId> {
-        let is_its =
+        let is_accepted =
             |link: &Link| link.machine == machine && link.server.is_some_and(|(of, _)| of == incarnation);
-        self.links.iter().filter(|(_, link)| is_its(link)).map(|(id, _)| *id).collect()
+        self.links.iter().filter(|(_, link)| is_accepted(link)).map(|(id, _)| *id).collect()
     }
 
     /// Returns the open connections that `caller` has initiated.
     #[must_use]
     pub fn from_caller(&self, caller: Caller) -> Vec<LinkId> {
-        let is_its = |link: &Link| link.is_open && link.caller == caller;
-        self.links.iter().filter(|(_, link)| is_its(link)).map(|(id, _)| *id).collect()
+        let is_initiated = |link: &Link| link.is_open && link.caller == caller;
+        self.links.iter().filter(|(_, link)| is_initiated(link)).map(|(id, _)| *id).collect()
     }
 }
 
@@ -283,6 +283,7 @@ impl Kernel {
             Event::Response { link, .. } | Event::Reset(link) => (link, false),
             _ => return None,
         };
+
         let Network { links, partitions, .. } = &mut *network;
         let link = links.get_mut(id)?;
         let caller = match link.caller {
@@ -290,6 +291,8 @@ impl Kernel {
             Caller::Node { machine, .. } => machine,
         };
         let direction = if is_for_node { (caller, link.machine) } else { (link.machine, caller) };
+
+        // The hold of a direction never moves back, so that nothing overtakes an event that is already held.
         let held = &mut link.held[usize::from(!is_for_node)];
         *held = until.max(*held).max(partitions.get(&direction).copied().unwrap_or(0));
         Some(*held).filter(|until| *until > self.now())
@@ -320,33 +323,45 @@ impl Kernel {
     /// Sends a request. The returned future resolves to the response with this correlation id.
     pub fn send(self: &Rc<Self>, id: LinkId, correlation_id: i32, frame: Frame, timeout: u64) -> Pending {
         let slot = Rc::new(RefCell::new(Slot::default()));
-        let copy = (self.network.borrow().conditions == NetworkConditions::Unreliable
-            && !frame.must_be_timely)
-            .then(|| frame.clone());
+
+        // Only a request that may arrive at any time can be duplicated.
+        let is_unreliable = self.network.borrow().conditions == NetworkConditions::Unreliable;
+        let copy = if is_unreliable && !frame.must_be_timely { Some(frame.clone()) } else { None };
+
         match self.post(id, frame) {
             Some(machine) => {
                 if let Some(link) = self.network.borrow_mut().link(id) {
                     link.slots.insert(correlation_id, Rc::clone(&slot));
                 }
-                if let Some(frame) = copy.filter(|_| self.chance(10)) {
-                    // A proxy between the two has kept a copy, and delivers it later.
-                    let user = Arc::clone(&self.network.borrow().links[&id].user);
-                    let duplicate = self.connect(machine, user);
-                    let delay = self.range(MS, 30 * SECOND);
-                    let mut network = self.network.borrow_mut();
-                    network.repeated += 1;
-                    if let Some(link) = network.link(duplicate) {
-                        link.request_at = self.now() + delay;
-                    }
-                    network.all_arrived_at = network.all_arrived_at.max(self.now() + delay);
-                    drop(network);
-                    self.after(delay, Event::Request { link: duplicate, frame });
-                    self.close(duplicate);
+                if let Some(frame) = copy
+                    && self.chance(10)
+                {
+                    self.send_duplicate(id, machine, frame);
                 }
             }
             None => slot.borrow_mut().response = Some(Err(RequestError::Disconnected)),
         }
+
         Pending { sim: Rc::clone(self), slot, deadline: self.now() + timeout, is_armed: false }
+    }
+
+    /// Delivers a copy of a request of the connection `id` later, on a connection of its own, as a proxy
+    /// between the two ends might. The client gets no response to it.
+    fn send_duplicate(&self, id: LinkId, machine: usize, frame: Frame) {
+        let user = Arc::clone(&self.network.borrow().links[&id].user);
+        let duplicate = self.connect(machine, user);
+        let delay = self.range(MS, 30 * SECOND);
+
+        let mut network = self.network.borrow_mut();
+        network.repeated += 1;
+        if let Some(link) = network.link(duplicate) {
+            link.request_at = self.now() + delay;
+        }
+        network.all_arrived_at = network.all_arrived_at.max(self.now() + delay);
+        drop(network);
+
+        self.after(delay, Event::Request { link: duplicate, frame });
+        self.close(duplicate);
     }
 
     /// Schedules the arrival of a request. Returns the destination node, or `None` if the connection is
@@ -354,14 +369,19 @@ impl Kernel {
     pub fn post(&self, id: LinkId, frame: Frame) -> Option<usize> {
         let delay = self.delay();
         let now = self.now();
+
         let mut network = self.network.borrow_mut();
         let link = network.links.get_mut(&id).filter(|link| link.is_open)?;
+
+        // A request never overtakes an earlier one of its connection.
         link.request_at = link.request_at.max(now + delay);
         let delay = link.request_at - now;
         let machine = link.machine;
+
         if link.caller == Caller::Client {
             network.all_arrived_at = network.all_arrived_at.max(now + delay);
         }
+
         drop(network);
         self.after(delay, Event::Request { link: id, frame });
         Some(machine)
@@ -371,12 +391,15 @@ impl Kernel {
     pub fn arrived(&self, id: LinkId, frame: &Frame) -> Option<usize> {
         let mut network = self.network.borrow_mut();
         let link = network.links.get_mut(&id)?;
+
+        // TCP leaves no gaps, so once one request is dropped, all later ones of the connection are too.
         if !link.is_open && frame.must_be_timely {
             link.drops_requests = true;
         }
         if link.drops_requests {
             return None;
         }
+
         let machine = link.machine;
         let is_late = !link.is_open;
         network.late += u64::from(is_late);
@@ -389,6 +412,7 @@ impl Kernel {
         let now = self.now();
         let mut network = self.network.borrow_mut();
         let Some(link) = network.links.get_mut(&id).filter(|link| link.is_open) else { return };
+
         link.response_at = link.response_at.max(now + delay);
         let delay = link.response_at - now;
         drop(network);
@@ -401,6 +425,7 @@ impl Kernel {
         let Some(link) = network.links.get_mut(&id).filter(|link| link.is_open) else { return };
         let correlation_id = bytes.get(4..8).map_or(0, |id| i32::from_be_bytes([id[0], id[1], id[2], id[3]]));
         let slot = link.slots.remove(&correlation_id);
+
         drop(network);
         if let Some(slot) = slot {
             self.fill(&slot, Ok(bytes));
@@ -413,10 +438,12 @@ impl Kernel {
         let Some(link) = network.links.get_mut(&id).filter(|link| link.is_open) else { return };
         link.is_open = false;
         let slots = std::mem::take(&mut link.slots);
+
         // The close arrives after all requests in flight.
         let delay = link.request_at.saturating_sub(self.now()) + MICRO;
         drop(network);
         self.after(delay, Event::HangUp(id));
+
         for slot in slots.values() {
             self.fill(slot, Err(RequestError::Disconnected));
         }
@@ -464,6 +491,7 @@ impl Future for Pending {
         if self.sim.now() >= self.deadline {
             return Poll::Ready(Err(RequestError::TimedOut));
         }
+
         slot.waiter = Some(task);
         drop(slot);
         if !self.is_armed {

@@ -94,6 +94,7 @@ impl Part {
         Clients::ALL.into_iter().map(Self::Clients).chain((0..Self::FAULTS_MAX).map(Self::Fault))
     }
 
+    /// Returns the part's bit in [`Parts`], or 0 for a fault beyond the maximum.
     fn bit(self) -> u128 {
         Self::all().position(|part| part == self).map_or(0, |position| 1 << position)
     }

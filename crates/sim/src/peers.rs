@@ -90,11 +90,15 @@ impl Peers {
         let route = (thread, request.to.clone(), request.channel);
         let deadline = sim.now() + u64::try_from(request.timeout.as_nanos()).unwrap_or(u64::MAX / 2);
         let channel = self.channels.entry(route.clone()).or_default();
+
         if channel.queue.len() >= QUEUE_MAX {
             let response = PeerResponse::to(&request, Err(PeerError::Overloaded));
             return self.responses.push_back((thread, response));
         }
+
         channel.queue.push_back((request, deadline));
+
+        // Without a connection, the timer is also needed to reconnect after the backoff.
         let due =
             if channel.link.is_none() { deadline.min(channel.retry_at.max(sim.now())) } else { deadline };
         self.advance(sim, &route);
@@ -111,8 +115,10 @@ impl Peers {
             }
             return;
         };
+
         let Some(versions) = &channel.versions else { return };
         while let Some((request, deadline)) = channel.queue.pop_front() {
+            // Use the highest version that both sides support.
             let api_key = request.body.api_key();
             let supported = request.body.versions();
             let common = versions
@@ -123,6 +129,7 @@ impl Peers {
                 self.responses.push_back((route.0, response));
                 continue;
             };
+
             channel.next_correlation_id += 1;
             let correlation_id = channel.next_correlation_id;
             let in_flight = InFlight { id: request.id, api_key, version, deadline };
@@ -140,6 +147,7 @@ impl Peers {
             channel.link = Some(link);
             channel.versions = None;
         }
+
         let request = ApiVersionsRequest {
             client_software_name: "ottla".to_owned(),
             client_software_version: "0".to_owned(),
@@ -156,15 +164,19 @@ impl Peers {
         let Some(route) = self.routes.get(&link).cloned() else { return };
         let Some(channel) = self.channels.get_mut(&route) else { return };
         let mut reader = Reader::new(&bytes[4..]);
+
+        // The first response on a connection is that to ApiVersions.
         if channel.versions.is_none() {
             channel.versions = Some(decode_versions(&mut reader));
             channel.failures = 0;
             return self.advance(sim, &route);
         }
+
         let correlation_id = i32::from_be_bytes([bytes[4], bytes[5], bytes[6], bytes[7]]);
         let Some(InFlight { id, api_key, version, .. }) = channel.in_flight.remove(&correlation_id) else {
             return;
         };
+
         let head = frame::decode_response_head(&mut reader, api_key, version);
         head.unwrap_or_else(|error| panic!("a response to {api_key}: {error}"));
         let body = Bytes::copy_from_slice(reader.rest());
@@ -177,9 +189,11 @@ impl Peers {
         let Some(route) = self.routes.remove(&link) else { return };
         let Some(channel) = self.channels.get_mut(&route) else { return };
         channel.link = None;
+
         if channel.versions.take().is_none() {
             return self.connect_failed(sim, &route, error);
         }
+
         for InFlight { id, .. } in std::mem::take(&mut channel.in_flight).into_values() {
             let result = Err(PeerError::Disconnected);
             self.responses.push_back((route.0, PeerResponse { channel: route.2, id, result }));
@@ -197,6 +211,7 @@ impl Peers {
         }
     }
 
+    /// Schedules the timer event for `at`, unless an earlier one is scheduled.
     fn wake(&mut self, sim: &Sim, at: u64) {
         if self.planned.is_none_or(|planned| at < planned) {
             self.planned = Some(at);
@@ -208,9 +223,12 @@ impl Peers {
     /// Handles due reconnects and request timeouts.
     pub fn tick(&mut self, sim: &Sim) {
         let now = sim.now();
+
+        // An event that an earlier one has superseded finds the timer not due.
         if self.planned.is_none_or(|planned| planned > now) {
             return;
         }
+
         self.planned = None;
         let is_due = |channel: &Channel| channel.due().is_some_and(|due| due <= now);
         let due: Vec<Route> = self
@@ -219,18 +237,23 @@ impl Peers {
             .filter(|(_, channel)| is_due(channel))
             .map(|(route, _)| route.clone())
             .collect();
+
         for route in due {
             self.expire_or_reconnect(sim, &route);
         }
+
         if let Some(next) = self.channels.values().filter_map(Channel::due).min() {
             self.wake(sim, next.max(now + 1));
         }
     }
 
+    /// Handles a channel that is due: reconnects it, or fails its overdue requests and closes its connection.
     fn expire_or_reconnect(&mut self, sim: &Sim, route: &Route) {
         let now = sim.now();
         let Some(channel) = self.channels.get_mut(route) else { return };
         let link = channel.link;
+
+        // The connection is not established. Keep trying until the oldest queued request expires.
         if channel.versions.is_none() {
             if channel.queue.front().is_none_or(|(_, deadline)| *deadline > now) {
                 return self.advance(sim, route);
@@ -244,6 +267,8 @@ impl Peers {
             }
             return;
         }
+
+        // The connection is established, so a request in flight is overdue.
         let overdue: Vec<i32> = channel
             .in_flight
             .iter()
@@ -256,8 +281,9 @@ impl Peers {
                 self.responses.push_back((route.0, PeerResponse { channel: route.2, id, result }));
             }
         }
+
         if let Some(link) = link {
-            // The responses after an overdue one are late too.
+            // Responses arrive in order, so those after an overdue one are late too.
             sim.close(link);
             self.closed(sim, link, PeerError::Disconnected);
         }

@@ -37,7 +37,7 @@ const EVENTS_MAX: u64 = 40_000_000;
 /// The result of running one seed.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// The seed.
+    /// The seed from which the run drew everything.
     pub seed: u64,
     /// Duration in virtual nanoseconds.
     pub virtual_time: u64,
@@ -153,6 +153,7 @@ impl RunOptions {
             forced_fault,
             only,
         } = self;
+
         let plain = if self.may_draw_combination() && !draws_combination { " --plain" } else { "" };
         let mirror = if has_mirror { " --mirror" } else { "" };
         let operator = if has_operator { " --operator" } else { "" };
@@ -162,20 +163,24 @@ impl RunOptions {
             None => String::new(),
         };
         let only = if only == Parts::ALL { String::new() } else { format!(" --only {only}") };
+
         let factor = format!("--think-time-factor {think_time_factor}");
         let is_usual = authorizer_percent == Self::NODE.authorizer_percent;
         let acls =
             if is_usual { String::new() } else { format!(" --authorizer-percent {authorizer_percent}") };
+
         let tiering = match tiering_percent {
             100 => " --tiering".to_owned(),
             percent if percent == Self::NODE.tiering_percent => String::new(),
             percent => format!(" --tiering-percent {percent}"),
         };
+
         let table = match table_percent {
             100 => " --table".to_owned(),
             percent if percent == Self::NODE.table_percent => String::new(),
             percent => format!(" --table-percent {percent}"),
         };
+
         let features = format!("{acls}{tiering}{table}{operator}{mirror}{plain}");
         format!("cargo xtask sim --nodes {nodes} {factor}{faults}{features} --seed {seed}{only}")
     }
@@ -191,6 +196,7 @@ pub fn run(options: RunOptions, seed: u64, is_verbose: bool) -> Outcome {
     if options.has_mirror {
         return crate::two_clusters::run(options, seed, is_verbose);
     }
+
     let mut world = World::new(options, seed, is_verbose);
     let result = std::panic::catch_unwind(AssertUnwindSafe(|| {
         world.begin(|sim| sim.range(40 * SECOND, 100 * SECOND));
@@ -204,11 +210,13 @@ impl World {
     pub(crate) fn finish(mut self, seed: u64, result: std::thread::Result<()>) -> Outcome {
         let sim = Rc::clone(&self.sim);
         let context = self.context.clone();
+
         if let Err(panic) = result {
             let text = panic.downcast_ref::<String>().cloned();
             let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
             context.history().fail("no assertion fails", text.unwrap_or_default());
         }
+
         if !context.history().is_clean() {
             self.log_replicas();
         }
@@ -217,12 +225,15 @@ impl World {
         {
             violation.detail = format!("{}\n  during: {corruption}", violation.detail);
         }
+
         // The tasks and the kernel hold each other.
         let _ = std::panic::catch_unwind(AssertUnwindSafe(|| sim.drop_tasks()));
+
         let network = sim.network.borrow();
         let mut faults = std::mem::take(&mut self.faults);
         faults.insert("late requests", network.late);
         faults.insert("repeated requests", network.repeated);
+
         let mut history = context.history();
         Outcome {
             seed,
@@ -238,8 +249,10 @@ impl World {
 
     pub(crate) fn new(options: RunOptions, seed: u64, is_verbose: bool) -> Self {
         let sim = &Kernel::new(seed, options, is_verbose);
+
         // A short timeout makes several nodes start elections at once.
         let election_timeout_ms = if sim.nodes() > 1 { [20, 200, 1000][sim.index(3)] } else { 1000 };
+
         // Each durability mechanism gets a share of the seeds (docs/design/durability.md#power-loss).
         let needs_default = sim.nodes() == 1 || sim.has_operator || sim.scenario.has_corruption;
         let (isr_size_min, has_elr, changes_feature) = match if needs_default { 0 } else { sim.index(15) } {
@@ -249,6 +262,7 @@ impl World {
             11 => (2, false, true),
             _ => (2, true, true),
         };
+
         let mut cluster_config = ClusterConfig {
             election_timeout_ms,
             quorum: Quorum::Static,
@@ -257,16 +271,23 @@ impl World {
             has_elr,
             failure_detection_ms: if sim.nodes() > 1 && sim.chance(200) { 0 } else { 1000 },
         };
-        let replacing_fault =
-            (sim.nodes() >= VOTERS_MAX && !sim.has_operator && sim.chance(250)).then(|| sim.index(5) as u32);
+
+        // In a quarter of the suitable seeds, one of the first five faults is the replacement of a node.
+        let replaces_node = sim.nodes() >= VOTERS_MAX && !sim.has_operator && sim.chance(250);
+        let replacing_fault = if replaces_node { Some(sim.index(5) as u32) } else { None };
         if replacing_fault.is_some() {
             cluster_config.quorum = [Quorum::Static, Quorum::Dynamic, Quorum::AutoJoin][sim.index(3)];
             cluster_config.has_short_metadata_log = sim.chance(500);
         }
+
         cluster_config.has_short_metadata_log |= sim.has_operator && sim.chance(300);
         cluster_config.has_short_metadata_log |= sim.has_audit_log && sim.nodes() == 1 && sim.chance(500);
+
         sim.log(|| format!("{cluster_config:?}, {:?}, {:?}", sim.scenario, sim.trash));
         let machines = (0..sim.nodes()).map(|index| Machine::new(index, sim, cluster_config)).collect();
+
+        // Draw the kinds of faults. A kind that is listed several times is more likely, so adding as many
+        // copies as the list has entries gives a kind half of the faults.
         let mut fault_kinds = ClusterFault::choose(sim);
         // Synced data may be destroyed only where a second replica is always eligible to lead.
         let has_second_copy = sim.nodes() >= VOTERS_MAX && isr_size_min > 1 && has_elr && !changes_feature;
@@ -289,17 +310,21 @@ impl World {
             }
         }
         sim.scenario.add_faults(&mut fault_kinds);
+
         if sim.has_operator {
             fault_kinds.extend(vec![ClusterFault::Mistake; fault_kinds.len()]);
         }
+
         if sim.nodes() >= VOTERS_MAX
             && let Some(kind) = options.forced_fault
         {
             fault_kinds.extend(vec![kind; fault_kinds.len()]);
         }
+
         if !options.has_faults {
             fault_kinds.clear();
         }
+
         Self {
             trash: TrashChecker::default(),
             operator: Operator::default(),
@@ -329,11 +354,13 @@ impl World {
         for machine in 0..self.machines.len() {
             sim.after(MS, Event::Start(machine));
         }
+
         workload::begin(&self.context);
         self.begin_tiering();
         if sim.has_operator {
             sim.after(SECOND, Event::Operate);
         }
+
         let fault_duration = fault_duration(&sim);
         sim.after(sim.range(4 * SECOND, 10 * SECOND), Event::Fault(0));
         sim.after(fault_duration, Event::NextPhase);
@@ -347,8 +374,11 @@ impl World {
             if self.context.history().violation.is_some() {
                 return false;
             }
-            // A share group that has waited for its dead-letter topic can have a long backlog.
+
+            // A share group that has waited for its dead-letter topic can have a long backlog, so the timeout
+            // starts again whenever the group makes progress in the audit.
             self.entered = self.entered.max(self.context.history().drained_at);
+
             match sim.phase() {
                 // A late request would change the logs during the audit.
                 Phase::Finishing
@@ -360,6 +390,8 @@ impl World {
                     self.entered = sim.now();
                     workload::audit(&self.context);
                 }
+
+                // The audit of tiered storage has several steps, and each gets the full timeout.
                 Phase::Audit if !sim.has_unfinished() && self.is_healthy() && self.advance_tiering() => {
                     self.entered = sim.now();
                 }
@@ -394,6 +426,7 @@ impl World {
             self.context.history().fail("no livelock", format!("{} events", self.events));
             return false;
         }
+
         if let Event::NextPhase = event {
             self.entered = self.sim.now();
         }
@@ -430,9 +463,12 @@ impl World {
 
     fn handle_event(&mut self, event: Event) {
         let sim = Rc::clone(&self.sim);
+
+        // A network partition or an unavailable receiver delays the event, without reordering it.
         if let Some(until) = sim.held_until(&event, self.receivable_at(&event)) {
             return sim.postpone(until, event);
         }
+
         match event {
             Event::Wake(task) => sim.wake(task),
             Event::Request { link, frame } => self.request(link, frame),
@@ -444,6 +480,7 @@ impl World {
             }
             Event::Reset(link) => self.reset(link),
             Event::Peers { machine, incarnation } => {
+                // A paused node handles its timers when it resumes.
                 let until = self.machine_of(machine, incarnation).paused_until;
                 if until > sim.now() {
                     return sim.after(until - sim.now(), Event::Peers { machine, incarnation });
@@ -464,7 +501,9 @@ impl World {
                 }
             }
             Event::Mirror { machine, call } => {
-                if let Some(process) = self.machines.get_mut(machine).and_then(|it| it.process.as_mut()) {
+                if let Some(process) =
+                    self.machines.get_mut(machine).and_then(|machine| machine.process.as_mut())
+                {
                     process.send_mirror_call(&sim, call);
                 }
             }
@@ -520,7 +559,10 @@ impl World {
 
     /// Returns a node's process, if this incarnation is still running.
     fn process(&mut self, machine: usize, incarnation: u64) -> Option<&mut Process> {
-        self.machine_of(machine, incarnation).process.as_mut().filter(|it| it.incarnation() == incarnation)
+        self.machine_of(machine, incarnation)
+            .process
+            .as_mut()
+            .filter(|process| process.incarnation() == incarnation)
     }
 
     /// Returns the machine of a node's process: its twin's, or else its own.
@@ -535,12 +577,17 @@ impl World {
         self.operator.twin.as_ref().is_some_and(|twin| twin.runs(index, incarnation))
     }
 
+    /// Delivers a request to the process at the end of its connection, or resets the connection if there is
+    /// none.
     fn request(&mut self, link: LinkId, frame: Frame) {
         let sim = Rc::clone(&self.sim);
         let Some(machine) = sim.arrived(link, &frame) else { return };
+
         let known = sim.network.borrow_mut().link(link).map(|link| (link.server, link.listener_id));
         let Some((server, listener_id)) = known else { return };
-        // A clone reaches only itself.
+
+        // The operator may run a clone of a node, as its twin. A request of the clone reaches only the clone
+        // itself.
         let clone = self.operator.twin.as_ref().and_then(|twin| twin.clone_calling(sim.caller(link)?));
         let process = match server.map(|(incarnation, _)| incarnation).or(clone) {
             Some(incarnation) if clone.is_none() || self.is_twin(machine, incarnation) => {
@@ -549,16 +596,20 @@ impl World {
             Some(_) => None,
             None => self.machines[machine].process.as_mut(),
         };
+
+        // An established connection needs the process that accepted it. A new one needs an open listener.
         let process = process.filter(|process| match server {
             Some((incarnation, _)) => process.incarnation() == incarnation && process.exit.is_none(),
             None => process.listens(listener_id),
         });
+
         let Some(process) = process else {
             if let Some(link) = sim.network.borrow_mut().link(link) {
                 link.is_refused = server.is_none();
             }
             return sim.after(100 * MICRO, Event::Reset(link));
         };
+
         sim.log(|| format!("node {} receives {} on connection {link}", machine + 1, frame.api));
         let id = process.accept(&sim, (link, listener_id), server.map(|(_, id)| id), frame);
         let incarnation = process.incarnation();
@@ -584,6 +635,7 @@ impl World {
         let Caller::Node { machine, incarnation } = caller else { return sim.close(link) };
         let is_refused = sim.network.borrow_mut().link(link).is_some_and(|link| link.is_refused);
         sim.close(link);
+
         if let Some(process) = self.process(machine, incarnation) {
             let error = if is_refused { PeerError::Refused } else { PeerError::Unreachable };
             process.peer_closed(&sim, link, error);
@@ -600,21 +652,26 @@ impl World {
         }
     }
 
+    /// Runs one thread of a node's process, and then checks the invariants that its work could have violated.
     fn thread(&mut self, index: usize, incarnation: u64, thread: usize) {
         let _logs_of = tracing::info_span!("node", id = index + 1).entered();
         let sim = Rc::clone(&self.sim);
         self.track_pause(index, incarnation);
+
         let machine = self.machine_of(index, incarnation);
         if machine.paused_until > sim.now() {
             let event = Event::Thread { machine: index, incarnation, thread };
             return sim.after(machine.paused_until - sim.now(), event);
         }
+
         let wall = machine.wall(&sim);
         machine.disk.set_time(wall);
         let Some(process) = machine.process.as_ref().filter(|process| process.incarnation() == incarnation)
         else {
             return;
         };
+
+        // Run the thread. The checks of new replicas and of retention compare the state before and after it.
         let now = process.clock(sim.now(), wall);
         let new_replicas = machine.new_replicas(thread, now);
         if let Some(process) = &mut machine.process {
@@ -626,12 +683,16 @@ impl World {
                 clocks::check_retention(&before, &after, &mut self.context.history());
             }
         }
+
+        // The checkers know only the regular machines, not the twin.
         if self.is_twin(index, incarnation) {
             return self.after_twin_work();
         }
 
         self.machines[index].check_new_replicas(&new_replicas, thread, now, &mut self.context.history());
         self.check_stale_leaders(index);
+
+        // A single node has no replication to check.
         if let [machine] = &self.machines[..]
             && let Some(process) = &machine.process
         {
@@ -643,6 +704,9 @@ impl World {
                 sim.image.replace(process.image().clone());
             }
         }
+
+        // In a cluster, check the metadata after the control plane (thread 0) has run, and the replicas after
+        // a shard has. While the operator has forked the cluster, these invariants do not hold.
         if self.machines.len() > 1
             && !self.operator.has_forked_cluster()
             && let Some(process) = &self.machines[index].process
@@ -669,6 +733,7 @@ impl World {
                 }
             }
         }
+
         self.observe_committed_state(index);
         self.after_disk_work(index);
     }
@@ -684,6 +749,7 @@ impl World {
         }
     }
 
+    /// Runs a job at once, and delivers its result to its thread after the latency of the disk and the store.
     fn job(&mut self, index: usize, incarnation: u64, work: Work) {
         let _logs_of = tracing::info_span!("node", id = index + 1).entered();
         let sim = Rc::clone(&self.sim);
@@ -691,18 +757,22 @@ impl World {
         if machine.process.as_ref().is_none_or(|process| process.incarnation() != incarnation) {
             return;
         }
+
         if machine.paused_until > sim.now() {
             return sim
                 .after(machine.paused_until - sim.now(), Event::Job { machine: index, incarnation, work });
         }
+
         machine.disk.set_time(machine.wall(&sim));
-        let store = sim.tiering.as_ref().map(|tiering| &tiering.store).filter(|_| work.is_remote());
+
+        let store = if work.is_remote() { sim.tiering.as_ref().map(|tiering| &tiering.store) } else { None };
         let (thread, message) = match work {
             Work::Node(job) => (0, Message::Node(ottla_broker::node::NodeInput::JobDone(job.run()))),
             Work::Shard(thread, job) => {
                 (thread, Message::Shard(ottla_broker::shard::ShardInput::JobDone(job.run())))
             }
         };
+
         let mut delay = sim.range(20 * MICRO, machine.disk_delay);
         if let Some(store) = store {
             delay += store.take_elapsed().as_nanos() as u64 + self.store_latency();
@@ -716,11 +786,12 @@ impl World {
         self.check_trash(index);
 
         let machine = &mut self.machines[index];
-        if let Some(planned_crash) =
-            machine.planned_crash.filter(|planned_crash| machine.disk.operations() >= planned_crash.operation)
+        if let Some(planned_crash) = machine.planned_crash
+            && machine.disk.operations() >= planned_crash.operation
         {
             return self.crash(index, planned_crash.survival, planned_crash.down);
         }
+
         let exit = machine.process.as_ref().and_then(|process| process.exit.clone());
         match exit {
             None => {}
@@ -735,18 +806,23 @@ impl World {
             Some(Exit::Failed(reason)) => {
                 self.sim.log(|| format!("node {} exits with an error: {reason}", index + 1));
                 *self.faults.entry("fatal broker error").or_default() += 1;
+
                 // After a failed sync the page cache cannot be trusted, so the machine is rebooted too.
                 let machine = &self.machines[index];
-                let is_disk = self.machines.len() == 1 || machine.has_disk_fault || machine.disk.has_failed();
+                let may_be_disk_fault =
+                    self.machines.len() == 1 || machine.has_disk_fault || machine.disk.has_failed();
+
                 // As in Kafka, a broker exits if it cannot reach a controller for a minute after its start.
-                if !is_disk
+                if !may_be_disk_fault
                     && !reason.starts_with("broker registration timed out")
                     && !self.operator.has_forked_cluster()
                     && !self.remove_outdated_replica(index, &reason)
                 {
                     self.context.history().fail("no fatal error without a disk fault", reason);
                 }
-                let survival = if is_disk { CrashMode::LoseUnsynced } else { CrashMode::ProcessKill };
+
+                let survival =
+                    if may_be_disk_fault { CrashMode::LoseUnsynced } else { CrashMode::ProcessKill };
                 self.crash(index, survival, SECOND);
             }
         }
@@ -760,22 +836,28 @@ impl World {
         machine.planned_crash = None;
         machine.disk.crash(survival);
         machine.has_lost_data |= survival != CrashMode::ProcessKill;
+
         let Some(process) = machine.process.take() else { return };
         let incarnation = process.incarnation();
         self.sim.log(|| format!("node {} is down; surviving unsynced data: {survival:?}", index + 1));
         drop(process);
+
         let resets_connections = survival == CrashMode::ProcessKill;
         self.machines[index].is_powered_off = self.machines.len() > 1 && !resets_connections;
         self.end_connections(index, incarnation, resets_connections);
+
         self.sim.after(down, Event::Start(index));
     }
 
     /// Ends the connections of a process that has ended. Only a machine with power resets them.
     pub(crate) fn end_connections(&self, index: usize, incarnation: u64, resets_connections: bool) {
-        let links = self.sim.network.borrow().accepted_by(index, incarnation);
-        for link in links.into_iter().filter(|_| resets_connections) {
-            self.sim.after(self.sim.range(50 * MICRO, 5 * MS), Event::Reset(link));
+        if resets_connections {
+            let accepted = self.sim.network.borrow().accepted_by(index, incarnation);
+            for link in accepted {
+                self.sim.after(self.sim.range(50 * MICRO, 5 * MS), Event::Reset(link));
+            }
         }
+
         let links = self.sim.network.borrow().from_caller(Caller::Node { machine: index, incarnation });
         for link in links {
             if resets_connections {
@@ -786,6 +868,8 @@ impl World {
         }
     }
 
+    /// Starts a node's broker, unless it is running or an operator keeps it stopped. Schedules another
+    /// attempt if a fault or an operator's mistake makes the start fail.
     fn start(&mut self, index: usize) {
         let _logs_of = tracing::info_span!("node", id = index + 1).entered();
         let sim = Rc::clone(&self.sim);
@@ -794,15 +878,19 @@ impl World {
         if machine.process.is_some() || machine.desired_state != DesiredState::Running {
             return;
         }
+
+        // Apply the faults that have waited for the broker to be down.
         self.maybe_remove_replica(index);
         self.maybe_corrupt(index);
         self.maybe_flip_metadata(index);
         self.maybe_back_up(index);
+
         let machine = &mut self.machines[index];
         let started = machine.start(&sim);
         let has_crashed = machine
             .planned_crash
             .is_some_and(|planned_crash| machine.disk.operations() >= planned_crash.operation);
+
         match started {
             Ok(()) => {
                 sim.log(|| format!("node {} starts, incarnation {}", index + 1, machine.incarnations));
@@ -811,6 +899,7 @@ impl World {
             Err(reason) => {
                 sim.log(|| format!("node {} fails to start: {reason}", index + 1));
                 let is_expected = has_crashed || machine.has_disk_fault || machine.disk.has_failed();
+
                 machine.process = None;
                 let survival = machine
                     .planned_crash
@@ -818,6 +907,7 @@ impl World {
                     .map_or(CrashMode::ProcessKill, |planned_crash| planned_crash.survival);
                 machine.disk.crash(survival);
                 machine.has_lost_data |= survival != CrashMode::ProcessKill;
+
                 if is_expected || self.on_start_rejected(index, &reason) {
                     sim.after(SECOND, Event::Start(index));
                 } else {
@@ -847,12 +937,14 @@ impl World {
         self.heal_store();
         self.end_fault(FaultEnd::Network);
         self.sim.network.borrow_mut().heal();
+
         for index in 0..self.machines.len() {
             self.machines[index].disk.clear_faults();
             self.end_fault(FaultEnd::DiskFull(index));
             self.end_fault(FaultEnd::LowSpace(index));
             self.end_fault(FaultEnd::SlowDisk(index));
             self.set_wall_error(index, 0);
+
             let machine = &mut self.machines[index];
             machine.planned_crash = None;
             machine.paused_until = 0;
