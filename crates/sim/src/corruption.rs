@@ -65,6 +65,7 @@ pub struct Corruption {
 impl World {
     /// Starts a `fault` on a node, if it has a suitable log. All replicas must be in sync.
     pub(crate) fn begin_corruption(&mut self, index: usize, fault: ClusterFault) {
+        // Many draws are unsuitable, for example because the batch is not committed, so try several.
         let Some(corruption) = (0..20).find_map(|_| self.choose_corruption(index, fault)) else { return };
         let is_immediate = corruption.is_detectable_online && self.sim.chance(700);
         self.corruption = Some(corruption);
@@ -83,6 +84,7 @@ impl World {
         } else {
             self.crash(index, CrashMode::ProcessKill, self.sim.range(10 * MS, 3 * SECOND));
         }
+
         self.sim.after(self.sim.range(5 * SECOND, 15 * SECOND), Event::Repair);
     }
 
@@ -151,6 +153,7 @@ impl World {
         let machine = &mut self.machines[corruption.machine];
 
         // No fetch can find a flipped bit below the log start offset, but the checkers would read it.
+        // Applying the corruption a second time flips the bit back.
         let is_expired = corruption
             .status(machine)
             .is_some_and(|status| status.log_start_offset >= corruption.offsets.end);
@@ -204,6 +207,8 @@ impl World {
         if corruption.is_flipped(machine) {
             return Some("the broker has not noticed the bit");
         }
+
+        // Only the topics that keep all their records must have the batches again.
         if !workload::permanent_topics(&self.sim).iter().any(|(topic, _)| *topic == corruption.topic) {
             return None;
         }

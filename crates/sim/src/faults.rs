@@ -124,9 +124,12 @@ impl ClusterFault {
     /// Draws the fault kinds of a seed. A kind that is listed several times is more likely.
     #[must_use]
     pub fn choose(sim: &crate::kernel::Kernel) -> Vec<Self> {
+        // The seed gets each basic kind with the same probability, and always at least one.
         let share = [250, 500, 800][sim.index(3)];
         let mut chosen: Vec<Self> = ALL.into_iter().filter(|_| sim.chance(share)).collect();
         chosen.push(ALL[sim.index(ALL.len())]);
+
+        // The remaining kinds need several nodes.
         if sim.nodes() > 1 && sim.chance(600) {
             chosen.extend([Self::Partition; 3]);
         }
@@ -136,6 +139,7 @@ impl ClusterFault {
         if sim.nodes() > 1 && sim.chance(500) {
             chosen.extend([Self::Outage; 2]);
         }
+
         chosen
     }
 
@@ -193,7 +197,10 @@ impl World {
         if sim.phase() != Phase::Faults || self.fault_kinds.is_empty() {
             return;
         }
+
         sim.after(self.fault_random.range(500 * MS, 12 * SECOND), Event::Fault(number + 1));
+
+        // The generator is split even for a disabled fault, so that the later faults keep their draws.
         let part = Part::Fault(number);
         let random = self.fault_random.split();
         if sim.is_enabled(part) {
@@ -203,19 +210,26 @@ impl World {
 
     fn inject_fault(&mut self, part: Part) {
         let sim = Rc::clone(&self.sim);
+
+        // Once the cluster is healthy, every node has recovered the data that it lost, so another node may
+        // lose data (see `may_lose_data`).
         if self.unhealthy_reason().is_none() {
-            // A replica with a hole stays in the ISR.
+            // A replica with a hole stays in the ISR, so the ISR does not show that it is repaired.
             for index in 0..self.machines.len() {
                 self.machines[index].has_lost_data = self.has_corruption(index);
             }
         }
+
         let present: Vec<usize> = self.present().map(|(index, _)| index).collect();
         let index = present[sim.index(present.len())];
         let cluster_fault = self.choose_fault(part, index);
         sim.record_part(part, &format!("fault {part} on node {}: {}", index + 1, cluster_fault.name()));
         *self.faults.entry(cluster_fault.name()).or_default() += 1;
+
         match cluster_fault {
             ClusterFault::Kill => self.plan_crash(index, CrashMode::ProcessKill),
+
+            // Some power losses happen at the moment at which a response promises durability.
             ClusterFault::PowerLoss if sim.chance(if self.machines.len() == 1 { 500 } else { 200 }) => {
                 if let Some(process) = &mut self.machines[index].process {
                     process.power_loss_after = Some(DURABLE_APIS[sim.index(DURABLE_APIS.len())]);
@@ -279,6 +293,7 @@ impl World {
         if self.replacing_fault.map(Part::Fault) == Some(part) {
             cluster_fault = ClusterFault::Replacement;
         }
+
         if cluster_fault.may_lose_data() && !self.may_lose_data(index) {
             cluster_fault = ClusterFault::Kill;
         }
@@ -292,6 +307,7 @@ impl World {
         if corrupts && (self.unhealthy_reason().is_some() || self.has_corruption(index)) {
             cluster_fault = ClusterFault::Kill;
         }
+
         cluster_fault
     }
 
@@ -316,8 +332,13 @@ impl World {
         let sim = Rc::clone(&self.sim);
         let others: Vec<usize> =
             self.present().map(|(other, _)| other).filter(|other| *other != index).collect();
+
         let share = [500, 1000][sim.index(2)];
-        for other in others.into_iter().filter(|_| sim.chance(share)) {
+        for other in others {
+            if !sim.chance(share) {
+                continue;
+            }
+
             if sim.chance(250) {
                 self.machines[other].stop(&sim);
             } else {
@@ -331,8 +352,10 @@ impl World {
         let sim = Rc::clone(&self.sim);
         let (topic, partitions) = TOPICS[sim.index(TOPICS.len())];
         let directory = self.machines[index].replica_dir(topic, sim.index(partitions as usize) as i32);
-        let in_trash = self.choose_trash_dir(index).filter(|_| sim.chance(400));
-        self.machines[index].replica_to_remove = in_trash.or(Some(directory));
+        let trash_dir = self.choose_trash_dir(index);
+        let removes_from_trash = trash_dir.is_some() && sim.chance(400);
+        self.machines[index].replica_to_remove = if removes_from_trash { trash_dir } else { Some(directory) };
+
         if sim.chance(400) {
             self.machines[index].stop(&sim);
         } else {
@@ -346,10 +369,13 @@ impl World {
         let sim = &self.sim;
         let machine = &mut self.machines[index];
         let Some(directory) = machine.replica_to_remove.take() else { return };
+
         // Faults that were meant for the broker must not hit the operator.
         machine.planned_crash = None;
         machine.disk.crash(CrashMode::ProcessKill);
         machine.has_lost_data = true;
+
+        // Remove the whole directory, or only its segments.
         let disk = &machine.disk;
         let is_whole = sim.chance(700);
         let removed = if is_whole {
@@ -362,6 +388,7 @@ impl World {
                 disk.sync_dir(&directory)
             })
         };
+
         let what = if is_whole { "the directory" } else { "the segments of" };
         sim.log(|| {
             format!("the operator removes {what} {} on node {}: {removed:?}", directory.display(), index + 1)
@@ -372,6 +399,9 @@ impl World {
     fn partition_network(&self, index: usize) {
         let sim = &self.sim;
         let until = sim.now() + [SECOND, 5 * SECOND, 25 * SECOND][sim.index(3)] + sim.range(0, SECOND);
+
+        // The node loses the other nodes and the clients, or only the other nodes, or a single one of all
+        // those.
         let mut others: Vec<usize> =
             self.present().map(|(other, _)| other).filter(|other| *other != index).collect();
         match sim.index(4) {
@@ -379,6 +409,8 @@ impl World {
             1 | 2 => {}
             _ => others = vec![others.get(sim.index(others.len() + 1)).copied().unwrap_or(CLIENTS)],
         }
+
+        // The first flag blocks the traffic from the node, and the second the traffic to it.
         let ways = [(true, true), (true, true), (true, false), (false, true)][sim.index(4)];
         let mut network = sim.network.borrow_mut();
         for other in others {
@@ -401,6 +433,7 @@ impl World {
         self.sim.after(self.sim.range(SECOND, 20 * SECOND), Event::FaultEnd(FaultEnd::Network));
     }
 
+    /// Schedules a crash for one of the node's next disk operations, so that it can interrupt a write.
     fn plan_crash(&mut self, index: usize, survival: CrashMode) {
         let sim = &self.sim;
         let machine = &mut self.machines[index];
@@ -424,14 +457,18 @@ impl World {
         ][sim.index(7)];
         let is_alone = self.machines.len() == 1;
         let operation = if is_alone && sim.chance(200) { Operation::Sync } else { operation };
+
+        // Only `Open` can fail for lack of file descriptors. Every other operation gets an I/O error.
         let kind = match sim.index(4) {
             0 => FaultKind::TooManyFiles,
             _ => FaultKind::Io { torn: sim.index(300) },
         };
         let kind = if operation == Operation::Open { kind } else { FaultKind::Io { torn: sim.index(300) } };
+
         let machine = &mut self.machines[index];
         machine.disk.inject(Fault { operation: Some(operation), after: sim.range(0, 30), count: 1, kind });
         machine.has_disk_fault = true;
+
         if is_alone && operation == Operation::Sync {
             // Data lost by the failed sync is only missed once the page cache is lost too.
             let operation = machine.disk.operations() + sim.range(300, 1500);
@@ -442,6 +479,7 @@ impl World {
                 down: sim.range(10 * MS, SECOND),
             });
         }
+
         // By then the injected error has either occurred or never will.
         sim.after(20 * SECOND, Event::FaultEnd(FaultEnd::DiskFull(index)));
     }

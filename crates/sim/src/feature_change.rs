@@ -46,17 +46,24 @@ impl World {
         self.feature_change == Some(FeatureChange::Requested) && self.machines[0].cluster_config.has_elr
     }
 
+    /// Takes the next step of the change, and schedules the one after it.
     pub(crate) fn change_feature(&mut self) {
         if self.sim.phase() != Phase::Faults || self.feature_change == Some(FeatureChange::Done) {
             return;
         }
         self.sim.after(INTERVAL, Event::ChangeFeature);
+
         let Some(image) = self.checker.committed_image() else { return };
         let enables = !self.machines[0].cluster_config.has_elr;
         if self.feature_change == Some(FeatureChange::Planned) && !self.is_time_to_change(&image) {
             return;
         }
+
         self.feature_change = Some(FeatureChange::Requested);
+
+        // The request may be lost, so it is sent at every step until the committed metadata has the new
+        // level. After that, enabling is complete at once, and disabling once every replica has synced its
+        // records.
         if image.features.is_elr_enabled() != enables {
             self.sim.log(|| format!("the operator sets {ELR_FEATURE} to {}", i16::from(enables)));
             let update = FeatureUpdateKey {
@@ -72,22 +79,26 @@ impl World {
             };
             self.spawn_request(request, drop);
         } else if enables
-            || (self.unhealthy_reason().is_none() && self.present().all(|(_, it)| has_synced(it)))
+            || (self.unhealthy_reason().is_none() && self.present().all(|(_, machine)| has_synced(machine)))
         {
             self.context.history().count("features changed", 1);
             self.feature_change = Some(FeatureChange::Done);
         }
     }
 
-    /// Prefers a moment at which a partition depends on its ELR.
+    /// Returns `true` if the operator should send the request now. That is never while a node is about to
+    /// lose data, or has lost data and is still in an ISR. Otherwise it is at once if a partition depends on
+    /// its ELR, and rarely if none does.
     fn is_time_to_change(&self, image: &MetadataImage) -> bool {
         let partitions = || image.topics.iter().flat_map(|topic| topic.partitions.values());
         let is_exposed = |(index, machine): (usize, &Machine)| {
             let is_in_sync = || partitions().any(|partition| partition.isr.contains(&broker_id(index)));
             machine.may_lose_data_soon() || (machine.has_lost_data && is_in_sync())
         };
+
         let depends_on_elr =
             partitions().any(|partition| partition.isr.is_empty() && !partition.elr.is_empty());
+
         !self.present().any(is_exposed) && (depends_on_elr || self.sim.chance(3))
     }
 }

@@ -62,6 +62,7 @@ impl World {
         }
     }
 
+    /// Flips a random bit of a random batch. Returns `None` if the drawn file has no batch.
     fn flip_metadata(&self, index: usize) -> Option<CorruptBatch> {
         let sim = &self.sim;
         let machine = &self.machines[index];
@@ -77,6 +78,7 @@ impl World {
         let start: usize = sizes[..chosen].iter().sum();
         let size = sizes[chosen];
 
+        // Draw a byte, either in a part of the header or in the batch as a whole.
         let choices = if path.extension().is_some_and(|extension| extension == "checkpoint") {
             // No reader uses the base offsets and the epochs in a snapshot.
             [MAGIC_OFFSET..RECORD_BATCH_OVERHEAD, MAGIC_OFFSET..size]
@@ -111,18 +113,23 @@ impl World {
         let is_ready = machine.process.as_ref().is_some_and(|process| process.is_ready);
         let is_corrupt = batch.is_in_use(&machine.disk);
         let lacks_records = machine.disk.contents(&Path::new(DIR).join(FORMER_METADATA_LOG)).is_some();
+
         if is_ready && !is_corrupt && !lacks_records {
             self.context.history().count("metadata logs repaired", 1);
             return;
         }
 
         if is_ready && is_corrupt {
+            // If the node has started since the flip and serves with the batch, its start has missed the
+            // corruption.
             if machine.incarnations > batch.incarnations {
                 self.context.history().fail("a start finds a corrupt metadata log", flip.to_string());
             }
+
             // Without the scrubber, only a fetch or a start reads the batch.
             machine.stop(&self.sim);
         }
+
         self.metadata_flip = Some(flip);
         self.sim.after(CHECK_INTERVAL, Event::RepairMetadata);
     }

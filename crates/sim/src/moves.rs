@@ -208,7 +208,8 @@ pub fn check_reassignments(
             let id = PartitionId { topic_id: topic.id, partition: *index };
             let Some(old) = before.topics.partition(id) else { continue };
 
-            // Of several changes, another one may be the failure of a broker.
+            // If the partition has changed more than once between the two images, one of the changes may be
+            // the failure of a broker. So only a single change of the replicas is blamed.
             let is_one_move = new.partition_epoch == old.partition_epoch + 1 && new.replicas != old.replicas;
             if is_one_move && is_writable(old) && !is_writable(new) {
                 history.fail(RULE, format!("{}-{index} changed from {old:?} to {new:?}", topic.name));

@@ -54,11 +54,20 @@ pub struct Operator {
     has_cloned: bool,
     /// The nodes whose second disk has come back after they ran without it.
     remounted: BTreeSet<usize>,
-    /// The id of the last claim, and `true` until the cluster has written under it.
-    claim: (u32, bool),
+    claim: Claim,
     disaster: Option<Disaster>,
     copies: Copies,
+    /// The virtual time of the next check of the copies.
     next_check: u64,
+}
+
+/// The operator's latest `ottla remote claim`.
+#[derive(Clone, Copy, Default)]
+struct Claim {
+    /// Number of claims so far, from which the id of the latest one is formed.
+    number: u32,
+    /// `true` until the cluster has written under the claim.
+    is_pending: bool,
 }
 
 /// A replaced process, or a clone.
@@ -108,26 +117,36 @@ impl World {
     pub(crate) fn operate(&mut self) {
         let sim = Rc::clone(&self.sim);
         sim.after(sim.range(100 * MS, 900 * MS), Event::Operate);
+
         if sim.phase() <= Phase::Healed && sim.chance(60) {
-            (0..VOTERS_MAX).for_each(|index| self.back_up(index));
+            for index in 0..VOTERS_MAX {
+                self.back_up(index);
+            }
         }
+
         self.continue_mistake();
         self.continue_disaster();
+
+        // A clone may have stopped the cluster's writes to the store. Once it is gone, claim the prefix back.
         let is_contested = || self.prefix_owner().is_some_and(|owner| owner.is_contested);
         if sim.phase() > Phase::Faults
             && self.operator.has_cloned
             && self.operator.twin.is_none()
-            && !self.operator.claim.1
+            && !self.operator.claim.is_pending
             && is_contested()
         {
             self.begin_claim();
         }
-        // The disk of the only broker that has written was discarded, so that none can confirm the others.
-        if sim.phase() == Phase::Finishing && self.operator.claim.0 == 0 && self.writer_count() == 1 {
+
+        // If only one broker has written to the store and its disk was discarded, no broker is left that
+        // could confirm the others as writers. The operator must then claim the prefix.
+        if sim.phase() == Phase::Finishing && self.operator.claim.number == 0 && self.writer_count() == 1 {
             self.begin_claim();
         }
+
         self.continue_claim();
         self.elect_stranded_leaders();
+
         if self.operator.next_check <= sim.now() {
             self.operator.next_check = sim.now() + CHECK_INTERVAL;
             self.check_copies();
@@ -158,14 +177,15 @@ impl World {
     /// Elects a leader for each partition whose last eligible replica was on a disk that the operator has
     /// taken away. The others have given way to it only if their logs were empty.
     fn elect_stranded_leaders(&self) {
-        let Some(image) = self.newest_image().filter(|_| self.sim.phase() == Phase::Finishing) else {
+        if self.sim.phase() != Phase::Finishing {
             return;
-        };
+        }
+        let Some(image) = self.newest_image() else { return };
+
         for topic in image.topics.iter() {
-            let stranded = topic
-                .partitions
-                .iter()
-                .filter(|(_, it)| it.isr.is_empty() && it.elr.is_empty() && it.last_known_elr.is_empty());
+            let stranded = topic.partitions.iter().filter(|(_, state)| {
+                state.isr.is_empty() && state.elr.is_empty() && state.last_known_elr.is_empty()
+            });
             let partitions: Vec<_> = stranded.map(|(index, _)| *index).collect();
             if !partitions.is_empty() {
                 self.context.history().count("unclean elections requested", 1);
@@ -193,13 +213,21 @@ impl World {
 
     /// Begins `ottla remote claim`.
     fn begin_claim(&mut self) {
-        self.operator.claim = (self.operator.claim.0 + 1, true);
+        self.operator.claim = Claim { number: self.operator.claim.number + 1, is_pending: true };
         self.context.history().count("claims", 1);
     }
 
+    /// Takes the next step of a pending claim: sets its id in the cluster's config, and then takes the prefix
+    /// over in the store.
     fn continue_claim(&mut self) {
-        let ((number, true), Some(tiering)) = (self.operator.claim, &self.sim.tiering) else { return };
-        let Some(image) = self.newest_image().filter(|_| !self.operator.has_forked_cluster()) else { return };
+        let Claim { number, is_pending } = self.operator.claim;
+        if !is_pending || self.operator.has_forked_cluster() {
+            return;
+        }
+        let Some(tiering) = &self.sim.tiering else { return };
+        let Some(image) = self.newest_image() else { return };
+
+        // The request may be lost, so it is repeated until the metadata has the claim's id.
         let claim_id = format!("claim{number}");
         let Some(owner) = owner_of(self.sim.cluster_id(), image).filter(|owner| owner.claim_id == claim_id)
         else {
@@ -213,9 +241,10 @@ impl World {
             return self
                 .spawn_request(IncrementalAlterConfigsRequest { resources, ..Default::default() }, drop);
         };
+
         let storage = tiering.storage();
         let has_written = storage.take_over(&owner).and_then(|()| storage.cluster_backup(&owner));
-        self.operator.claim.1 = !has_written.is_ok_and(|backup| backup.is_some());
+        self.operator.claim.is_pending = !has_written.is_ok_and(|backup| backup.is_some());
     }
 
     /// Fails the run, unless a planted bug is meant to be found by its effect on the records.

@@ -116,6 +116,7 @@ impl World {
             let Some(status) = process.replica_statuses().find(|status| status.partition == partition) else {
                 continue;
             };
+
             if status.leader_epoch == leader_epoch && status.log_end_offset > log_end_offset {
                 let detail = format!(
                     "node {} appended {log_end_offset}..{} to {EVENTS}-{} in the ended epoch {leader_epoch}, {} ms \

@@ -59,9 +59,11 @@ impl World {
         let new = self.machines.len();
         let cluster_config = self.machines[old].cluster_config;
         self.machines.push(Machine::new(new, &self.sim, cluster_config));
+
         let voters = if cluster_config.quorum == Quorum::Static { Voters::Static } else { Voters::Adding };
         self.replacement =
             Some(Replacement { old, new, stage: Stage::Joining, voters: Rc::new(Cell::new(voters)) });
+
         self.sim.after(MS, Event::Start(new));
         self.sim.after(SECOND, Event::Replace);
     }
@@ -78,6 +80,7 @@ impl World {
         if let Some(voter) = self.operator.recovered_voter() {
             return vec![vec![voter]];
         }
+
         let before: Vec<usize> = (0..self.sim.nodes().min(VOTERS_MAX)).collect();
         let Some(Replacement { old, new, voters, .. }) = &self.replacement else { return vec![before] };
         let both: Vec<usize> = before.iter().copied().chain([*new]).collect();
@@ -96,6 +99,7 @@ impl World {
         self.sim.after(self.sim.range(200 * MS, 3 * SECOND), Event::Replace);
         let Some(image) = self.checker.committed_image() else { return };
         let Some(mut replacement) = self.replacement.take() else { return };
+
         self.change_voters(&replacement);
         if replacement.stage != Stage::Joining {
             self.drain(replacement.old, &image);
@@ -104,6 +108,7 @@ impl World {
             self.sim.log(|| format!("replacement of node {}: {stage:?}", replacement.old + 1));
             replacement.stage = stage;
         }
+
         self.replacement = Some(replacement);
     }
 
@@ -123,16 +128,21 @@ impl World {
                 let has_replicas =
                     partitions.any(|(_, partition)| partition.replicas.contains(&broker_id(old)));
                 let machine = &mut self.machines[old];
+
+                // The old node must run while it has replicas or votes. A late request may give it a replica
+                // again.
                 if has_replicas || matches!(replacement.voters.get(), Voters::Adding | Voters::Removing) {
                     machine.release(&self.sim);
                     return None;
                 }
+
                 machine.hold(&self.sim);
                 // Once it is stopped and fenced, it can never join the ISR of a replica that is assigned to
                 // it later.
                 if machine.process.is_some() || !is_fenced(old) {
                     return None;
                 }
+
                 machine.desired_state = DesiredState::Removed;
                 Some(Stage::Unregistering)
             }
@@ -163,6 +173,8 @@ impl World {
         let context = self.context.clone();
         let voters = Rc::clone(&replacement.voters);
         let pending = replacement.voters.get();
+
+        // A late response to an earlier step must not move the change back.
         let advance = move |next, what| {
             if voters.get() == pending {
                 voters.set(next);
@@ -170,6 +182,7 @@ impl World {
                 context.history().count(what, 1);
             }
         };
+
         match pending {
             Voters::Adding => {
                 let at = voter_endpoint(replacement.new);

@@ -39,6 +39,7 @@ impl World {
         let machine = &self.machines[index];
         let image = self.checker.committed_image()?;
 
+        // Draw a replica. One with a higher weight is listed more often.
         let mut replicas = Vec::new();
         for status in machine.process.as_ref()?.replica_statuses() {
             let Some(topic) = image.topics.by_id(status.partition.topic_id) else { continue };
@@ -59,6 +60,7 @@ impl World {
             return None;
         }
 
+        // Read the replica's log from the disk.
         let may_have_gaps = may_have_gaps(sim, topic);
         let dir = machine.replica_dir(topic, status.partition.partition);
         let names = machine.segment_names(&dir);
@@ -69,12 +71,14 @@ impl World {
             return None;
         }
 
+        // Draw the batches, and reject them unless they are committed and their corruption can be detected.
         let target =
             if fault == ClusterFault::BitFlip { choose_bit(sim, &log) } else { choose_segment(sim, &log) };
         let first = &log[target.batches.start];
         let last = &log[target.batches.end - 1];
         let offsets = first.header.base_offset..last.header.next_offset();
         let is_committed = status.log_start_offset < offsets.end && offsets.end <= status.high_watermark;
+
         // Both are known gaps of docs/design/recovery.md#verified-reads.
         let is_undetectable = (may_have_gaps && target.stays_in_gap(&log))
             || target.keeps_epochs_in_order(&log, status.leader_epoch);

@@ -41,8 +41,9 @@ pub(super) enum Replicas {
 }
 
 impl Copies {
+    /// Adds the records of a segment's intact batches below `end` to `found`.
     fn read_segment(&mut self, bytes: &[u8], end: i64, found: &mut Records) {
-        for batch in batches(bytes).map_while(Result::ok).filter(|it| it.header().base_offset.0 < end) {
+        for batch in batches(bytes).map_while(Result::ok).filter(|batch| batch.header().base_offset.0 < end) {
             if batch.verify_crc().is_err() {
                 continue;
             }
@@ -53,25 +54,31 @@ impl Copies {
         }
     }
 
+    /// Adds the records in a machine's stray directories, and in those of its `replicas`, to `found`.
     fn read_disk(&mut self, machine: &Machine, replicas: Replicas, found: &mut Records) {
         for log_dir in LOG_DIRS.into_iter().chain([HIDDEN_DIR]).map(Path::new) {
             let path = log_dir.join(HIGH_WATERMARK_CHECKPOINT);
             let committed = (replicas == Replicas::Committed)
                 .then(|| read_offsets(&machine.disk, &path).unwrap_or_default());
+
             for name in machine.disk.names(log_dir) {
-                let Some(parsed) = ReplicaDirName::parse(&name).filter(|_| is_covered(&name)) else {
+                if !is_covered(&name) {
                     continue;
-                };
+                }
+                let Some(parsed) = ReplicaDirName::parse(&name) else { continue };
+
+                // The offset below which the records of this directory count as copies.
                 let end = match (parsed.kind, &committed) {
                     (ReplicaDirKind::Stray, _) => i64::MAX,
                     (ReplicaDirKind::Current, Some(committed)) => {
-                        committed.get(&parsed.topic_partition).map_or(0, |it| it.0)
+                        committed.get(&parsed.topic_partition).map_or(0, |high_watermark| high_watermark.0)
                     }
                     (ReplicaDirKind::Current | ReplicaDirKind::Future, None) if replicas == Replicas::All => {
                         i64::MAX
                     }
                     _ => continue,
                 };
+
                 let dir = log_dir.join(&name);
                 for file in machine.disk.names(&dir).iter().filter(|file| file.ends_with(".log")) {
                     self.read_segment(
@@ -95,17 +102,21 @@ impl World {
     pub(super) fn records_without_copy(&mut self, replicas: Replicas) -> Records {
         let copies = &mut self.operator.copies;
         let mut found = Records::new();
-        self.machines.iter().for_each(|machine| copies.read_disk(machine, replicas, &mut found));
+        for machine in &self.machines {
+            copies.read_disk(machine, replicas, &mut found);
+        }
+
         let objects = self.sim.tiering.as_ref().map(|tiering| tiering.store.objects()).unwrap_or_default();
         for (key, bytes) in objects.iter().filter(|(key, _)| is_covered(key)) {
             if key.strip_suffix(".log").is_some_and(|stem| is_complete(&objects, stem)) {
                 copies.read_segment(bytes, i64::MAX, &mut found);
             }
         }
+
         let history = self.context.history();
         let topics = permanent_topics(&self.sim);
         let partitions =
-            topics.iter().flat_map(|(topic, count)| (0..*count).map(|it| ((*topic).to_owned(), it)));
+            topics.iter().flat_map(|(topic, count)| (0..*count).map(|index| ((*topic).to_owned(), index)));
         let acknowledged =
             partitions.flat_map(|partition| history.acknowledged(&partition).collect::<Vec<_>>());
         acknowledged
@@ -120,6 +131,7 @@ impl World {
         self.operator.copies.removed.extend(removed);
     }
 
+    /// Checks that every acknowledged record has a copy, unless the operator has removed all of them.
     pub(crate) fn check_copies(&mut self) {
         let lost = self.records_without_copy(Replicas::All);
         if let Some((offset, value)) = lost.first() {

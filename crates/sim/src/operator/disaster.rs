@@ -49,7 +49,9 @@ enum Stage {
 
 /// The state of the disaster and of its recovery.
 pub(super) struct Disaster {
+    /// The current step of the recovery.
     stage: Stage,
+    /// The virtual time at which the stage began.
     since: u64,
     /// The node with the newest metadata.
     survivor: usize,
@@ -79,15 +81,27 @@ impl World {
         if sim.scenario.has_moves || sim.has_mirror || self.operator.backups.iter().any(Vec::is_empty) {
             return false;
         }
+
         sim.enter(Phase::Disaster);
         self.stop_all();
-        self.machines.iter_mut().for_each(|machine| machine.replica_to_remove = None);
+        for machine in &mut self.machines {
+            machine.replica_to_remove = None;
+        }
+
+        // In three of five disasters all nodes are restored. In the others, all but the `intact` node are
+        // restored, or lose their disks.
         let kind = sim.index(5);
         let intact = sim.index(VOTERS_MAX);
-        let (name, restores_all) =
-            [("all nodes restored", true), ("majorities restored", false), ("majorities lost", false)]
-                [kind.saturating_sub(2)];
+        let (name, restores_all) = match kind {
+            0..=2 => ("all nodes restored", true),
+            3 => ("majorities restored", false),
+            _ => ("majorities lost", false),
+        };
+        let has_lost_others = kind == 4;
         self.context.history().count(name, 1);
+
+        // Often the operator picks backups of the same time for all nodes. A node without one gets any
+        // backup.
         let common = &self.operator.backups[intact];
         let common_time = sim.chance(600).then(|| common[sim.index(common.len())].0);
         for index in (0..VOTERS_MAX).filter(|index| restores_all || *index != intact) {
@@ -96,9 +110,12 @@ impl World {
             let (at, backup) = common.unwrap_or(&backups[sim.index(backups.len())]);
             sim.log(|| format!("{name}: node {}, from second {}", index + 1, at / SECOND));
             let empty = || Machine::new(index, &sim, self.machines[index].cluster_config).disk;
-            self.machines[index].disk = if kind == 4 { empty() } else { self.copy_of(backup) };
+            self.machines[index].disk = if has_lost_others { empty() } else { self.copy_of(backup) };
         }
+
         self.excuse_removed_records();
+
+        // The nodes may run for a while before the operator recovers the quorum from the survivor.
         let survivor =
             (0..VOTERS_MAX).max_by_key(|index| synced_metadata_end(&self.machines[*index])).unwrap_or(intact);
         let duration = [0, 10 * SECOND, SWEEP_TIME][sim.index(3)];
@@ -107,36 +124,45 @@ impl World {
         for index in (0..VOTERS_MAX).filter(|index| duration > 0 && (!others_first || *index != survivor)) {
             self.machines[index].release(&sim);
         }
+
         self.operator.disaster = Some(Disaster {
             stage: Stage::Unattended(duration),
             since: sim.now(),
             survivor,
-            has_lost_others: kind == 4,
-            objects: self.segment_objects().filter(|_| restores_all),
+            has_lost_others,
+            objects: if restores_all { self.segment_objects() } else { None },
             served: Served::default(),
         });
         true
     }
 
+    /// Takes the next step of the guide's recovery, if the current stage is complete. Fails the run if a
+    /// stage exceeds its timeout.
     pub(super) fn continue_disaster(&mut self) {
         let sim = Rc::clone(&self.sim);
         let Some(disaster) = &self.operator.disaster else { return };
         let Disaster { stage, survivor, has_lost_others, .. } = *disaster;
         let elapsed = sim.now() - disaster.since;
         let served = Rc::clone(&disaster.served);
+
         if disaster.objects.is_some()
             && !matches!(stage, Stage::Claiming | Stage::Serving | Stage::Over)
             && disaster.objects != self.segment_objects()
         {
             self.fail_early("a restored cluster only reads the store", format!("{stage:?}"));
         }
+
         let next = match stage {
             Stage::Unattended(duration) if elapsed < duration => {
                 return self.machines[survivor].release(&sim);
             }
             Stage::Unattended(_) => self.recover(survivor, has_lost_others),
-            Stage::Recovering if self.machines[survivor].process.as_ref().is_some_and(|it| it.is_ready) => {
-                self.machines.iter_mut().for_each(|machine| machine.release(&sim));
+            Stage::Recovering
+                if self.machines[survivor].process.as_ref().is_some_and(|process| process.is_ready) =>
+            {
+                for machine in &mut self.machines {
+                    machine.release(&sim);
+                }
                 Stage::Electing
             }
             Stage::Electing if self.has_all_leaders() && !sim.has_unfinished() => Stage::Settling,
@@ -155,7 +181,10 @@ impl World {
                 Stage::Adopting
             }
             Stage::Electing if elapsed < STAGE_TIMEOUT && !self.has_all_leaders() => {
-                if self.machines.iter().all(|it| it.process.as_ref().is_some_and(|process| process.is_ready))
+                if self
+                    .machines
+                    .iter()
+                    .all(|machine| machine.process.as_ref().is_some_and(|process| process.is_ready))
                 {
                     self.spawn_request(
                         ElectLeadersRequest {
@@ -173,20 +202,10 @@ impl World {
                 Stage::Claiming
             }
             Stage::Claiming
-                if (sim.tiering.is_none() || !self.operator.claim.1) && self.unhealthy_reason().is_none() =>
+                if (sim.tiering.is_none() || !self.operator.claim.is_pending)
+                    && self.unhealthy_reason().is_none() =>
             {
-                let image = self.newest_image().cloned().unwrap_or_default();
-                for (topic, count) in
-                    TOPICS.into_iter().filter(|(topic, _)| image.topics.by_name(topic).is_some())
-                {
-                    for partition in (0..count).map(|index| (topic.to_owned(), index)) {
-                        let name = format!("reader of {partition:?}");
-                        sim.spawn(
-                            name,
-                            recovered::write_and_read(self.context.clone(), partition, Rc::clone(&served)),
-                        );
-                    }
-                }
+                self.start_recovered_clients(&served);
                 Stage::Serving
             }
             Stage::Serving if !sim.has_unfinished() && (sim.tiering.is_none() || elapsed > SWEEP_TIME) => {
@@ -209,11 +228,27 @@ impl World {
                     .fail("the guide's recovery succeeds", format!("{stage:?}: {waiting}"));
             }
         };
+
         sim.log(|| format!("recovery: {next:?}"));
-        self.operator.disaster.iter_mut().for_each(|it| {
-            it.stage = next;
-            it.since = sim.now();
-        });
+        if let Some(disaster) = &mut self.operator.disaster {
+            disaster.stage = next;
+            disaster.since = sim.now();
+        }
+    }
+
+    /// Starts a client for each partition of the audited topics that the recovered cluster has. It writes a
+    /// record, and reads the partition into `served`.
+    fn start_recovered_clients(&self, served: &Served) {
+        let image = self.newest_image().cloned().unwrap_or_default();
+        for (topic, count) in TOPICS.into_iter().filter(|(topic, _)| image.topics.by_name(topic).is_some()) {
+            for partition in (0..count).map(|index| (topic.to_owned(), index)) {
+                let name = format!("reader of {partition:?}");
+                self.sim.spawn(
+                    name,
+                    recovered::write_and_read(self.context.clone(), partition, Rc::clone(served)),
+                );
+            }
+        }
     }
 
     /// Returns `true` if all nodes serve, and every partition has a leader.
@@ -222,9 +257,9 @@ impl World {
             .newest_image()
             .into_iter()
             .flat_map(|image| image.topics.iter())
-            .flat_map(|it| it.partitions.values());
-        self.machines.iter().all(|it| it.process.as_ref().is_some_and(|process| process.is_ready))
-            && partitions.all(|it| it.has_leader())
+            .flat_map(|topic| topic.partitions.values());
+        self.machines.iter().all(|machine| machine.process.as_ref().is_some_and(|process| process.is_ready))
+            && partitions.all(|partition| partition.has_leader())
     }
 
     fn stop_all(&mut self) {
@@ -239,6 +274,7 @@ impl World {
         let sim = Rc::clone(&self.sim);
         self.stop_all();
         self.checker = InvariantChecker::default();
+
         for (index, machine) in self.machines.iter_mut().enumerate().filter(|(index, _)| *index != survivor) {
             machine.cluster_config.quorum = Quorum::Recovered;
             // A backup may be older than the node's first start.
@@ -246,6 +282,7 @@ impl World {
                 machine.disk = Machine::new(index, &sim, machine.cluster_config).disk;
             }
         }
+
         match self.machines[survivor].recover_quorum(&sim) {
             Ok(()) => self.machines[survivor].release(&sim),
             // All backups are older than the cluster.
@@ -261,8 +298,8 @@ impl World {
         Some(objects)
     }
 
-    /// Returns the records of the segments in the store, except for those that differ from a replica, and
-    /// those that would continue one of these.
+    /// Returns the events with which the operator adopts the complete segments in the store. Omits the
+    /// segments that differ from the leader's log, and those that would continue one of these.
     fn segment_events(&self) -> Vec<SegmentEvent> {
         let (Some(tiering), Some(image)) = (&self.sim.tiering, self.newest_image()) else {
             return Vec::new();
@@ -270,41 +307,55 @@ impl World {
         let storage = tiering.storage();
         let objects = tiering.store.objects();
         let mut events = Vec::new();
+
         let checksums = |bytes: &[u8]| -> Vec<(Offset, u32)> {
             batches(bytes)
                 .map_while(Result::ok)
-                .map(|it| (it.header().base_offset, crc32c::crc32c(it.bytes())))
+                .map(|batch| (batch.header().base_offset, crc32c::crc32c(batch.bytes())))
                 .collect()
         };
+
         for (partition, listed) in storage.list_partitions().expect("the store is healthy") {
             let Some(registration) = image.topics.partition(partition.id) else { continue };
+
+            // Collect the checksums of the leader's local batches.
             let leader = &self.machines[registration.leader.0 as usize - 1];
             let dir = leader.replica_dir(&partition.topic, partition.id.partition);
             let names = leader.disk.names(&dir).into_iter().filter(|name| name.ends_with(".log"));
             let local =
                 names.flat_map(|name| checksums(&leader.disk.contents(&dir.join(name)).unwrap_or_default()));
             let local = local.collect_map();
-            let is_same =
-                |(offset, checksum): (Offset, u32)| local.get(&offset).is_none_or(|it| *it == checksum);
-            let complete = listed.segments.iter().filter(|it| it.is_complete());
+
+            let is_same = |(offset, checksum): (Offset, u32)| {
+                local.get(&offset).is_none_or(|local_checksum| *local_checksum == checksum)
+            };
+
+            // After a segment that differs, only segments that match and start below the local log are
+            // adopted.
+            let complete = listed.segments.iter().filter(|segment| segment.is_complete());
             let local_start = local.keys().next().copied();
             let mut has_diverged = false;
-            let same = complete.filter(|it| {
-                let differs = !checksums(&objects[&format!("{}.log", it.key_stem)]).into_iter().all(is_same);
+            let same = complete.filter(|segment| {
+                let differs =
+                    !checksums(&objects[&format!("{}.log", segment.key_stem)]).into_iter().all(is_same);
                 has_diverged |= differs;
-                !has_diverged || (!differs && Some(it.start_offset) < local_start)
+                !has_diverged || (!differs && Some(segment.start_offset) < local_start)
             });
-            for segment in
-                same.filter_map(|it| storage.describe(&partition, it).ok()).map(Arc::<RemoteSegment>::new)
+            for segment in same
+                .filter_map(|segment| storage.describe(&partition, segment).ok())
+                .map(Arc::<RemoteSegment>::new)
             {
                 let states = [SegmentState::CopyStarted, SegmentState::CopyFinished];
                 events.extend(states.map(|state| SegmentEvent::new(&segment, state)));
             }
         }
+
+        // A recorded segment whose objects are gone is marked as deleted if an adopted one has its last
+        // record.
         for missing in self.missing_segments() {
             let replaces = |event: &SegmentEvent| {
-                matches!(event, SegmentEvent::Add(it) if it.partition == missing.partition
-                    && it.start_offset < missing.end_offset && missing.end_offset <= it.end_offset)
+                matches!(event, SegmentEvent::Add(added) if added.partition == missing.partition
+                    && added.start_offset < missing.end_offset && missing.end_offset <= added.end_offset)
             };
             if events.iter().any(replaces) {
                 events.push(SegmentEvent::new(&missing, SegmentState::DeleteFinished));

@@ -71,19 +71,27 @@ impl World {
     /// Returns `true` if the operator is idle, and the node serves and has no fault planned.
     pub(crate) fn may_make_mistake(&self, index: usize) -> bool {
         let machine = &self.machines[index];
-        let is_ready = machine.process.as_ref().is_some_and(|it| it.is_ready && !it.is_stopping);
+        let is_ready =
+            machine.process.as_ref().is_some_and(|process| process.is_ready && !process.is_stopping);
         let has_fault = machine.may_lose_data_soon() || self.has_corruption(index);
         self.operator.mistake.is_none() && is_ready && !has_fault
     }
 
+    /// Draws a mistake for a node, and begins it. Most kinds need the node to be down first.
     pub(crate) fn begin_mistake(&mut self, node: usize) {
         let sim = Rc::clone(&self.sim);
+
+        // A kind that is listed twice is twice as likely. A clone needs remote storage, and a restore a
+        // backup.
         let kinds = [Kind::Restore, Kind::HideDisk, Kind::RemoveFiles, Kind::EditVoters, Kind::Replace];
         let mut kinds = [&kinds[..], &[Kind::RemoveFiles, Kind::Replace]].concat();
-        kinds.extend([Kind::Clone; 2].into_iter().filter(|_| sim.tiering.is_some()));
+        if sim.tiering.is_some() {
+            kinds.extend([Kind::Clone; 2]);
+        }
         kinds.retain(|kind| *kind != Kind::Restore || !self.operator.backups[node].is_empty());
         let kind = kinds[sim.index(kinds.len())];
         sim.log(|| format!("the operator begins {kind:?} on node {}", node + 1));
+
         let mut stage = Stage::Stopping;
         let machine = &mut self.machines[node];
         machine.has_lost_data |= kind != Kind::Clone;
@@ -104,6 +112,7 @@ impl World {
                 self.crash(node, CrashMode::ProcessKill, MS);
             }
         }
+
         self.operator.mistake = Some(Mistake { node, kind, stage, is_rejected: false, hidden: None });
     }
 
@@ -117,38 +126,51 @@ impl World {
         new.incarnations = self.machines[node].incarnations;
         new.has_lost_data = true;
         new.desired_state = DesiredState::Held;
+
         let mut old = std::mem::replace(&mut self.machines[node], new);
         old.paused_until = self.sim.now() + SECOND;
         old
     }
 
+    /// Starts a copy of a node as a cluster of its own.
     fn start_clone(&mut self, node: usize) {
         let sim = Rc::clone(&self.sim);
+
+        // In about half of the cases the index is beyond the backups, and the clone gets the current disk.
         let backups = &self.operator.backups[node];
         let backup = backups.get(sim.index(2 * backups.len() + 1)).map(|(_, disk)| disk);
+
         let mut machine = Machine::new(node, &sim, self.machines[node].cluster_config);
         machine.disk = self.copy_of(backup.unwrap_or(&self.machines[node].disk));
         machine.incarnations = CLONE_INCARNATIONS + sim.now();
+
         // A copy of a node that has no metadata yet cannot be recovered.
         if machine.recover_quorum(&sim).is_ok() {
             if let Err(reason) = machine.start(&sim) {
                 return self.context.history().fail("a recovered node starts", reason);
             }
+
             self.context.history().count("clones started", 1);
             self.operator.twin = Some(Twin { machine, is_clone: true });
             self.operator.has_cloned = true;
         }
     }
 
+    /// Takes the next step of the mistake in progress. An arm that returns early ends the mistake, because it
+    /// does not put it back.
     pub(super) fn continue_mistake(&mut self) {
         let sim = Rc::clone(&self.sim);
         let Some(mut mistake) = self.operator.mistake.take() else { return };
         let Mistake { node, kind, stage, is_rejected, .. } = mistake;
-        if let Some(twin) =
-            self.operator.twin.as_mut().filter(|it| !it.is_clone && !matches!(stage, Stage::Undoing(_)))
+
+        // A replaced process stays paused until the stage in which it resumes.
+        if let Some(twin) = &mut self.operator.twin
+            && !twin.is_clone
+            && !matches!(stage, Stage::Undoing(_))
         {
             twin.machine.paused_until = sim.now() + SECOND;
         }
+
         let is_ready = self.machines[node].process.as_ref().is_some_and(|process| process.is_ready);
         match (kind, stage) {
             (_, Stage::Stopping) if self.stop_safely(node) => {
@@ -170,6 +192,8 @@ impl World {
                 }
             }
             (Kind::Replace, Stage::Undoing(_)) if self.operator.twin.is_none() => return,
+
+            // The timeout for its stop counts only from the end of the faults.
             (Kind::Replace, Stage::Undoing(_)) if sim.phase() == Phase::Faults => {
                 mistake.stage = Stage::Undoing(sim.now())
             }
@@ -187,6 +211,8 @@ impl World {
             (_, Stage::Undoing(_)) if self.stop_safely(node) => {
                 self.undo(&mut mistake);
                 self.give_up_missing_dirs(node);
+
+                // What remains is to wait until the node is ready, as after a restore.
                 mistake.kind = Kind::Restore;
                 mistake.stage = Stage::Made(0);
                 mistake.is_rejected = false;
@@ -194,6 +220,7 @@ impl World {
             }
             _ => {}
         }
+
         self.operator.mistake = Some(mistake);
     }
 
@@ -205,18 +232,22 @@ impl World {
         if machine.process.as_ref().is_some_and(|process| !process.is_ready) {
             self.crash(node, CrashMode::ProcessKill, MS);
         }
+
         let committed = self.checker.committed_image().map(|image| image.provenance.last_contained_offset);
         let others = || self.present().filter(|(index, _)| *index != node).map(|(_, machine)| machine);
         self.machines[node].process.is_none()
             && others().all(|machine| Some(synced_metadata_end(machine)) > committed)
-            && others()
-                .any(|machine| machine.process.as_ref().is_some_and(|it| it.quorum_leader_epoch().is_some()))
+            && others().any(|machine| {
+                machine.process.as_ref().is_some_and(|process| process.quorum_leader_epoch().is_some())
+            })
     }
 
+    /// Makes a mistake on its node, which must be down.
     fn make(&mut self, mistake: &mut Mistake) {
         let sim = Rc::clone(&self.sim);
         let node = mistake.node;
         self.end_disk_faults(node);
+
         let count = match mistake.kind {
             Kind::Restore => "disks restored",
             Kind::HideDisk => "disks hidden",
@@ -225,6 +256,7 @@ impl World {
             Kind::Replace | Kind::Clone => return,
         };
         self.context.history().count(count, 1);
+
         match mistake.kind {
             Kind::Restore => {
                 let backups = &self.operator.backups[node];
@@ -247,6 +279,7 @@ impl World {
             }
             Kind::RemoveFiles => self.remove_files(node),
             _ => {
+                // The node is the only voter, or has lost one voter, or has two that do not exist.
                 let own = node + 1;
                 let other = (node + 1) % 3 + 1;
                 self.machines[node].edited_voters =
@@ -255,11 +288,13 @@ impl World {
         }
     }
 
+    /// Reverts a mistake on its node, which must be down.
     fn undo(&mut self, mistake: &mut Mistake) {
         let sim = Rc::clone(&self.sim);
         let node = mistake.node;
         sim.log(|| format!("the operator undoes {:?} on node {}", mistake.kind, node + 1));
         self.end_disk_faults(node);
+
         let machine = &mut self.machines[node];
         match (mistake.kind, mistake.hidden.take()) {
             (_, Some(Hidden(disk))) => machine.disk = disk.copy(None),
@@ -285,13 +320,16 @@ impl World {
         let id = BrokerId(node as i32 + 1);
         let present = LOG_DIRS.map(|dir| machine.disk.contents(&Path::new(dir).join("meta.properties")));
         let present = String::from_utf8_lossy(&present.map(Option::unwrap_or_default).concat()).into_owned();
+
         let topics = image.topics.iter().chain(image.trash.entries().map(|entry| &entry.topic));
         let partitions = topics.flat_map(|topic| topic.partitions.values());
-        let named = partitions.filter_map(|it| it.directory(id));
-        machine.lost_dir_ids.extend(named.map(|it| it.to_string()).filter(|it| !present.contains(it)));
+        let named = partitions.filter_map(|partition| partition.directory(id));
+        machine
+            .lost_dir_ids
+            .extend(named.map(|dir_id| dir_id.to_string()).filter(|dir_id| !present.contains(dir_id)));
     }
 
-    /// Faults that were meant for the broker must not hit the operator.
+    /// Ends the disk faults of a node. Faults that were meant for the broker must not hit the operator.
     pub(super) fn end_disk_faults(&mut self, node: usize) {
         let machine = &mut self.machines[node];
         machine.planned_crash = None;
@@ -301,6 +339,8 @@ impl World {
         machine.disk.set_capacity(u64::MAX);
     }
 
+    /// Removes some files of the metadata log, of the log directory or of a replica, from a node that is
+    /// down.
     fn remove_files(&mut self, node: usize) {
         let sim = &self.sim;
         let machine = &self.machines[node];
@@ -309,6 +349,8 @@ impl World {
         let replica = machine.replica_dir(topic, partition);
         let log_dir = PathBuf::from(LOG_DIRS[0]);
         let metadata = Path::new(LOG_DIRS[0]).join(CLUSTER_METADATA_DIR);
+
+        // Each choice is a directory, and the prefix or suffix of the names to remove in it.
         let choices = [
             (&metadata, ".log"),
             (&metadata, ".log"),
@@ -326,10 +368,12 @@ impl World {
         let mut names = machine.disk.names(dir);
         names.retain(|name| name.ends_with(part) || name.starts_with(part));
         names.sort_unstable();
-        // All of them, the oldest or the newest.
+
+        // Of segments, the operator removes all, the oldest or the newest. Of other files, always all.
         let kept = sim.index(names.len().max(1));
         let names = [&names[..], &names[..names.len() - kept], &names[kept..]]
             [if part == ".log" { sim.index(3) } else { 0 }];
+
         sim.log(|| format!("the operator removes {names:?} in {} on node {}", dir.display(), node + 1));
         let removed = names.iter().try_for_each(|name| {
             // A repair of the metadata log leaves a directory.
@@ -351,8 +395,9 @@ impl World {
 
     /// Returns `true` if the node may decline to start, because of the mistake that was made on it.
     pub(crate) fn on_start_rejected(&mut self, index: usize, reason: &str) -> bool {
-        // Restored nodes that have run may have appended to the history of another node. The guide's way out:
-        if self.operator.recovered_voter().is_some_and(|it| it != index)
+        // A restored node that has run may have appended to the history of another node, and cannot replay
+        // its log then. The guide's way out is to remove its metadata log.
+        if self.operator.recovered_voter().is_some_and(|voter| voter != index)
             && reason.starts_with("cannot replay")
         {
             return self.machines[index]
@@ -360,14 +405,16 @@ impl World {
                 .remove_dir_all(&Path::new(LOG_DIRS[0]).join(CLUSTER_METADATA_DIR))
                 .is_ok();
         }
+
         let is_forked = self.operator.has_forked_cluster();
-        let mistake = self.operator.mistake.as_mut().filter(|it| it.node == index);
+        let mistake = self.operator.mistake.as_mut().filter(|mistake| mistake.node == index);
         let is_explained = |kind| match kind {
             Kind::EditVoters => reason.contains("controller.quorum.voters"),
             Kind::RemoveFiles => reason.contains("snapshot"),
             _ => false,
         };
-        let Some(mistake) = mistake.filter(|it| is_explained(it.kind)) else { return is_forked };
+        let Some(mistake) = mistake.filter(|mistake| is_explained(mistake.kind)) else { return is_forked };
+
         mistake.is_rejected = true;
         self.context.history().count("starts rejected", 1);
         true
