@@ -133,6 +133,7 @@ pub struct History {
     /// Offset commits of each group and partition: the time of the response, and the highest offset committed
     /// so far.
     committed: BTreeMap<(String, TopicPartition), Vec<(u64, i64)>>,
+    /// The offsets that the members of each group have processed in each partition.
     processed: BTreeMap<(String, TopicPartition), BTreeSet<i64>>,
     leases: ownership::Leases,
     coverage: BTreeMap<&'static str, ownership::Coverage>,
@@ -195,18 +196,23 @@ impl History {
         values: &[Value],
     ) {
         self.count("records acknowledged", values.len() as u64);
+
         for (value, delta) in values.iter().zip(0..) {
             let guarantee = self.producers[value.producer as usize];
             if guarantee == Guarantee::None {
                 continue;
             }
+
             if let Some(sent) = self.sent.get_mut(value) {
                 sent.is_acknowledged = true;
                 sent.offset = base_offset.map(|base| base + delta);
             }
+
             let Some(offset) = base_offset.map(|base| base + delta) else { continue };
             let known = self.acknowledged.entry(topic_partition.clone()).or_default().insert(offset, *value);
-            if let Some(known) = known.filter(|known| known != value) {
+            if let Some(known) = known
+                && known != *value
+            {
                 self.fail(
                     "inconsistent offsets",
                     format!("{topic_partition:?} {offset} is {known} and {value}"),
@@ -239,27 +245,28 @@ impl History {
     /// Records the outcome of a transaction.
     pub fn end_transaction(&mut self, number: TransactionNumber, outcome: TransactionOutcome) {
         self.transactions[number] = outcome;
-        if let Some(value) =
-            self.seen.get(&number).copied().filter(|_| outcome == TransactionOutcome::Aborted)
+
+        if outcome == TransactionOutcome::Aborted
+            && let Some(value) = self.seen.get(&number).copied()
         {
             self.fail(
                 "aborted read",
                 format!("{value} was read before its transaction {number} was aborted"),
             );
         }
-        self.count(
-            match outcome {
-                TransactionOutcome::Committed => "transactions committed",
-                TransactionOutcome::Aborted => "transactions aborted",
-                TransactionOutcome::Unknown => "transactions with unknown outcome",
-            },
-            1,
-        );
+
+        let counter = match outcome {
+            TransactionOutcome::Committed => "transactions committed",
+            TransactionOutcome::Aborted => "transactions aborted",
+            TransactionOutcome::Unknown => "transactions with unknown outcome",
+        };
+        self.count(counter, 1);
     }
 
     /// Records and checks a read by a `read_committed` consumer.
     pub fn read(&mut self, topic_partition: &TopicPartition, offset: i64, value: Value) {
         self.count("records read", 1);
+
         let Some(sent) = self.sent.get(&value) else {
             return self.fail("every record read was sent", format!("{value} in {topic_partition:?}"));
         };
@@ -270,12 +277,17 @@ impl History {
             );
             return self.fail("records stay where they were sent", detail);
         }
+
         if let Some(number) = sent.transaction {
             if self.transactions[number] == TransactionOutcome::Aborted {
                 return self.fail("aborted read", format!("{value} in {topic_partition:?} {offset}"));
             }
+
+            // The transaction may still be open. `end_transaction` fails if it is aborted later.
             self.seen.insert(number, value);
         }
+
+        // If a producer got an acknowledgement for this offset, it must be for the same record.
         let known = self.acknowledged.get(topic_partition).and_then(|offsets| offsets.get(&offset)).copied();
         if let Some(known) = known.filter(|known| *known != value) {
             self.fail(
@@ -299,11 +311,15 @@ impl History {
         (sent_at, now): (u64, u64),
     ) {
         self.count("offsets committed", 1);
+
+        // Concurrent commits may take effect in any order, so compare only with those that were acknowledged
+        // before this one was sent.
         let before = self.committed_before(group, topic_partition, sent_at);
         if offset < before {
             let detail = format!("{group} {topic_partition:?}: {offset} was accepted after {before}");
             self.fail("committed offsets are monotonic", detail);
         }
+
         let commits = self.committed.entry((group.to_owned(), topic_partition.clone())).or_default();
         let highest = commits.last().map_or(-1, |(_, highest)| *highest);
         commits.push((now, highest.max(offset)));

@@ -72,14 +72,17 @@ impl InvariantChecker {
                 history.fail("one leader per epoch", detail);
             }
         }
+
         let image = process.image();
         let offset = image.provenance.last_contained_offset;
+
         // Before the first record a node has only its formatted state, and only the initial voters have a
         // snapshot.
         if offset < Offset::ZERO || self.checked_offsets.insert(index, offset) == Some(offset) {
             return None;
         }
         record_leaderships(index, image, sim.now(), history);
+
         let is_newest = self.images.last_key_value().is_none_or(|(newest, _)| offset > *newest);
         if is_newest {
             check_fences(image, history);
@@ -89,18 +92,23 @@ impl InvariantChecker {
             }
             sim.image.replace(Arc::clone(image));
         }
+
         if !self.images.contains_key(&offset) {
             let before = self.images.range(..offset).next_back();
             log_partition_changes(sim, before.map(|(_, before)| &**before), image);
         }
+
+        // The first node that reaches an offset provides the image with which all others are compared.
         let known = self.images.entry(offset).or_insert_with(|| Arc::clone(image));
         if !Arc::ptr_eq(known, image) && known != image {
             let detail = format!("node {} differs at {offset}: {}", index + 1, difference(known, image));
             history.fail("images are equal at equal offsets", detail);
         }
+
         while self.images.len() > IMAGES_MAX {
             self.images.pop_first();
         }
+
         is_newest.then_some(offset)
     }
 
@@ -109,6 +117,8 @@ impl InvariantChecker {
         let Some(leased) = leased else { return };
         let id = crate::machine::broker_id(index);
         let Some(own) = leased.cluster.broker(id).filter(|own| !own.fenced) else { return };
+
+        // A later registration has another epoch, and is not covered by this lease.
         let is_fenced = |image: &MetadataImage| {
             image.cluster.broker(id).is_some_and(|broker| broker.fenced && broker.epoch == own.epoch)
         };
@@ -124,9 +134,11 @@ impl InvariantChecker {
         if !self.begin_check(index, now) {
             return;
         }
+
         for status in process.replica_statuses().filter(|status| status.is_leader) {
             self.check_leader(index, process.incarnation(), &status, history);
         }
+
         self.check_corrupt_ranges(index, process, history);
     }
 
@@ -171,6 +183,7 @@ impl InvariantChecker {
         }
     }
 
+    /// Checks a replica that claims to lead, against all earlier observations of the partition's leaders.
     fn check_leader(
         &mut self,
         index: usize,
@@ -179,6 +192,8 @@ impl InvariantChecker {
         history: &mut History,
     ) {
         let ReplicaStatus { partition, leader_epoch, high_watermark, log_end_offset, .. } = *status;
+
+        // An epoch has one leader.
         let observed = Leadership { leader: index, incarnation, high_watermark };
         let leadership = self.leaderships.entry((partition, leader_epoch)).or_insert(observed);
         if leadership.leader != index {
@@ -189,6 +204,8 @@ impl InvariantChecker {
             );
             return history.fail("one leader per epoch", detail);
         }
+
+        // The high watermark may be lower after a restart, but never within one process.
         if leadership.incarnation == incarnation && high_watermark < leadership.high_watermark {
             let detail = format!(
                 "{partition} on node {}: {} -> {high_watermark}",
@@ -198,8 +215,12 @@ impl InvariantChecker {
             return history.fail("the high watermark is monotonic", detail);
         }
         *leadership = observed;
+
+        // A leader has every record that was committed in its own or an earlier epoch. A deposed leader,
+        // whose epoch is older, need not.
         let (epoch, committed) = self.committed.entry(partition).or_insert((leader_epoch, high_watermark));
-        // The inspection of a restored topic checks that such a loss is reported.
+        // The faults may have destroyed every copy of a record of a topic in the trash. The inspection of the
+        // restored topic checks that such a loss is reported.
         let may_have_lost = history.trash.is_beyond_budget(partition.topic_id);
         if leader_epoch >= *epoch && log_end_offset < *committed && !may_have_lost {
             let detail = format!(
@@ -209,6 +230,7 @@ impl InvariantChecker {
             );
             return history.fail("leaders have all committed records", detail);
         }
+
         if high_watermark > *committed {
             *epoch = leader_epoch;
             *committed = high_watermark;
@@ -234,7 +256,7 @@ fn check_fences(image: &MetadataImage, history: &mut History) {
         for (index, partition) in &topic.partitions {
             // Without eligible leader replicas, the last member stays in the ISR of an offline partition.
             let is_last_member = partition.isr.len() == 1 && !partition.has_leader();
-            if let Some(id) = partition.isr.iter().find(is_fenced).filter(|_| !is_last_member) {
+            if !is_last_member && let Some(id) = partition.isr.iter().find(is_fenced) {
                 let detail = format!("broker {id} is fenced and in sync with {}-{index}", topic.name);
                 history.fail("replicas in sync are not fenced", detail);
             }
@@ -301,10 +323,12 @@ impl World {
         if let Some(flip) = &self.metadata_flip {
             return Some(flip.to_string());
         }
+
         let down = |machine: &Machine| machine.process.as_ref().is_none_or(|process| !process.is_ready);
         if let Some((index, _)) = self.present().find(|(_, machine)| down(machine)) {
             return Some(format!("node {} is not ready", index + 1));
         }
+
         let image = self.newest_image()?;
         for topic in image.topics.iter() {
             for (index, partition) in &topic.partitions {
@@ -315,6 +339,7 @@ impl World {
                 }
             }
         }
+
         self.corruption.as_ref().map(ToString::to_string).or_else(|| self.operator.unfinished_mistake())
     }
 
@@ -326,7 +351,7 @@ impl World {
                 let ReplicaStatus { partition, leader_epoch, is_leader, .. } = status;
                 self.sim.log(|| {
                     let topic = image.topics.by_id(partition.topic_id);
-                    let name = topic.map_or_else(|| partition.topic_id.to_string(), |it| it.name.to_string());
+                    let name = topic.map_or_else(|| partition.topic_id.to_string(), |topic| topic.name.to_string());
                     let isr = image.topics.partition(partition).map(|registration| &registration.isr);
                     let role = if is_leader { "leads" } else { "follows" };
                     format!(
@@ -347,9 +372,12 @@ impl World {
     pub(crate) fn check_synced(&self, committed: Offset, history: &mut History) {
         let sets = self.voter_sets();
         let end = |voter: &usize| synced_metadata_end(&self.machines[*voter]);
+
+        // The element at index `len / 2` exists only if more than half of the voters have synced the offset.
         let has_majority = |voters: &Vec<usize>| {
             voters.iter().filter(|voter| end(voter) > committed).nth(voters.len() / 2).is_some()
         };
+
         if !sets.iter().any(has_majority) {
             let ends: Vec<Vec<Offset>> = sets.iter().map(|voters| voters.iter().map(end).collect()).collect();
             let detail = format!("offset {committed} is committed, the voters have synced up to {ends:?}");
@@ -366,20 +394,31 @@ impl World {
             .filter_map(|machine| machine.process.as_ref())
             .map(|process| process.replica_statuses().map(|status| (status.partition, status)).collect_map())
             .collect();
+
         let is_selected = |name: &str| topics.iter().any(|(selected, _)| *selected == name);
         for topic in image.topics.iter().filter(|topic| is_selected(&topic.name)) {
             for (index, partition) in &topic.partitions {
                 let id = PartitionId { topic_id: topic.id, partition: *index };
+
+                // Compare only the offsets that every replica has and knows to be committed.
                 let replicas: Vec<_> = statuses.iter().filter_map(|statuses| statuses.get(&id)).collect();
                 let start = replicas.iter().map(|status| status.log_start_offset).max();
                 let end = replicas.iter().map(|status| status.high_watermark).min();
                 let (Some(start), Some(end)) = (start, end) else { continue };
+
                 let holders = partition.replicas.iter().filter_map(|id| self.machines.get(id.0 as usize - 1));
-                let holders: Vec<_> = holders.map(|it| (it, it.replica_dir(&topic.name, *index))).collect();
-                // The tiering checker compares the local batches with the remote ones.
+                let holders: Vec<_> =
+                    holders.map(|machine| (machine, machine.replica_dir(&topic.name, *index))).collect();
+
+                // With tiered storage, each replica deletes local segments at its own pace, so start at the
+                // highest local start. The tiering checker compares the local batches with the remote ones.
                 let local_starts = holders.iter().filter_map(|(machine, dir)| local_start(machine, dir));
-                let start = local_starts.filter(|_| self.tiering.is_some()).fold(start, Offset::max);
-                let logs: Vec<_> = holders.iter().map(|(it, dir)| batches_of(it, dir, start, end)).collect();
+                let start =
+                    if self.tiering.is_some() { local_starts.fold(start, Offset::max) } else { start };
+
+                let logs: Vec<_> =
+                    holders.iter().map(|(machine, dir)| batches_of(machine, dir, start, end)).collect();
+
                 history.count("batches compared", logs.iter().map(|log| log.len() as u64).sum());
                 for log in &logs[1..] {
                     if let Some((offset, epoch, _)) = logs[0].symmetric_difference(log).next() {
@@ -397,8 +436,10 @@ pub(crate) fn synced_metadata_end(machine: &Machine) -> Offset {
     let dir = Path::new("/data/__cluster_metadata-0");
     let mut end = Offset::ZERO;
     for (name, bytes) in machine.disk.synced_files(dir) {
+        // The name of a snapshot starts with its end offset, and that of a segment is its base offset.
         let snapshot = name.strip_suffix(".checkpoint").and_then(|name| name.split_once('-')?.0.parse().ok());
         end = end.max(Offset(snapshot.unwrap_or(0)));
+
         let Some(start) = name.strip_suffix(".log").and_then(|name| name.parse().ok()) else { continue };
         end = end.max(Offset(start));
         for batch in batches(&bytes).map_while(Result::ok) {
@@ -419,7 +460,8 @@ pub(crate) fn local_start(machine: &Machine, dir: &Path) -> Option<Offset> {
         .map(Offset)
 }
 
-/// Base offset, leader epoch and checksum of every batch of a log between two offsets.
+/// Returns the base offset, leader epoch and checksum of every batch of a log whose base offset is in
+/// `start..end`.
 pub(crate) fn batches_of(
     machine: &Machine,
     dir: &Path,

@@ -227,7 +227,8 @@ impl World {
                 let machine = &mut self.machines[present[sim.index(present.len())]];
                 machine.paused_until = machine.paused_until.max(sim.now() + 8 * SECOND);
             }
-            // It follows the other faults, so only their counts show whether the run has any.
+            // This event comes after the other faults, when `fault_kinds` is already cleared. So only the
+            // counts of injected faults show whether the run has any.
             TieringEvent::DelayDeletions if !self.faults.is_empty() => {
                 let time = sim.now() + sim.range(5 * SECOND, 15 * SECOND);
                 sim.network.borrow_mut().deletions_arrive_at = time;
@@ -238,7 +239,7 @@ impl World {
             | TieringEvent::PauseNode
             | TieringEvent::DelayDeletions => {}
             TieringEvent::LateWrites => tiering.store.apply_late_writes(),
-            // The restored cluster uses offsets again.
+            // A restored cluster writes other records at offsets that were used before, so the checks end.
             TieringEvent::Check if sim.phase() == Phase::Disaster => {}
             TieringEvent::Check => {
                 self.check_tiering(tiering);
@@ -251,14 +252,19 @@ impl World {
     fn fail_store(&mut self, tiering: &Tiering, number: u32) {
         let sim = &self.sim;
         let Some(state) = &mut self.tiering else { return };
+
+        // The next fault is scheduled even if this one is disabled, so that the later ones keep their times.
         let mut random = state.fault_random.split();
         let duration = random.range(SECOND, 20 * SECOND);
         let next = Event::Tiering(TieringEvent::Fault(number + 1));
         sim.after(duration + random.range(2 * SECOND, 25 * SECOND), next);
+
         let part = Part::Fault(number);
         if !sim.is_enabled(part) {
             return;
         }
+
+        // Draw the kinds of errors, and the percentage of the calls that get one.
         let mut faults: Vec<_> = StoreFault::ALL.into_iter().filter(|_| random.chance(300)).collect();
         faults.push(StoreFault::ALL[random.index(StoreFault::ALL.len())]);
         let (name, percent) = match random.index(4) {
@@ -269,9 +275,11 @@ impl World {
         if percent == 0 || random.chance(200) {
             state.latency_max = [300 * MS, 2 * SECOND, 8 * SECOND][random.index(3)];
         }
+
         tiering.store.set_faults(&faults, percent);
         sim.record_part(part, &format!("fault {part}: {name}, {percent}% of {faults:?}"));
         *self.faults.entry(name).or_default() += 1;
+
         sim.after(duration, Event::Tiering(TieringEvent::FaultEnd));
         sim.after(duration + random.range(0, 15 * SECOND), Event::Tiering(TieringEvent::LateWrites));
     }
@@ -306,10 +314,14 @@ impl World {
                 if !state.checker.has_only_orphans {
                     return false;
                 }
-                // The periodic sweep is too rare to wait for.
+
+                // The periodic sweep is too rare to wait for, but a new leader sweeps its partition, so
+                // restart all brokers.
                 state.step = Step::Sweep;
                 self.context.history().count("restarts for a sweep", 1);
-                (0..self.machines.len()).for_each(|index| self.crash(index, CrashMode::ProcessKill, 10 * MS));
+                for index in 0..self.machines.len() {
+                    self.crash(index, CrashMode::ProcessKill, 10 * MS);
+                }
             }
             Step::Cleanup(_) | Step::Sweep => return false,
         }
@@ -332,10 +344,11 @@ impl World {
             machines: &self.machines,
             sim: &self.sim,
         });
+
         let finished = segments.into_values().filter(|(_, state)| *state == SegmentState::CopyFinished);
         finished
             .map(|(segment, _)| segment)
-            .filter(|it| tiering.storage().check_exists(it).is_err())
+            .filter(|segment| tiering.storage().check_exists(segment).is_err())
             .collect()
     }
 
@@ -347,6 +360,7 @@ impl World {
         else {
             return;
         };
+
         let view = view::View { tiering, image: process.image(), machines: &self.machines, sim: &self.sim };
         let corrupt = self.corruption.as_ref().map(Corruption::replica);
         let mut replicas = view.replicas(|topic| topic == workload::ARCHIVE);

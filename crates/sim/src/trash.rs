@@ -128,6 +128,8 @@ impl TrashChecker {
 
     /// Checks that each topic that `image` no longer has, not even in the trash, was erased for a reason.
     fn check_erased(&mut self, image: &MetadataImage, config: TrashConfig, now: u64, history: &mut History) {
+        // The candidates are the topics that were deleted since the last image, and those that were in its
+        // trash.
         let before = Arc::clone(&self.image);
         let is_deleted = |topic: &&Arc<TopicImage>| image.topics.by_id(topic.id).is_none();
         let deleted = before.topics.iter().filter(is_deleted).filter(|topic| !topic.name.starts_with("__"));
@@ -146,6 +148,7 @@ impl TrashChecker {
         let partition_count: usize =
             candidates.iter().copied().chain(new).map(|topic| topic.partitions.len()).sum();
 
+        // The clocks' errors may make an entry look older than it is, so they are added to its age.
         for topic in candidates.iter().filter(|topic| !has_topic(image, topic.id)) {
             let deleted_after = self.deleted_after.remove(&topic.id).unwrap_or(0);
             let age_max_ms = (now - deleted_after) / MS + self.wall_errors.0 + self.wall_errors.1 + 1;
@@ -246,16 +249,20 @@ impl World {
 
         for topic in live.into_iter().chain(trashed) {
             let generation = history.trash.topics.entry(topic.id).or_default();
+
+            // A topic that is live and fully in sync in two consecutive images has repaired its earlier
+            // losses.
             let is_in_sync = |image: &MetadataImage| {
                 let partitions = image.topics.by_id(topic.id).map(|topic| &topic.partitions);
-                partitions.is_some_and(|all| all.values().all(|it| it.isr.len() == it.replicas.len()))
+                partitions
+                    .is_some_and(|all| all.values().all(|state| state.isr.len() == state.replicas.len()))
             };
             if is_in_sync(&self.trash.image) && is_in_sync(image) {
                 generation.damaged_nodes.clear();
             }
 
             let has_replica = |machine: &&Machine| {
-                topic.partitions.values().any(|it| it.replicas.contains(&broker_id(machine.index())))
+                topic.partitions.values().any(|state| state.replicas.contains(&broker_id(machine.index())))
             };
             let holders = self.machines.iter().filter(has_replica);
             let damaged = holders.filter(|machine| machine.has_lost_data || is_removed(machine));
@@ -289,7 +296,12 @@ impl World {
         let image = self.sim.image.borrow();
         let mut dirs = trash_dirs(&self.machines[index]);
         dirs.retain(|(_, id)| image.trash.get(*id).is_some_and(|entry| &*entry.topic.name == DRAFTS));
-        (!dirs.is_empty()).then(|| dirs.swap_remove(self.sim.index(dirs.len())).0)
+        if dirs.is_empty() {
+            return None;
+        }
+
+        let (path, _) = dirs.swap_remove(self.sim.index(dirs.len()));
+        Some(path)
     }
 }
 

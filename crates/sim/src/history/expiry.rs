@@ -13,7 +13,7 @@ pub(super) struct Expiry {
     audited: BTreeMap<TopicPartition, i64>,
     /// Whether any broker may have tiered storage disabled.
     is_tiering_disabled: bool,
-    /// Whether that was so at any time since the checker last read it.
+    /// Whether tiered storage was disabled at any time since the checker last read this flag.
     was_tiering_disabled: bool,
 }
 
@@ -36,18 +36,18 @@ impl History {
         self.expiry.was_tiering_disabled |= is_disabled;
     }
 
-    /// Records that the committed metadata has it disabled.
+    /// Records that the committed metadata has the tiered storage of the topic `archive` disabled.
     pub const fn observe_tiering_disabled(&mut self) {
         self.expiry.was_tiering_disabled = true;
     }
 
-    /// Returns `true` if that was so at any time since the previous call.
+    /// Returns `true` if tiered storage may have been disabled at any time since the previous call.
     pub const fn take_tiering_disabled(&mut self) -> bool {
         std::mem::replace(&mut self.expiry.was_tiering_disabled, self.expiry.is_tiering_disabled)
     }
 
-    /// Exempts the records below `offset` from the final check. The tiering checker verifies that they may
-    /// go.
+    /// Exempts the records below `offset` from the final check. The tiering checker verifies that their
+    /// deletion was allowed.
     pub fn audit_log_start(&mut self, topic_partition: &TopicPartition, offset: i64) {
         let highest = self.expiry.audited.entry(topic_partition.clone()).or_default();
         *highest = offset.max(*highest);

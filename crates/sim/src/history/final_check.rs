@@ -11,14 +11,20 @@ impl History {
     /// Compares the logs that the auditor read with the clients' observations.
     pub fn final_check(&mut self) {
         let mut logs = std::mem::take(&mut self.logs);
+
+        // Records below the audited start may have expired between two reads, so they are ignored.
         for (topic_partition, reads) in &mut logs {
             let start = self.audited_start(topic_partition);
-            reads.iter_mut().for_each(|records| records.retain(|(offset, ..)| *offset >= start));
+            for records in reads {
+                records.retain(|(offset, ..)| *offset >= start);
+            }
         }
+
         for (topic_partition, [everything, committed]) in &logs {
             self.check_log(topic_partition, everything);
             self.check_committed(topic_partition, everything, committed);
         }
+
         self.check_lost_writes(&logs);
         self.check_witnessed(&logs);
         self.check_transactions(&logs);
@@ -29,6 +35,7 @@ impl History {
 
     /// Checks a log for duplicates, reordering and records of other partitions.
     fn check_log(&mut self, topic_partition: &TopicPartition, records: &[Audited]) {
+        // The number and the offset of the latest record of each producer.
         let mut last: BTreeMap<u32, (u32, i64)> = BTreeMap::new();
         for (offset, value, _) in records {
             if self.sent.get(value).is_none_or(|sent| sent.topic_partition != *topic_partition) {
@@ -37,6 +44,8 @@ impl History {
                     format!("{value} in {topic_partition:?} {offset}"),
                 );
             }
+
+            // Only an idempotent producer is protected from duplicates and reordering.
             if self.producers.get(value.producer as usize) != Some(&Guarantee::ExactlyOnce) {
                 continue;
             }
@@ -62,12 +71,14 @@ impl History {
             committed.iter().map(|(offset, value, _)| (*offset, *value)).collect_set();
         let everything: BTreeSet<(i64, Value)> =
             everything.iter().map(|(offset, value, _)| (*offset, *value)).collect_set();
+
         if let Some(extra) = committed.difference(&everything).next() {
             self.fail(
                 "both isolation levels read one log",
                 format!("{topic_partition:?}: only committed has {extra:?}"),
             );
         }
+
         let is_non_transactional =
             |value: &Value| self.sent.get(value).is_some_and(|sent| sent.transaction.is_none());
         let hidden =
@@ -94,6 +105,8 @@ impl History {
                 }
             }
         }
+
+        // An acknowledgement need not have an offset. Such a record must be somewhere in the logs.
         let present: BTreeSet<Value> =
             logs.values().flat_map(|[records, _]| records.iter().map(|(_, value, _)| *value)).collect_set();
         let mut missing = self.sent.iter().filter(|(value, sent)| {
@@ -101,6 +114,7 @@ impl History {
             sent.is_acknowledged && is_audited && !present.contains(value)
         });
         let missing = missing.next().map(|(value, sent)| format!("{value} of {:?}", sent.topic_partition));
+
         if let Some(detail) = lost.or(missing) {
             self.fail("lost write", detail);
         }
@@ -110,14 +124,19 @@ impl History {
     fn check_transactions(&mut self, logs: &Logs) {
         let visible: BTreeSet<Value> =
             logs.values().flat_map(|[_, records]| records.iter().map(|(_, value, _)| *value)).collect_set();
+
+        // Divide the acknowledged records of each transaction into the visible ones and the others.
         let mut parts: BTreeMap<usize, (Vec<Value>, Vec<Value>)> = BTreeMap::new();
         for (value, sent) in &self.sent {
-            if let Some(number) = sent.transaction.filter(|_| sent.is_acknowledged && !self.is_expired(sent))
+            if let Some(number) = sent.transaction
+                && sent.is_acknowledged
+                && !self.is_expired(sent)
             {
                 let (there, gone) = parts.entry(number).or_default();
                 if visible.contains(value) { there.push(*value) } else { gone.push(*value) }
             }
         }
+
         for (number, (there, gone)) in parts {
             let outcome = self.transactions[number];
             if outcome == TransactionOutcome::Committed && !gone.is_empty() {
@@ -140,6 +159,7 @@ impl History {
         for ((group, topic_partition), commits) in &self.committed {
             let end = commits.last().map_or(0, |(_, end)| *end);
             let Some([_, records]) = logs.get(topic_partition) else { continue };
+
             let key = (group.clone(), topic_partition.clone());
             let processed = self.processed.get(&key);
             for (offset, value, _) in records.iter().take_while(|(offset, ..)| *offset < end) {
@@ -150,6 +170,7 @@ impl History {
                 }
             }
         }
+
         if let Some(detail) = skipped {
             self.fail("poll skip", detail);
         }
@@ -158,12 +179,15 @@ impl History {
     /// Checks that every order below the committed offset has exactly one invoice, and that no other order
     /// has one.
     fn check_pipeline(&mut self, logs: &Logs) {
+        // The key of an invoice is the value of its order.
         let mut invoices: BTreeMap<Value, u32> = BTreeMap::new();
         for (_, [_, records]) in logs.iter().filter(|((topic, _), _)| topic == INVOICES) {
             for key in records.iter().filter_map(|(_, _, key)| *key) {
                 *invoices.entry(key).or_default() += 1;
             }
         }
+
+        // Each order takes its invoices out of the map, so those that remain have no order.
         let mut wrong = None;
         for (topic_partition, [_, orders]) in logs.iter().filter(|((topic, _), _)| topic == ORDERS) {
             let key = (PIPELINE_GROUP.to_owned(), topic_partition.clone());
@@ -178,6 +202,7 @@ impl History {
                 }
             }
         }
+
         if let Some(detail) = wrong {
             self.fail("exactly-once sums", detail);
         }

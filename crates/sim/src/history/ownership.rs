@@ -35,6 +35,7 @@ impl History {
         let key = (group.to_owned(), topic_partition.clone());
         let other = self.leases.0.insert(key, lease.clone()).filter(|other| other.member != lease.member);
         self.count("partitions assigned", 1);
+
         if let Some(other) = other.filter(|other| other.until > now) {
             let rest = (other.until - now) / 1_000_000;
             let detail = format!(
@@ -59,8 +60,8 @@ impl History {
     /// extended.
     /// Source: Kafka `GroupCoordinatorService.heartbeat`.
     pub fn renew_classic(&mut self, group: &str, member: &str, (since, until): (u64, u64)) {
-        let is_its = |of: &str, lease: &Lease| of == group && lease.member == member;
-        if self.leases.0.iter().any(|((of, _), lease)| is_its(of, lease) && lease.until > since) {
+        let is_of_member = |of: &str, lease: &Lease| of == group && lease.member == member;
+        if self.leases.0.iter().any(|((of, _), lease)| is_of_member(of, lease) && lease.until > since) {
             self.renew(group, member, until);
         }
     }
@@ -75,6 +76,7 @@ impl History {
         {
             *coverage = Coverage::Reached;
         }
+
         matches!(coverage, Coverage::Reached)
     }
 

@@ -55,7 +55,7 @@ pub struct Exchange {
 /// An offset that a member has acquired.
 #[derive(Clone, Copy, Debug)]
 pub struct Delivery {
-    /// The offset.
+    /// The offset of the record or marker in its partition.
     pub offset: i64,
     /// Its record; `None` for a marker.
     pub value: Option<Value>,
@@ -123,17 +123,26 @@ impl History {
                 format!("{topic_partition:?} {offset} is delivered {count} times"),
             );
         }
+
         let count_max = self.sharing.group_config.delivery_count_max;
         let shared = self.shared(topic_partition);
         shared.deliveries.entry(offset).or_default().push((delivery, fetch.sent_at));
         let confirmed = shared.confirmed.get(&offset).copied();
+
         // The expiry of its last lock archives a record before that is written. As in Kafka, a later
         // acknowledgement then succeeds without a write.
         let may_be_archived = |confirmed: &Exchange| {
-            let mut earlier = shared.deliveries[&offset].iter().filter(|it| it.1 < confirmed.sent_at);
-            earlier.any(|(it, sent_at)| it.count == count_max && confirmed.received_at >= sent_at + LOCK_MIN)
+            let deliveries = shared.deliveries[&offset].iter();
+            let mut earlier = deliveries.filter(|(_, sent_at)| *sent_at < confirmed.sent_at);
+            earlier.any(|(earlier, sent_at)| {
+                earlier.count == count_max && confirmed.received_at >= sent_at + LOCK_MIN
+            })
         };
-        if let Some(confirmed) = confirmed.filter(|it| shared.must_know(fetch, *it) && !may_be_archived(it)) {
+
+        if let Some(confirmed) = confirmed
+            && shared.must_know(fetch, confirmed)
+            && !may_be_archived(&confirmed)
+        {
             let node = fetch.node + 1;
             let by = confirmed.node + 1;
             let detail =
@@ -150,7 +159,8 @@ impl History {
     /// Records that a member is about to accept or reject a record.
     pub fn finish_delivery(&mut self, topic_partition: &TopicPartition, offset: i64, is_rejected: bool) {
         let shared = self.shared(topic_partition);
-        if is_rejected { &mut shared.rejected } else { &mut shared.accepted }.insert(offset);
+        let offsets = if is_rejected { &mut shared.rejected } else { &mut shared.accepted };
+        offsets.insert(offset);
     }
 
     /// Returns the share group's dead-letter queue, if it has one.
@@ -163,17 +173,25 @@ impl History {
     pub fn find_dead_letter(&mut self, DeadLetter { source, offset, value }: &DeadLetter) {
         self.count("dead letters", 1);
         let ShareGroupOverrides { delivery_count_max, dead_letter_queue, .. } = self.sharing.group_config;
+
+        // The dead letter has the value of the original record only if the queue copies records.
         let log = self.logs.get(source).map_or(&[][..], |log| &log[0]);
         let logged = log.binary_search_by_key(offset, |record| record.0).ok().map(|index| log[index].1);
-        let expected = logged.filter(|_| dead_letter_queue.is_some_and(|queue| queue.copies_records));
+        let copies_records = dead_letter_queue.is_some_and(|queue| queue.copies_records);
+        let expected = if copies_records { logged } else { None };
+
         let shared = self.shared(source);
         shared.dead_letters.insert(*offset);
         let is_justified =
             shared.rejected.contains(offset) || shared.may_be_exhausted(*offset, delivery_count_max);
+
         // A crash can replace a record that was delivered before its sync, and a lost fetch may hide that.
-        let is_durable =
-            shared.deliveries.get(offset).is_some_and(|seen| seen.iter().all(|(it, _)| it.is_durable));
+        let is_durable = shared
+            .deliveries
+            .get(offset)
+            .is_some_and(|seen| seen.iter().all(|(delivery, _)| delivery.is_durable));
         let is_comparable = is_durable && shared.rejected.contains(offset);
+
         if !is_justified {
             self.fail("dead letters are rejected or exhausted records", format!("{source:?} {offset}"));
         }
@@ -196,7 +214,7 @@ impl History {
         })
     }
 
-    /// Records that the broker confirmed that acknowledgement.
+    /// Records that the broker confirmed the acceptance or the rejection of an offset.
     pub fn confirm_delivery(&mut self, topic_partition: &TopicPartition, offset: i64, exchange: Exchange) {
         self.count("shared records acknowledged", 1);
         self.shared(topic_partition).confirmed.entry(offset).or_insert(exchange);
@@ -220,17 +238,21 @@ impl History {
         for (topic_partition, shared) in &partitions {
             let Some(log) = logs.get(topic_partition) else { continue };
             for (Delivery { offset, value, is_durable, .. }, _) in shared.deliveries.values().flatten() {
+                // Look the offset up in the `read_uncommitted` log and in the `read_committed` log.
                 let [logged, committed] = log.each_ref().map(|records| {
                     records.binary_search_by_key(offset, |record| record.0).ok().map(|index| records[index].1)
                 });
+
                 let is_stray = value.is_some_and(|value| {
                     self.sent.get(&value).is_none_or(|sent| sent.topic_partition != *topic_partition)
                 });
+
                 if is_stray || (*is_durable && logged != *value) {
                     let detail =
                         format!("{topic_partition:?} {offset} is {logged:?}, and {value:?} was delivered");
                     self.fail("delivered records are in the log", detail);
                 }
+
                 if group_config.is_committed && logged == *value && committed != *value {
                     self.fail(
                         "aborted read",
@@ -273,16 +295,17 @@ impl PartitionHistory {
 
     /// Returns `true` if an offset may have reached the delivery limit, counting unobserved deliveries.
     fn may_be_exhausted(&self, offset: i64, delivery_count_max: i16) -> bool {
+        // Each fetch that was lost after a known delivery may have delivered the record once more. For
+        // example, with a limit of 5, a delivery with count 3 and two later lost fetches may have exhausted
+        // it.
         let may_reach_limit = |count: i16, since: u64| {
             let unseen = self.lost_fetches.iter().filter(|at| **at >= since).count();
             count as usize + unseen >= delivery_count_max as usize
         };
+
+        // The record may even have reached the limit without any known delivery.
+        let mut deliveries = self.deliveries.get(&offset).into_iter().flatten();
         may_reach_limit(0, 0)
-            || self
-                .deliveries
-                .get(&offset)
-                .into_iter()
-                .flatten()
-                .any(|(it, sent_at)| may_reach_limit(it.count, *sent_at))
+            || deliveries.any(|(delivery, sent_at)| may_reach_limit(delivery.count, *sent_at))
     }
 }

@@ -27,11 +27,13 @@ impl History {
             let Some([records, _]) = logs.get(topic_partition) else { continue };
             let found: BTreeMap<i64, Value> =
                 records.iter().map(|(offset, value, _)| (*offset, *value)).collect_map();
+
             let mut kept = values.range(self.audited_start(topic_partition)..);
             let lost = kept.find(|(offset, value)| found.get(offset) != Some(value));
             gone = gone
                 .or(lost.map(|(offset, value)| format!("{value} was read at {topic_partition:?} {offset}")));
         }
+
         if let Some(detail) = gone {
             self.fail("records that were read are not lost", detail);
         }

@@ -24,6 +24,9 @@ impl TieringChecker {
         let segments = recorded_segments(view);
         let objects = view.tiering.store.objects();
         let replicas = view.replicas(|topic| is_tiered(view.sim, topic));
+
+        // Every recorded segment that is not deleted must still be needed, and be readable. `stems` collects
+        // their keys without the suffixes.
         let mut stems = Vec::new();
         for (segment, state) in segments.values().filter(|(_, state)| *state != SegmentState::DeleteFinished)
         {
@@ -37,21 +40,30 @@ impl TieringChecker {
                 continue;
             }
 
-            let leader = replicas.iter().find(|it| it.status.is_leader && it.partition == segment.partition);
+            let leader = replicas
+                .iter()
+                .find(|replica| replica.status.is_leader && replica.partition == segment.partition);
             if leader.is_none_or(|leader| segment.end_offset <= leader.status.log_start_offset) {
                 return Some(format!("{stem} is {state:?}, and its records are deleted"));
             }
+
             // An earlier leader may still finish its copy, so that is deleted only once it is redundant.
             let is_awaited = *state == SegmentState::CopyStarted
                 && leader.is_some_and(|leader| segment.end_offset > copied_end(leader, &segments));
             if !is_awaited && (*state != SegmentState::CopyFinished || !is_complete(&objects, &stem)) {
                 return Some(format!("{stem} is {state:?}, and not readable"));
             }
+
             stems.push(stem);
         }
-        if let Some(reason) = replicas.iter().find_map(|it| self.unfinished_replica(view, it, &segments)) {
+
+        if let Some(reason) =
+            replicas.iter().find_map(|replica| self.unfinished_replica(view, replica, &segments))
+        {
             return Some(reason);
         }
+
+        // What remains to check is that the store has no other objects.
         stems.sort_unstable();
         // A partition in the trash has no leader that could sweep it, so it keeps all objects until its
         // purge.
@@ -59,16 +71,20 @@ impl TieringChecker {
         let is_used = |key: &str| match key.rsplit_once('.') {
             _ if key.starts_with("_ottla/") || trash_dirs.iter().any(|dir| key.starts_with(dir)) => true,
             Some((_, "log-start")) if is_unknown_draft(key, &segments) => true,
-            Some((_, "log-start")) => replicas.iter().any(|it| key.starts_with(&it.partition.dir(""))),
-            Some((stem, _)) => stems.binary_search_by(|it| it.as_str().cmp(stem)).is_ok(),
+            Some((_, "log-start")) => {
+                replicas.iter().any(|replica| key.starts_with(&replica.partition.dir("")))
+            }
+            Some((stem, _)) => stems.binary_search_by(|known| known.as_str().cmp(stem)).is_ok(),
             None => false,
         };
+
         // Segments with a manifest and another object are left to the operator, unless they are redundant.
         let is_reported = |key: &str| {
             let stem = key.rsplit_once('.').map_or(key, |(stem, _)| stem);
             let has = |suffix: &str| objects.contains_key(&format!("{stem}{suffix}"));
-            let leader =
-                replicas.iter().find(|it| it.status.is_leader && key.starts_with(&it.partition.dir("")));
+            let leader = replicas
+                .iter()
+                .find(|replica| replica.status.is_leader && key.starts_with(&replica.partition.dir("")));
             let is_redundant = leader.zip(self.offsets.get(stem)).is_some_and(|(leader, offsets)| {
                 offsets.start >= leader.status.log_start_offset
                     && offsets.end <= copied_end(leader, &segments)
@@ -78,11 +94,13 @@ impl TieringChecker {
                 && (has(".log") || has(".indexes"))
                 && !(is_redundant && is_complete(&objects, stem))
         };
+
         let orphan = objects
             .keys()
             .find(|key| !is_used(key) && !is_reported(key))
             .map(|key| format!("{key} is orphaned"));
         let upload = view.tiering.store.unfinished_uploads().into_iter().find(|key| !is_used(key));
+
         self.has_only_orphans = true;
         orphan.or(upload.map(|key| format!("the upload of {key} is unfinished")))
     }
@@ -93,12 +111,16 @@ impl TieringChecker {
         let copied_end = copied_end(replica, segments);
         let local_start = replica.local_start()?;
         let active = *replica.segments.keys().next_back()?;
+
         // A request that has timed out may disable tiered storage after the last one has enabled it.
         let process = view.machines[replica.machine].process.as_ref()?;
         let must_copy = replica.status.is_leader && !process.is_tiering_disabled(&replica.partition.topic);
         if must_copy && copied_end < active {
             return Some(format!("{replica} has closed segments up to {active}, copied up to {copied_end}"));
         }
+
+        // Local retention must have deleted the first segment if it is copied, and the later ones alone
+        // exceed the limit.
         let later_size: usize = replica.segments.values().skip(1).map(Vec::len).sum();
         let is_copied = replica.segments.keys().nth(1).is_some_and(|end| *end <= copied_end);
         let configs = process.image().configs.get_or_empty(&ConfigResource::topic(&replica.partition.topic));
@@ -106,6 +128,8 @@ impl TieringChecker {
         if is_copied && limit.is_some_and(|limit| later_size > limit) {
             return Some(format!("{replica} keeps its copied segment at {local_start}"));
         }
+
+        // The leader epoch checkpoint must also cover the batches that the replica has only remotely.
         let path = replica.dir.join("leader-epoch-checkpoint");
         let epochs =
             read_epochs(&view.machines[replica.machine].disk, &path).ok().flatten().unwrap_or_default();
@@ -151,7 +175,11 @@ fn copied_end(replica: &Replica, segments: &Segments) -> Offset {
 pub(super) fn recorded_segments(view: &View<'_>) -> Segments {
     let mut segments = Segments::new();
     let replicas = view.replicas(|topic| topic == "__remote_log_metadata");
-    let logs = replicas.iter().filter(|it| it.status.is_leader).flat_map(|it| it.segments.values());
+    let logs = replicas
+        .iter()
+        .filter(|replica| replica.status.is_leader)
+        .flat_map(|replica| replica.segments.values());
+
     for batch in logs.flat_map(|bytes| batches(bytes).map_while(Result::ok)) {
         let plain = batch.uncompressed_records(1 << 20).unwrap_or_else(|error| panic!("{error}"));
         for record in records(&plain, batch.header().record_count) {

@@ -55,6 +55,7 @@ impl TieringChecker {
         if wall_error <= COMMON_ERROR_MAX {
             self.wall_error_max = self.wall_error_max.max(wall_error);
         }
+
         for status in process.replica_statuses().filter(|status| status.log_start_offset > Offset::ZERO) {
             let highest = self.log_starts.entry(status.partition).or_insert(Offset::ZERO);
             *highest = status.log_start_offset.max(*highest);
@@ -78,17 +79,22 @@ impl TieringChecker {
         history: &mut History,
     ) {
         for machine in view.machines {
-            machine.process.iter().for_each(|process| self.observe(process, machine.wall_error));
+            if let Some(process) = &machine.process {
+                self.observe(process, machine.wall_error);
+            }
         }
+
         let objects = view.tiering.store.objects();
         // A segment may be copied and deleted between two checks.
         let mut recent = view.tiering.store.take_deleted();
         recent.extend(objects.clone());
         self.read_new_segments(view.sim, &recent, history);
+
         let mut replicas = view.replicas(|topic| !topic.starts_with("__"));
         replicas.retain(|replica| corrupt != Some((replica.machine, replica.partition.id)));
         self.record_archive(view, &replicas, &objects, history);
         self.check_log_starts(view, history);
+
         for replica in &replicas {
             // The only nodes that know that the topic is erased may be down.
             if has_topic(&view.sim.image.borrow(), replica.partition.id.topic_id) {
@@ -106,24 +112,32 @@ impl TieringChecker {
             if self.offsets.contains_key(stem) || !is_complete(objects, stem) {
                 continue;
             }
+
             history.count("segments copied", 1);
             let dir = &stem[..stem.rfind('/').map_or(0, |slash| slash + 1)];
             let copied = self.copied.entry(dir.to_owned()).or_default();
+
             // A mirror skips the records that its source has deleted, and a segment can begin in that gap.
             let has_gaps = sim.has_mirror && mirror::EXPIRING.iter().any(|topic| dir.starts_with(topic));
-            let start =
-                stem[dir.len()..].split('-').next().and_then(|start| start.parse().ok()).filter(|_| has_gaps);
+            let start: Option<i64> = if has_gaps {
+                stem[dir.len()..].split('-').next().and_then(|start| start.parse().ok())
+            } else {
+                None
+            };
+
+            // Each batch must follow the previous one, and equal every earlier copy of it.
             let mut offsets: Option<Range<Offset>> = start.map(|start| Offset(start)..Offset(start));
             for batch in parse(bytes) {
                 let base_offset = batch.header.base_offset;
                 let follows = offsets
                     .as_ref()
-                    .is_none_or(|it| it.end == base_offset || (has_gaps && it.end < base_offset));
+                    .is_none_or(|range| range.end == base_offset || (has_gaps && range.end < base_offset));
                 if !follows || copied.entry(base_offset).or_insert(batch).checksum != batch.checksum {
                     history.fail("remote segments hold the committed log", format!("{key} at {base_offset}"));
                 }
                 offsets.get_or_insert(base_offset..base_offset).end = batch.header.next_offset();
             }
+
             self.offsets.insert(stem.to_owned(), offsets.unwrap_or(Offset::ZERO..Offset::ZERO));
         }
     }
@@ -138,10 +152,12 @@ impl TieringChecker {
         history: &mut History,
     ) {
         self.observe_batches(replicas);
+
         // A request that has timed out may take effect much later.
         let mut processes = view.machines.iter().flat_map(|machine| &machine.process);
         let is_disabled =
-            history.take_tiering_disabled() || processes.any(|it| it.is_tiering_disabled(ARCHIVE));
+            history.take_tiering_disabled() || processes.any(|process| process.is_tiering_disabled(ARCHIVE));
+
         for (id, written) in &mut self.written {
             let dir = RemotePartition { topic: ARCHIVE.into(), id: *id }.dir("");
             // A leader may fail right after it has raised its log start offset.
@@ -150,9 +166,13 @@ impl TieringChecker {
                 let highest = self.log_starts.entry(*id).or_default();
                 *highest = Offset(offset).max(*highest);
             }
+
             let Some(copied) = self.copied.get(&dir) else { continue };
             written.extend(copied.iter().map(|(offset, batch)| ((*offset, batch.checksum), *batch)));
         }
+
+        // A node discards the records below its local start when it learns that tiered storage is disabled.
+        // So follow the local start of each node until it has applied the metadata that says so.
         if is_disabled {
             self.disabled_at = self.disabled_at.max(Some(view.image.provenance.last_contained_offset));
             self.unaware.extend(0..view.machines.len());
@@ -176,16 +196,23 @@ impl TieringChecker {
     /// Checks that no log start offset has passed a record that must be kept (KAFKA-20732, KAFKA-17062).
     fn check_log_starts(&mut self, view: &View<'_>, history: &mut History) {
         for (id, start) in &self.log_starts {
-            let Some(partition) = view.partition(*id).filter(|it| !it.topic.starts_with("__")) else {
+            let Some(partition) = view.partition(*id).filter(|partition| !partition.topic.starts_with("__"))
+            else {
                 continue;
             };
+
+            // Check only the records that have gone since the last check, and that no client has asked to
+            // delete.
             let allowed = self.allowed_starts.insert(*id, *start).unwrap_or(Offset::ZERO);
             let deleted = history.deletion_end(&(partition.topic.to_string(), id.partition));
             let allowed = allowed.max(Offset(deleted)).max(self.discarded_end(*id));
             if *start <= allowed {
                 continue;
             }
+
             history.count("expirations checked", 1);
+
+            // They must have exceeded the retention. `kept` is the reason why they should have been kept.
             let batches = self.written.get(id).into_iter().flat_map(BTreeMap::values);
             let is_archive = &*partition.topic == ARCHIVE && !view.sim.has_mirror;
             let kept = match view.tiering.config.retention {
@@ -212,6 +239,7 @@ impl TieringChecker {
                 }
                 _ => Some(format!("only the records below {allowed} may be deleted")),
             };
+
             if let Some(kept) = kept {
                 let detail = format!("{}-{} starts at {start}: {kept}", partition.topic, id.partition);
                 history.fail("the log start offset respects retention", detail);
@@ -222,6 +250,8 @@ impl TieringChecker {
     /// Checks that complete remote segments have every record that a replica no longer has locally.
     fn check_coverage(&self, replica: &Replica, objects: &BTreeMap<String, Bytes>, history: &mut History) {
         let Some(local_start) = replica.local_start() else { return };
+
+        // Advance `next` through the segments that contain it, until it reaches the local log.
         let mut next = self.kept_start(replica.partition.id);
         let dir = replica.partition.dir("");
         // The keys are in the order of the start offsets.
@@ -231,6 +261,7 @@ impl TieringChecker {
                 next = offsets.end;
             }
         }
+
         if next < local_start {
             let detail = format!("{replica} is local from {local_start}, and no remote segment has {next}");
             history.fail("every record is local or remote", detail);
@@ -242,7 +273,7 @@ impl TieringChecker {
         let Some(copied) = self.copied.get(&replica.partition.dir("")) else { return };
         // A follower does not truncate diverging records below the leader's log start offset.
         let committed = replica.status.log_start_offset..replica.status.high_watermark;
-        for batch in replica.batches().filter(|it| committed.contains(&it.header.last_offset())) {
+        for batch in replica.batches().filter(|batch| committed.contains(&batch.header.last_offset())) {
             let offset = batch.header.base_offset;
             if copied.get(&offset).is_some_and(|copy| copy.checksum != batch.checksum) {
                 history
@@ -257,6 +288,7 @@ impl TieringChecker {
         let id = replica.partition.id;
         let Some(offset) = replica.local_start() else { return };
         let Some(copied) = self.copied.get(&replica.partition.dir("")) else { return };
+
         // A log forgets the producers whose records have expired.
         if offset == Offset::ZERO || self.kept_start(id) > Offset::ZERO {
             return;
@@ -264,25 +296,31 @@ impl TieringChecker {
         let Some(Ok(entries)) = replica.snapshots.get(&offset).map(|bytes| snapshot::decode(bytes)) else {
             return;
         };
+
         if !self.checked_snapshots.insert((replica.machine, id, offset)) {
             return;
         }
         history.count("producer snapshots checked", 1);
-        // The epoch, the last offset unless a marker follows it, and the start of the open transaction.
+
+        // Replay the remote batches. For each producer, that gives its epoch, its last offset unless a marker
+        // follows it, and the start of its open transaction.
         let mut expected = BTreeMap::<ProducerId, (_, Option<Offset>, Option<Offset>)>::new();
-        let headers = copied.range(..offset).map(|(_, it)| it.header);
+        let headers = copied.range(..offset).map(|(_, batch)| batch.header);
+
         // The promotion of a mirror topic has reset the producers.
-        let reset = headers.clone().rfind(may_reset_producers).map(|it| it.base_offset);
-        for header in headers.filter(|it| it.producer_id.0 >= 0 && Some(it.base_offset) > reset) {
+        let reset = headers.clone().rfind(may_reset_producers).map(|header| header.base_offset);
+        for header in headers.filter(|header| header.producer_id.0 >= 0 && Some(header.base_offset) > reset) {
             let is_data = !header.attributes.is_control();
             let open = expected.get(&header.producer_id).and_then(|(.., open)| *open);
-            let open =
-                open.or(Some(header.base_offset)).filter(|_| is_data && header.attributes.is_transactional());
+            let is_in_transaction = is_data && header.attributes.is_transactional();
+            let open = if is_in_transaction { open.or(Some(header.base_offset)) } else { None };
             expected.insert(
                 header.producer_id,
                 (header.producer_epoch, is_data.then(|| header.last_offset()), open),
             );
         }
+
+        // The snapshot may lack a producer only if its last batch is a marker.
         for (producer_id, (epoch, last_offset, open)) in expected {
             let entry = entries.iter().rfind(|entry| entry.producer_id == producer_id);
             let is_same = entry.map_or(last_offset.is_none(), |entry| {

@@ -66,6 +66,7 @@ impl View<'_> {
                 if !is_selected(&partition.topic) {
                     continue;
                 }
+
                 let dir = machine.replica_dir(&partition.topic, partition.id.partition);
                 let names = machine.disk.names(&dir);
                 let files = |suffix: &str| {
@@ -75,6 +76,7 @@ impl View<'_> {
                     };
                     names.iter().filter_map(file).collect_map()
                 };
+
                 let segments = files(".log");
                 let snapshots = files(".snapshot");
                 replicas.push(Replica { machine: index, partition, status, dir, segments, snapshots });
