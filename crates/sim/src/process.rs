@@ -50,8 +50,13 @@ pub enum Message {
     Mirror(Box<MirrorCall>),
 }
 
-/// An operation of a mirror's fetcher, and the receiver of its result.
-pub type MirrorCall = (MirrorRequest, Box<dyn FnOnce(Result<MirrorPosition, ErrorCode>)>);
+/// A call of a mirror's fetcher to a shard of its node.
+pub struct MirrorCall {
+    /// The operation, which names the partition and so the shard.
+    pub request: MirrorRequest,
+    /// The receiver of the result. It is never called if the call is dropped.
+    pub reply: Box<dyn FnOnce(Result<MirrorPosition, ErrorCode>)>,
+}
 
 /// The exit reason of a process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,6 +107,7 @@ pub struct Process {
     threads: Vec<Thread>,
     peers: Peers,
     connections: BTreeMap<ConnectionId, Connection>,
+    /// Number of connections accepted so far, from which their ids and shards are derived.
     opened: u64,
     /// Whether it accepts client connections.
     pub is_ready: bool,
@@ -209,7 +215,9 @@ impl Process {
 
     /// Schedules the first run of every thread.
     pub fn start(&mut self, sim: &Sim) {
-        (0..self.threads.len()).for_each(|thread| self.schedule(sim, thread, sim.now() + MICRO));
+        for thread in 0..self.threads.len() {
+            self.schedule(sim, thread, sim.now() + MICRO);
+        }
     }
 
     /// Adds a message to a thread's inbox and schedules the thread.
@@ -221,7 +229,7 @@ impl Process {
 
     /// Sends a call to the shard of its partition, or drops it if this node does not know the topic.
     pub fn send_mirror_call(&mut self, sim: &Sim, call: Box<MirrorCall>) {
-        let id = call.0.partition;
+        let id = call.request.partition;
         if let Some(topic) = self.image().topics.by_id(id.topic_id) {
             let shard = owner_of(&topic.name, id.partition, self.factory.shard_count);
             self.send_message(sim, usize::from(shard.0) + 1, Message::Mirror(call));
@@ -244,9 +252,14 @@ impl Process {
             };
             let id = ConnectionId::new(shard, self.opened);
             self.opened += 1;
+
             let peer = SocketAddr::from(([127, 0, 0, 1], 40_000));
             let user = sim.network.borrow_mut().link(link).map(|link| Arc::clone(&link.user));
-            let principal = user.filter(|_| sim.has_authorizer).map_or(Principal::Anonymous, Principal::User);
+            let principal = match user {
+                Some(user) if sim.has_authorizer => Principal::User(user),
+                _ => Principal::Anonymous,
+            };
+
             let connection = Connection {
                 link,
                 state: ConnectionState::new(id, peer, listener_id.name().into()).with_principal(principal),
@@ -259,6 +272,7 @@ impl Process {
             self.connections.insert(id, connection);
             id
         });
+
         self.send_message(sim, usize::from(id.shard().0) + 1, Message::Request(id, frame));
         id
     }
@@ -268,6 +282,7 @@ impl Process {
         self.send_message(sim, usize::from(id.shard().0) + 1, Message::ClientClosed(id));
     }
 
+    /// Schedules a run of a thread for `at`, unless an earlier one is scheduled.
     fn schedule(&mut self, sim: &Sim, thread: usize, at: u64) {
         let scheduled_at = &mut self.threads[thread].scheduled_at;
         if scheduled_at.is_none_or(|scheduled_at| at < scheduled_at) {
@@ -285,17 +300,20 @@ impl Process {
         {
             return;
         }
+
         self.threads[thread].scheduled_at = None;
         if thread > 0 && self.shards[thread - 1].is_none() {
             // The shard has not started, so its messages stay in the inbox.
             return;
         }
+
         // A shard never waits for a sync (docs/design/durability.md#log-jobs).
         let _no_syncs = (thread > 0).then(|| self.factory.disk.forbid_syncs());
         for _ in 0..MESSAGES_PER_RUN_MAX {
             let Some(message) = self.threads[thread].inbox.pop_front() else { break };
             self.handle_message(sim, thread, message, now);
         }
+
         if self.deadline(thread) <= now.mono {
             self.count_tick(sim, thread);
             match thread {
@@ -303,15 +321,20 @@ impl Process {
                 _ => self.shard(thread).handle(ShardInput::Tick, now),
             }
         }
+
         match thread {
             0 => self.perform_node(sim, now),
             _ => self.perform_shard(sim, thread, now),
         }
+
+        // Schedule the next run: at once if messages remain, and at the thread's deadline.
         if !self.threads[thread].inbox.is_empty() {
             self.schedule(sim, thread, sim.now() + MICRO);
         }
         let deadline = self.deadline(thread);
         if deadline < Monotonic::NEVER {
+            // Convert the deadline from the process's clock to virtual time, rounding up so that it is due
+            // then.
             let at =
                 self.started_at.saturating_add(deadline.0.saturating_mul(1000).div_ceil(self.clock_rate));
             self.schedule(sim, thread, at.max(sim.now() + 10 * MICRO));
@@ -329,6 +352,7 @@ impl Process {
         self.shards[thread - 1].as_mut().expect("a thread runs only after its shard has started")
     }
 
+    /// Counts a timer wakeup of a thread, and panics if the thread spins.
     fn count_tick(&mut self, sim: &Sim, thread: usize) {
         let now = sim.now();
         let thread_state = &mut self.threads[thread];
@@ -355,7 +379,7 @@ impl Process {
                 self.shard(thread).handle(ShardInput::ConnectionClosed(id), now);
             }
             Message::ClientClosed(_) => {}
-            Message::Mirror(call) => call.1(self.shard(thread).mirror(call.0, now)),
+            Message::Mirror(call) => (call.reply)(self.shard(thread).mirror(call.request, now)),
         }
     }
 
@@ -375,6 +399,7 @@ impl Process {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let request = RequestId { connection: id, sequence: connection.next_request };
         connection.next_request += 1;
+
         let mut sink = ResponseSink::default();
         let shard = self.shards[thread - 1].as_mut().expect("a thread runs only after its shard has started");
         match shard.request(&mut connection.state, request, &frame.bytes, &mut sink, now) {
@@ -385,14 +410,21 @@ impl Process {
         }
     }
 
+    /// Completes a request, with the response in `sink` if it has one, and sends the responses that are next
+    /// in order.
     fn respond(&mut self, sim: &Sim, request: RequestId, sink: Option<&ResponseSink>) {
         let Some(connection) = self.connections.get_mut(&request.connection) else { return };
+
+        // If a file region of the response cannot be read, the connection is closed.
         let response = match sink.filter(|sink| !sink.is_empty()).map(assemble) {
             Some(None) => return self.close(sim, request.connection),
             response => response.flatten(),
         };
+
         let is_first = connection.ready.insert(request.sequence, response).is_none();
-        assert!(is_first && request.sequence >= connection.next_response, "{request:?} got two responses");
+        assert!(is_first, "{request:?} got two responses");
+        assert!(request.sequence >= connection.next_response, "{request:?} got two responses");
+
         while let Some(response) = connection.ready.remove(&connection.next_response) {
             connection.next_response += 1;
             let api = connection.in_flight.pop_front().map(|(api, _)| api);
@@ -403,6 +435,7 @@ impl Process {
                 }
             }
         }
+
         if !connection.queued.is_empty() {
             let id = request.connection;
             self.send_message(sim, usize::from(id.shard().0) + 1, Message::Resume(id));
@@ -524,6 +557,8 @@ impl Process {
         configs.get("remote.storage.enable").is_some_and(|value| &**value == "false")
     }
 
+    /// Sends a request to another node. While deletions are delayed (`Network::deletions_arrive_at`), it may
+    /// hold back a write to `__remote_log_metadata`.
     fn send_to_peer(&mut self, sim: &Sim, thread: usize, request: PeerRequest) {
         if request.channel == PeerChannel::RemoteMetadataWriter
             && sim.network.borrow().deletions_arrive_at > sim.now()
@@ -570,9 +605,10 @@ impl Process {
         let delay = sim.range(5 * MICRO, 500 * MICRO);
         let machine = self.machine;
         let incarnation = self.incarnation;
-        match work.is_remote() {
-            true => sim.after(delay, Event::RemoteJob { machine, incarnation, work }),
-            false => sim.after(delay, Event::Job { machine, incarnation, work }),
+        if work.is_remote() {
+            sim.after(delay, Event::RemoteJob { machine, incarnation, work });
+        } else {
+            sim.after(delay, Event::Job { machine, incarnation, work });
         }
     }
 }
@@ -584,6 +620,7 @@ fn assemble(sink: &ResponseSink) -> Option<Vec<u8>> {
     for splice in &sink.splices {
         bytes.extend_from_slice(&sink.bytes[from..splice.at]);
         from = splice.at;
+
         let start = bytes.len();
         bytes.resize(start + usize::try_from(splice.size).ok()?, 0);
         let got = splice.file.read_at(&mut bytes[start..], splice.position).ok()?;
@@ -591,6 +628,7 @@ fn assemble(sink: &ResponseSink) -> Option<Vec<u8>> {
             return None;
         }
     }
+
     bytes.extend_from_slice(&sink.bytes[from..]);
     Some(bytes)
 }

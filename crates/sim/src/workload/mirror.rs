@@ -177,10 +177,12 @@ impl Mirror {
             FailureKind::Tombstones => self.may_miss_tombstones.get(),
             _ => false,
         };
+
         if let Some(failure) = status.failure.as_ref().filter(|failure| !is_expected(failure.kind)) {
             let detail = format!("{}-{}: {failure:?}", status.topic, status.id.partition);
             self.target.history().fail("an intact source fails no partition", detail);
         }
+
         self.statuses.borrow_mut().insert(status.id, status);
     }
 

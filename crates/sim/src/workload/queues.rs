@@ -108,6 +108,7 @@ impl Writer {
         let client = &mut self.client;
         let sender = &mut self.sender;
         let bytes = batch(&client.sim, *sender, timestamp, records);
+
         self.attempt_count = 0;
         loop {
             self.attempt_count += 1;
@@ -117,6 +118,7 @@ impl Writer {
             client.sim.log(|| {
                 format!("{}: sends up to {} to node {}: {result:?}", client.name, self.next, node + 1)
             });
+
             match result {
                 Ok((ErrorCode::NONE, offset)) => {
                     sender.base_sequence += records.len() as i32;

@@ -74,17 +74,22 @@ pub async fn run(mirror: Rc<Mirror>, copy: TopicPartition, promise: Promise) {
     let mut client = mirror.client(&mirror.target);
     let fail = |rule, detail: String| mirror.target.history().fail(rule, format!("{copy:?}: {detail}"));
     let own = compare_with_source(&mirror, &mut client, &copy, promise).await;
+
     let end = data_end(&own);
     if copy.0 == TRANSFERS && promise != Promise::None {
         read_committed(&mirror, &mut client, &copy, end).await;
     }
+
     client.disconnect_all();
-    let ids = batches(&own).flatten().map(|it| *it.header()).filter(|it| it.has_producer_id());
-    let ids = ids.map(|it| (it.producer_id.0, it.producer_epoch.0)).collect_map();
+
+    // Both clusters count their producer ids from 0, so a new producer of the target can get an id that the
+    // copied batches have too. Write with two such ids: no record may be taken for a duplicate.
+    let headers =
+        batches(&own).flatten().map(|batch| *batch.header()).filter(|header| header.has_producer_id());
+    let ids = headers.map(|header| (header.producer_id.0, header.producer_epoch.0)).collect_map();
     let mut acknowledged = Vec::new();
     for (producer_id, producer_epoch) in ids.into_iter().take(2) {
         let mut writer = Writer::start(&mirror.target, "promoted-writer".to_owned()).await;
-        // Both clusters count their producer ids from 0.
         writer.sender.producer_id = producer_id;
         writer.sender.producer_epoch = producer_epoch;
         for _ in 0..3 {
@@ -101,7 +106,9 @@ pub async fn run(mirror: Rc<Mirror>, copy: TopicPartition, promise: Promise) {
         }
         writer.client.disconnect_all();
     }
-    // A former leader may not know yet that it is one.
+
+    // A former leader may not know yet that it is one, and return an old log. So read until the log reaches
+    // the last acknowledged record.
     let last = acknowledged.iter().map(|(offset, _)| *offset).max();
     let found = loop {
         let bytes = read_all(&mut client, &copy).await.1;
@@ -111,6 +118,7 @@ pub async fn run(mirror: Rc<Mirror>, copy: TopicPartition, promise: Promise) {
         client.refresh();
         client.sim.sleep(200 * MS).await;
     };
+
     for (offset, value) in &acknowledged {
         if *offset < end.0 || found.get(offset) != Some(value) {
             fail(
@@ -119,6 +127,7 @@ pub async fn run(mirror: Rc<Mirror>, copy: TopicPartition, promise: Promise) {
             );
         }
     }
+
     mirror.target.history().count("records with colliding producer ids", acknowledged.len() as u64);
     client.disconnect_all();
 }
@@ -127,11 +136,12 @@ pub async fn run(mirror: Rc<Mirror>, copy: TopicPartition, promise: Promise) {
 fn data_end(bytes: &[u8]) -> Offset {
     let is_data = |batch: &BatchView<'_>| {
         let first = || records(batch.records_bytes(), batch.header().record_count).next()?.ok();
-        let marker = || first().and_then(|it| EndTransactionMarker::from_record(it.key, it.value).ok()?);
+        let marker =
+            || first().and_then(|record| EndTransactionMarker::from_record(record.key, record.value).ok()?);
         !batch.header().attributes.is_control()
-            || marker().is_some_and(|it| it.result == TransactionResult::Commit)
+            || marker().is_some_and(|marker| marker.result == TransactionResult::Commit)
     };
-    let data = batches(bytes).flatten().filter(|it| it.header().record_count > 0).filter(is_data);
+    let data = batches(bytes).flatten().filter(|batch| batch.header().record_count > 0).filter(is_data);
     data.last().map_or(Offset::ZERO, |batch| batch.header().next_offset())
 }
 
@@ -142,10 +152,9 @@ async fn read_committed(mirror: &Mirror, client: &mut Client, copy: &TopicPartit
     while next < end.0 {
         match fetch(client, copy, next, Isolation::Committed).await {
             Ok(Some(fetched)) => {
-                fetched
-                    .records
-                    .iter()
-                    .for_each(|read| mirror.source.history().read(copy, read.offset, read.value));
+                for read in &fetched.records {
+                    mirror.source.history().read(copy, read.offset, read.value);
+                }
                 next = fetched.next_offset;
             }
             _ => client.sim.sleep(200 * MS).await,
@@ -174,6 +183,7 @@ async fn read_all(client: &mut Client, partition: &TopicPartition) -> (Offset, B
             client.sim.sleep(200 * MS).await;
             continue;
         };
+
         let mut next = start.0;
         let mut all = Vec::new();
         loop {
@@ -181,6 +191,7 @@ async fn read_all(client: &mut Client, partition: &TopicPartition) -> (Offset, B
                 next = batch.header().next_offset().0;
                 all.extend_from_slice(batch.bytes());
             }
+
             if next >= end {
                 return (start, all.into());
             }
@@ -218,8 +229,10 @@ async fn fetch_at(
     let topics = vec![FetchTopic { topic: topic.clone(), topic_id, partitions }];
     let request =
         FetchRequest { max_wait_ms: 50, min_bytes: 1, session_epoch: -1, topics, ..Default::default() };
+
     let response = client.call(node, &request).await.ok();
-    let data = response.and_then(|it| it.responses.into_iter().next()?.partitions.into_iter().next());
+    let data =
+        response.and_then(|response| response.responses.into_iter().next()?.partitions.into_iter().next());
     let data = data.filter(|data| data.error_code == 0);
     if data.is_none() {
         client.refresh();

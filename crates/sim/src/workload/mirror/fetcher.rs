@@ -23,6 +23,7 @@ use crate::event::Event;
 use crate::kernel::{MS, SECOND};
 use crate::machine::broker_id;
 use crate::network::RequestError;
+use crate::process::MirrorCall;
 
 /// Maximum time to wait for a shard.
 const SHARD_TIMEOUT: u64 = 2 * SECOND;
@@ -45,16 +46,21 @@ pub async fn run(mirror: Rc<Mirror>, node: usize) {
             follows_log_start: sim.chance(300),
             refresh_interval: Duration::from_secs(5),
         });
+
         let restart_at = sim.now() + sim.range(SECOND, 100 * SECOND);
         let mut update_at = 0;
         while sim.now() < restart_at && !mirror.is_promoted.get() {
+            // The host usually sees new metadata within half a second, and sometimes only after ten.
             if update_at <= sim.now() {
                 update_at = sim.now() + if sim.chance(30) { 10 * SECOND } else { 500 * MS };
                 let assignments =
                     Assignment::all(&mirror.image(), broker_id(node), &defaults).into_values().flatten();
                 fetcher.assign(assignments.collect());
-                fetcher.statuses(now()).for_each(|status| mirror.observe(status));
+                for status in fetcher.statuses(now()) {
+                    mirror.observe(status);
+                }
             }
+
             while let Some((ticket, call)) = fetcher.poll_call(now()) {
                 let mirror = Rc::clone(&mirror);
                 let inbox = Rc::clone(&inbox);
@@ -69,24 +75,32 @@ pub async fn run(mirror: Rc<Mirror>, node: usize) {
                     inbox.push((ticket, perform(&mirror, node, &streams, call).await))
                 });
             }
+
             let deadline = fetcher.poll_deadline(now().mono).0.min(update_at);
             if let Some((ticket, result)) = inbox.pop(deadline.saturating_sub(sim.now()).max(1)).await {
                 sim.log(|| format!("fetcher {}: {}", node + 1, describe(&result)));
                 fetcher.on_result(ticket, result, now());
             }
         }
+
         streams.borrow_mut().values_mut().for_each(Client::disconnect_all);
     }
 }
 
 fn describe(result: &Result<Reply, CallError>) -> String {
     let Ok(Reply::Fetch(response)) = result else { return format!("{result:?}") };
-    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions).map(|it| {
-        (it.partition_index, it.error_code, it.high_watermark, it.records.as_ref().map(bytes::Bytes::len))
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions).map(|data| {
+        (
+            data.partition_index,
+            data.error_code,
+            data.high_watermark,
+            data.records.as_ref().map(bytes::Bytes::len),
+        )
     });
     format!("fetched {:?}, error {}", partitions.collect::<Vec<_>>(), response.error_code)
 }
 
+/// Performs a call of the fetcher of `node`, on the source or on the target.
 async fn perform(mirror: &Mirror, node: usize, streams: &Streams, call: Call) -> Result<Reply, CallError> {
     let mut local = mirror.client(&mirror.target);
     let mut source = mirror.client(&mirror.source);
@@ -98,14 +112,14 @@ async fn perform(mirror: &Mirror, node: usize, streams: &Streams, call: Call) ->
             local
                 .call_coordinator(CoordinatorType::Group, &group, &request, code)
                 .await
-                .map(|it| Reply::Load(it.0))
+                .map(|(response, _)| Reply::Load(response))
         }
         Call::Save(request) => {
             let code = |_: &OffsetCommitResponse| 0;
             local
                 .call_coordinator(CoordinatorType::Group, &group, &request, code)
                 .await
-                .map(|it| Reply::Save(it.0))
+                .map(|(response, _)| Reply::Save(response))
         }
         Call::Shard(operations) => Ok(Reply::Shard(call_shards(mirror, node, operations).await)),
         Call::Metadata(request) => source.call(source.any_node(), &request).await.map(Reply::Metadata),
@@ -120,24 +134,33 @@ async fn perform(mirror: &Mirror, node: usize, streams: &Streams, call: Call) ->
         Call::Fetch { stream, mut request, .. } => {
             let mut client =
                 streams.borrow_mut().remove(&stream).unwrap_or_else(|| mirror.client(&mirror.source));
+
             // Small responses leave a backlog, and long polls save events.
             request.max_bytes = request.max_bytes.min([300, 3_000, 1 << 20][client.sim.index(3)]);
             request.max_wait_ms *= 4;
-            let mut result = match client.was_disconnected(machine(stream.endpoint.id)) {
-                true => Err(RequestError::Disconnected),
-                false => client.call(machine(stream.endpoint.id), &request).await.map(Reply::Fetch),
+
+            let mut result = if client.was_disconnected(machine(stream.endpoint.id)) {
+                Err(RequestError::Disconnected)
+            } else {
+                client.call(machine(stream.endpoint.id), &request).await.map(Reply::Fetch)
             };
+
+            // The records of a starved topic are dropped, so that its copy falls behind.
             if let (Some(starved), Ok(Reply::Fetch(response))) = (mirror.starved_topic.get(), &mut result) {
                 let topics = response.responses.iter_mut().filter(|topic| topic.topic_id == starved.0);
-                topics.flat_map(|topic| &mut topic.partitions).for_each(|data| data.records = None);
+                for data in topics.flat_map(|topic| &mut topic.partitions) {
+                    data.records = None;
+                }
                 client.sim.sleep(100 * MS).await;
             }
+
             if result.is_ok() {
                 streams.borrow_mut().insert(stream, client);
             }
             result
         }
     };
+
     local.disconnect_all();
     source.disconnect_all();
     result.map_err(|error| CallError::Failed(error.to_string()))
@@ -155,6 +178,7 @@ async fn audit_step(mirror: &Mirror, node: usize, mut audit: Box<Audit>) -> Resu
     Ok(Reply::Audit(audit))
 }
 
+/// Sends `operations` to the shards of a node at once, and returns their results in the same order.
 async fn call_shards(
     mirror: &Mirror,
     machine: usize,
@@ -164,6 +188,8 @@ async fn call_shards(
     let send = |operation: Operation| {
         let request = operation.prepare()?;
         let inbox = Inbox::new(sim);
+
+        // The tiering checker must know that the deletion of these records was requested.
         if let MirrorAction::DeleteBefore(start) = request.action
             && let Some(topic) = mirror.image().topics.by_id(request.partition.topic_id)
             && EXPIRING.contains(&&*topic.name)
@@ -171,13 +197,13 @@ async fn call_shards(
             let partition = (topic.name.to_string(), request.partition.partition);
             mirror.target.history().delete_records(&partition, start.0);
         }
+
         let results = Rc::clone(&inbox);
-        sim.after(
-            sim.range(1, MS),
-            Event::Mirror { machine, call: Box::new((request, Box::new(move |it| results.push(it)))) },
-        );
+        let call = MirrorCall { request, reply: Box::new(move |result| results.push(result)) };
+        sim.after(sim.range(1, MS), Event::Mirror { machine, call: Box::new(call) });
         Ok(inbox)
     };
+
     let sent: Vec<_> = operations.into_iter().map(send).collect();
     let deadline = sim.now() + SHARD_TIMEOUT;
     let mut results = Vec::new();

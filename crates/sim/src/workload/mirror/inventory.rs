@@ -43,6 +43,7 @@ pub async fn check(mirror: Rc<Mirror>) {
     for &kind in StateKind::ALL {
         let mut deadline = sim.now() + LAG_MAX;
         while let Err(detail) = check_row(&mirror, kind).await {
+            // The deadline counts only from the end of the workload.
             if sim.is_working() {
                 deadline = sim.now() + LAG_MAX;
             }

@@ -25,6 +25,7 @@ pub async fn write(source: ClientContext) {
     create_topic(&mut writer.client, TOPIC, 1, &[("cleanup.policy", "compact"), ("segment.ms", "3000")])
         .await;
 
+    // Write all erasable keys first, so that each later tombstone removes a value.
     let mut erasable = UPDATED_KEY_COUNT..UPDATED_KEY_COUNT + ERASED_KEY_COUNT;
     let first: Vec<_> = erasable.clone().map(|key| Outgoing::new(key, writer.new_value(), None)).collect();
     let _ = writer.send(&partition, wall_ms(&sim), &first).await;

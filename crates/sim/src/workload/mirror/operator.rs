@@ -43,8 +43,10 @@ pub async fn run(mirror: Rc<Mirror>, source_duration: u64) {
     let source = &mirror.source.sim;
     // With one node, the source may have lost records that the mirror has not noticed yet.
     let is_failover = source.nodes() > 1 && sim.chance(300);
+
     // The tiering checker and the queue's checks know only the source's retention.
     let had_short_retention = !is_failover && sim.tiering.is_none() && !mirror.has_queue() && sim.chance(300);
+
     let client = mirror.client(&mirror.target);
     let mut operator =
         Operator { mirror: Rc::clone(&mirror), sim: sim.clone(), client, attempt: 0, had_short_retention };
@@ -63,6 +65,7 @@ pub async fn run(mirror: Rc<Mirror>, source_duration: u64) {
     if is_failover {
         operator.prepare_failover().await;
     } else {
+        // Requests that have timed out may still reach the source, so wait for the last of them.
         let last_request_at = source.network.borrow().all_arrived_at;
         sim.sleep(last_request_at.saturating_sub(sim.now()) + SECOND).await;
         while !operator.is_ready().await {
@@ -132,6 +135,9 @@ impl Operator {
 
         let partitions = mirror.partitions();
         let (name, index) = &partitions[sim.index(partitions.len())];
+
+        // Once per run, pause the compacted topic for so long that the source can remove tombstones that the
+        // copy has not got.
         if mirror.has(Clients::Compacted) && !mirror.may_miss_tombstones.get() && sim.chance(100) {
             mirror.may_miss_tombstones.set(true);
             self.set_state(ledger::TOPIC, MirrorState::Paused).await;
@@ -215,6 +221,7 @@ impl Operator {
             self.configure("-1").await;
         }
 
+        // The source is read before and after the copies, so that the verdict shows whether it still changes.
         let earlier = self.read_source().await;
         self.sim.sleep(2 * SECOND).await;
         let mut copies = Vec::new();
@@ -247,6 +254,7 @@ impl Operator {
         let verdicts = promotion::judge(&evidence, round.verdicts, LaterStart::Refused);
         self.sim.log(|| format!("the promotion has the obstacles {:?}", verdicts.obstacles()));
 
+        // A copy whose own retention has deleted records that its source still has must be made again.
         if self.had_short_retention && verdicts.verdict(StateKind::LogStartOffsets) == Verdict::Differs {
             expired.dedup();
             for name in expired {

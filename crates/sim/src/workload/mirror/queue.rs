@@ -91,7 +91,8 @@ pub async fn start(mirror: Rc<Mirror>) {
     }
 }
 
-/// Works until the source's faults or its workload have ended. The former leaves a backlog.
+/// Works until the source's faults or its workload have ended. The former leaves a backlog. Then it commits
+/// the progress of a redrive, which must follow to the target too.
 async fn work_at_source(mirror: Rc<Mirror>, index: i32) {
     let sim = &mirror.source.sim;
     let last_phase = if sim.chance(500) { Phase::Faults } else { Phase::Healed };
@@ -121,11 +122,14 @@ pub async fn check(mirror: Rc<Mirror>, promise: Promise) {
         checks::compare_with_source(&mirror, &mut client, partition, promise).await;
     }
 
+    // Every job in the copy of the delay topic must be released. After a planned promotion, so must every job
+    // that was committed at the source.
     let mut scheduled =
         read_committed(&mut client, SOURCE, 1).await.records.iter().map(|read| read.value).collect_set();
     if promise == Promise::Everything {
         let sent = mirror.queue.sent.borrow();
-        let committed = sent.iter().filter(|(_, (_, outcome))| *outcome == TransactionOutcome::Committed);
+        let committed =
+            sent.iter().filter(|(_, scheduled)| scheduled.outcome == TransactionOutcome::Committed);
         scheduled.extend(committed.map(|(job, _)| *job));
     }
 
@@ -143,6 +147,7 @@ pub async fn check(mirror: Rc<Mirror>, promise: Promise) {
         return target.history().fail("a promotion loses no job", format!("{job} is never released"));
     }
 
+    // The target must deliver every job that the source has not.
     let owed = jobs.difference(&at_source.delivered).copied().collect_set();
     let at_target = drain(&mirror, &owed).await;
     sim.log(|| format!("the target has continued the queue: {at_target:?}"));
@@ -168,6 +173,8 @@ async fn drain(mirror: &Mirror, owed: &BTreeSet<Value>) -> Progress {
     let progress = Rc::new(RefCell::new(Progress::default()));
     for index in 0..TARGET_PARTITIONS {
         let mut worker = Worker::new(&mirror.target, index, Rc::clone(&assigned));
+
+        // A worker stops once this function has returned and dropped `progress`.
         let shared = Rc::downgrade(&progress);
         sim.spawn(format!("job worker {index}"), async move {
             loop {
@@ -221,6 +228,7 @@ async fn read_committed(client: &mut Client, topic: &str, partition_count: i32) 
                 all.dead_letters.extend(fetched.dead_letters);
                 rest.start = fetched.next_offset;
             } else {
+                // The records may have expired meanwhile.
                 client.sim.sleep(200 * MS).await;
                 rest.start = rest.start.max(read_range(client, &partition).await.start);
             }

@@ -112,14 +112,18 @@ impl Worker {
             subscribed_topic_names: Some(vec![TARGET.to_owned()]),
             ..Default::default()
         };
+
         let call = self
             .client
             .call_coordinator(CoordinatorType::Group, GROUP, &request, |response| response.error_code);
         let result = call.await;
+
         // The lost response may have had an assignment. A member that joins again receives it again.
         if result.is_err() {
             self.member_epoch = 0;
         }
+
+        // A fatal error has no positive epoch, so the member joins again after it too.
         if let Ok((response, error)) = result
             && !error.is_retriable()
         {
@@ -129,7 +133,8 @@ impl Worker {
         }
     }
 
-    /// Returns `None` after any error.
+    /// Sends one ShareFetch that acknowledges the held offsets, and adds the jobs of its response to
+    /// `progress`. Returns `None` after any error.
     async fn fetch(&mut self, progress: &mut Progress) -> Option<()> {
         let (topic_id, node) = self.client.leader(TARGET, self.partition_index).await;
         let held = std::mem::take(&mut self.held);
@@ -165,12 +170,17 @@ impl Worker {
         if data.acknowledge_error_code == 0 {
             progress.finished.extend(held.into_values().flatten());
         }
+
         let jobs = values(data.records.clone());
         for offset in data.acquired_records.iter().flat_map(|range| range.first_offset..=range.last_offset) {
             self.held.insert(offset, jobs.get(&offset).copied());
             progress.delivered.extend(jobs.get(&offset));
         }
-        (data.error_code == 0 && data.acknowledge_error_code == 0).then_some(())
+
+        if data.error_code != 0 || data.acknowledge_error_code != 0 {
+            return None;
+        }
+        Some(())
     }
 }
 

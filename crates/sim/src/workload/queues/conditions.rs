@@ -35,45 +35,59 @@ pub async fn run(context: ClientContext) {
     let sim = context.sim.clone();
     let mut client = Client::new(&context, "accounts-auditor");
     create_topic(&mut client, TOPIC, 1, &[(CONDITIONAL_APPEND, "true")]).await;
+
     let attempts = Attempts::default();
     let partition = (TOPIC.to_owned(), 0);
     for index in 0..WRITERS {
         sim.spawn(format!("account writer {index}"), write(context.clone(), index, Rc::clone(&attempts)));
     }
+
+    // Each writer holds a reference until it ends.
     while Rc::strong_count(&attempts) > 1 {
         sim.sleep(SECOND).await;
     }
+
     let mut next = 0;
     let mut records = Vec::new();
-    let end = attempts.borrow().values().filter_map(|it| it.result.ok()).max().map_or(0, |last| last + 1);
+    let end =
+        attempts.borrow().values().filter_map(|attempt| attempt.result.ok()).max().map_or(0, |last| last + 1);
     while next < end {
         read_rest(&mut client, &partition, &mut next, &mut records).await;
     }
     client.disconnect_all();
+
+    // Every record must satisfy its condition, and be where its writer was told.
     let mut attempts = attempts.take();
     let mut last_writes = BTreeMap::new();
     for record in records {
         let previous = last_writes.insert(record.key, record.offset);
         let attempt = attempts.remove(&record.value);
-        let holds = attempt.as_ref().is_some_and(|attempt| {
-            let holds = match attempt.condition {
+        let is_valid = attempt.as_ref().is_some_and(|attempt| {
+            let meets_condition = match attempt.condition {
                 Some((EXPECTED_OFFSET, offset)) => offset == record.offset,
                 Some((_, since)) => since <= record.offset && previous < Some(since),
                 None => true,
             };
-            // A request that has timed out may be appended after another was rejected.
-            holds && attempt.result.map_or_else(|requests| requests > 1, |offset| offset == record.offset)
+
+            // A rejected record may be in the log only if it was sent several times: a request that has timed
+            // out may be appended after another was rejected.
+            meets_condition
+                && attempt.result.map_or_else(|requests| requests > 1, |offset| offset == record.offset)
         });
-        if !holds {
+
+        if !is_valid {
             let detail = format!("{record:?} follows its key at {previous:?}, but was sent as {attempt:?}");
             return context.history().fail("of two writers that race, only one wins", detail);
         }
     }
+
     if let Some((value, lost)) = attempts.iter().find(|(_, attempt)| attempt.result.is_ok()) {
         context.history().fail("lost write", format!("{value} in {TOPIC}: {lost:?}"));
     }
 }
 
+/// Reads the end of the log, and later appends a record with a condition on that offset, until the workload
+/// ends.
 async fn write(context: ClientContext, index: usize, attempts: Attempts) {
     let sim = context.sim.clone();
     let partition: TopicPartition = (TOPIC.to_owned(), 0);
@@ -83,6 +97,7 @@ async fn write(context: ClientContext, index: usize, attempts: Attempts) {
             writer.client.backoff().await;
             continue;
         };
+
         // Some decisions span an election.
         sim.sleep(sim.range(0, [100 * MS, SECOND, 8 * SECOND][sim.index(3)])).await;
         let header =
@@ -92,6 +107,7 @@ async fn write(context: ClientContext, index: usize, attempts: Attempts) {
         let result = writer
             .send(&partition, wall_ms(&sim), &[Outgoing::new(sim.index(3) as u32, value, condition)])
             .await;
+
         match result {
             Ok(_) => context.history().count("conditional appends", condition.iter().len() as u64),
             Err(ErrorCode::INVALID_RECORD) if condition.is_some() => {
@@ -101,6 +117,7 @@ async fn write(context: ClientContext, index: usize, attempts: Attempts) {
                 context.history().fail("producers get no fatal error", format!("{value}: {}", error.name()))
             }
         }
+
         attempts
             .borrow_mut()
             .insert(value, Attempt { condition, result: result.or(Err(writer.attempt_count)) });

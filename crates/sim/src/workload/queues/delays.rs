@@ -26,14 +26,24 @@ use crate::network::ADMIN_USER;
 /// The `ottla.delay.default.ms` with which the topic is created.
 const FIRST_DEFAULT_MS: i64 = DEFAULTS_MS[2];
 
-/// The earliest time at which each record may be released, and the outcome of its append.
-pub type Sent = Rc<RefCell<BTreeMap<Value, (i64, TransactionOutcome)>>>;
+/// The append of one delayed record.
+#[derive(Clone, Copy, Debug)]
+pub struct Scheduled {
+    /// The earliest time at which the record may be released, in Unix milliseconds.
+    pub due: i64,
+    /// The outcome of its append.
+    pub outcome: TransactionOutcome,
+}
+
+/// The records that the producer has sent.
+pub type Sent = Rc<RefCell<BTreeMap<Value, Scheduled>>>;
 
 /// Runs the producers until the workload ends, and the schedulers until all records are released.
 pub async fn run(context: ClientContext) {
     let sim = context.sim.clone();
     let mut client = Client::new(&context, "reminders-auditor");
     create_topics(&mut client).await;
+
     let sent = Sent::default();
     let is_drained = Rc::new(Cell::new(false));
     let is_sending = Rc::new(Cell::new(false));
@@ -44,6 +54,8 @@ pub async fn run(context: ClientContext) {
             scheduler::run(context.clone(), instance, Rc::clone(&is_drained), Rc::clone(&is_sending)),
         );
     }
+
+    // Each task holds a reference until it ends. Wait for the producer, and then for the schedulers.
     while Rc::strong_count(&sent) > 1 {
         sim.sleep(SECOND).await;
     }
@@ -51,35 +63,44 @@ pub async fn run(context: ClientContext) {
     while Rc::strong_count(&is_drained) > 1 {
         sim.sleep(SECOND).await;
     }
+
     let sent = sent.take();
     let mut records = Vec::new();
     let mut released = BTreeSet::new();
     let mut positions = [0; TARGET_PARTITIONS as usize];
+
     // The markers of the last release may still be in flight.
     for _ in 0..60 {
         for (index, next) in (0..).zip(&mut positions) {
             read_rest(&mut client, &(TARGET.to_owned(), index), next, &mut records).await;
         }
+
         for record in records.drain(..) {
-            let (due, outcome) = sent[&record.value];
-            let rule = match () {
-                () if record.timestamp < due => "no delayed record is released early",
-                () if outcome == TransactionOutcome::Aborted => "no aborted record is released",
-                () if !released.insert(record.value) => "a delayed record is released only once",
-                () => continue,
+            let Scheduled { due, outcome } = sent[&record.value];
+            let rule = if record.timestamp < due {
+                "no delayed record is released early"
+            } else if outcome == TransactionOutcome::Aborted {
+                "no aborted record is released"
+            } else if !released.insert(record.value) {
+                "a delayed record is released only once"
+            } else {
+                continue;
             };
             return context.history().fail(rule, format!("{record:?} is due at {due}"));
         }
-        if sent.iter().all(|(value, (_, outcome))| {
-            *outcome != TransactionOutcome::Committed || released.contains(value)
+
+        if sent.iter().all(|(value, scheduled)| {
+            scheduled.outcome != TransactionOutcome::Committed || released.contains(value)
         }) {
             context.history().count("delayed records released", released.len() as u64);
             return client.disconnect_all();
         }
         sim.sleep(SECOND).await;
     }
-    let missing =
-        sent.iter().find(|(value, it)| it.1 == TransactionOutcome::Committed && !released.contains(value));
+
+    let missing = sent.iter().map(|(value, scheduled)| (value, (scheduled.due, scheduled.outcome))).find(
+        |(value, (_, outcome))| *outcome == TransactionOutcome::Committed && !released.contains(*value),
+    );
     context.history().fail("every delayed record is released", format!("{missing:?}"));
 }
 
@@ -118,6 +139,7 @@ pub async fn produce(context: ClientContext, sent: Sent, is_sending: Rc<Cell<boo
         let values: Vec<_> = (0..=sim.index(6)).map(|_| writer.new_value()).collect();
         let (dues, records): (Vec<_>, Vec<_>) =
             values.iter().map(|value| delayed(&sim, *value, now, default_ms_min)).unzip();
+
         let outcome = if sim.chance(700) {
             is_sending.set(true);
             let result = writer.send(&partition, now, &records).await;
@@ -133,26 +155,32 @@ pub async fn produce(context: ClientContext, sent: Sent, is_sending: Rc<Cell<boo
                 Some(producer) => producer,
                 None => Transactional::init(&context, &mut writer.client, "reminders").await,
             };
+
             let client = &mut writer.client;
             let commits = sim.chance(600);
-            let sent = producer
-                .send_batch(client, &partition, records.len(), |it| batch(&sim, it, now, &records))
+            let appended = producer
+                .send_batch(client, &partition, records.len(), |sender| batch(&sim, sender, now, &records))
                 .await;
             sim.sleep(sim.range(0, 300 * MS)).await;
-            let is_ended = sent.is_ok() && producer.end(client, commits).await.is_ok();
+            let is_ended = appended.is_ok() && producer.end(client, commits).await.is_ok();
+
             // A new epoch ends a transaction that has failed.
             transactional = Some(if is_ended {
                 producer
             } else {
                 Transactional::init(&context, client, "reminders").await
             });
-            match (commits && sent.is_ok(), is_ended) {
+
+            match (commits && appended.is_ok(), is_ended) {
                 (true, true) => TransactionOutcome::Committed,
                 (true, false) => TransactionOutcome::Unknown,
                 (false, _) => TransactionOutcome::Aborted,
             }
         };
-        sent.borrow_mut().extend(values.into_iter().zip(dues).map(|(value, due)| (value, (due, outcome))));
+
+        for (value, due) in values.into_iter().zip(dues) {
+            sent.borrow_mut().insert(value, Scheduled { due, outcome });
+        }
         sim.sleep(sim.range(0, 1500 * MS)).await;
     }
     writer.client.disconnect_all();
@@ -176,7 +204,7 @@ async fn try_to_set_default(context: &ClientContext, default_ms: i64) {
     client.disconnect_all();
 }
 
-/// Returns a record with a random due time, after the earliest time at which it may be released.
+/// Draws the due time of a record. Returns the earliest time at which it may be released, and the record.
 fn delayed(sim: &Kernel, value: Value, now: i64, default_ms: i64) -> (i64, Outgoing) {
     let delay_ms = sim.range(0, [1, 1_000, 1_000, 25_000][sim.index(4)]) as i64;
     let (due, header) = match sim.index(8) {

@@ -36,6 +36,7 @@ const RELEASE: i8 = 2;
 struct Task {
     key: u32,
     is_expired: bool,
+    /// The virtual time of its first delivery.
     delivered_at: Option<u64>,
     /// An upper bound of its deliveries, which includes the responses that were lost.
     delivery_count: i16,
@@ -57,7 +58,10 @@ pub async fn run(context: ClientContext) {
     let mut writer = Writer::start(&context, "tasks".to_owned()).await;
     configure(&mut writer.client).await;
     create_topic(&mut writer.client, TOPIC, 1, &[]).await;
+
     let tasks = Tasks::default();
+
+    // The workers hold weak references, which show them when this function has returned.
     let is_producing = Rc::new(());
     for index in 0..3 {
         let client = Client::new(&context, format!("worker-{index}"));
@@ -73,6 +77,7 @@ pub async fn run(context: ClientContext) {
         };
         sim.spawn(format!("ordered worker {index}"), worker.run(Rc::downgrade(&is_producing)));
     }
+
     while sim.is_working() {
         let record = |_| {
             let value = writer.new_value();
@@ -90,6 +95,7 @@ pub async fn run(context: ClientContext) {
         }
         sim.sleep(sim.range(0, 2 * SECOND)).await;
     }
+
     writer.client.disconnect_all();
 }
 
@@ -106,6 +112,7 @@ async fn configure(client: &mut Client) {
         ("share.record.lock.duration.ms", "3000"),
         ("share.partition.max.record.locks", "100"),
     ];
+
     let configs = configs.map(|(name, value)| AlterableConfig {
         name: name.to_owned(),
         value: Some(value.to_owned()),
@@ -114,13 +121,24 @@ async fn configure(client: &mut Client) {
     let resource =
         AlterConfigsResource { resource_type: 32, resource_name: GROUP.to_owned(), configs: configs.into() };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+
     while !client
         .call(client.any_node(), &request)
         .await
-        .is_ok_and(|it| it.responses.iter().any(|it| it.error_code == 0))
+        .is_ok_and(|response| response.responses.iter().any(|result| result.error_code == 0))
     {
         client.backoff().await;
     }
+}
+
+/// A worker's share session.
+#[derive(Clone, Copy)]
+struct Session {
+    node: usize,
+    /// The partition's leader epoch when the session began.
+    leader_epoch: i32,
+    /// The session epoch of the next request.
+    epoch: i32,
 }
 
 struct Worker {
@@ -129,8 +147,8 @@ struct Worker {
     tasks: Tasks,
     id: String,
     member_epoch: i32,
-    /// The node, the leader epoch and the next epoch of its share session.
-    session: Option<(usize, i32, i32)>,
+    /// Its share session, unless that is lost.
+    session: Option<Session>,
     /// The records that it holds, by offset, each with its acknowledgement.
     held: BTreeMap<i64, (Value, i8)>,
     /// The times at which it has sent the releases that this session has confirmed.
@@ -149,12 +167,14 @@ impl Worker {
                 self.heartbeat().await;
                 heartbeat_at = sim.now() + 3 * SECOND;
             }
+
             if self.fetch().await.is_none() {
                 self.session = None;
                 self.released_at.clear();
                 self.client.refresh();
                 sim.sleep(500 * MS).await;
             }
+
             // Occasionally its locks expire.
             let longest =
                 if sim.is_working() { [5 * SECOND, 300 * MS][usize::from(sim.chance(950))] } else { MS };
@@ -171,7 +191,10 @@ impl Worker {
             subscribed_topic_names: Some(vec![TOPIC.to_owned()]),
             ..Default::default()
         };
-        match self.client.call_coordinator(CoordinatorType::Group, GROUP, &request, |it| it.error_code).await
+        match self
+            .client
+            .call_coordinator(CoordinatorType::Group, GROUP, &request, |response| response.error_code)
+            .await
         {
             Ok((response, error)) if !error.is_retriable() => {
                 self.member_epoch = response.member_epoch.max(0)
@@ -184,11 +207,15 @@ impl Worker {
     async fn fetch(&mut self) -> Option<()> {
         let sim = self.context.sim.clone();
         let (topic_id, leader) = self.client.leader(TOPIC, 0).await;
-        let (node, leader_epoch, epoch) = *self.session.get_or_insert((leader, self.leader_epoch(), 0));
+        let new_session = Session { node: leader, leader_epoch: self.leader_epoch(), epoch: 0 };
+        let Session { node, leader_epoch, epoch } = *self.session.get_or_insert(new_session);
+
+        // An acceptance may take effect even if its response is lost, so it is recorded before it is sent.
         let held = std::mem::take(&mut self.held);
         for (value, _) in held.values().filter(|(_, acknowledgement)| *acknowledgement == ACCEPT) {
             self.tasks.borrow_mut().entry(value.number).or_default().is_accepted = true;
         }
+
         let batches = held.iter().map(|(offset, (_, acknowledgement))| AcknowledgementBatch {
             first_offset: *offset,
             last_offset: *offset,
@@ -208,19 +235,26 @@ impl Worker {
             topics: vec![FetchTopic { topic_id, partitions }],
             ..Default::default()
         };
+
         let sent_at = sim.now();
         let Ok(response) = self.client.call(node, &request).await else {
-            // Only the first record of each key can have been acquired.
+            // The lost response may have delivered records, which counts toward their limit. Only the first
+            // incomplete record of each key can have been acquired.
             let mut keys = std::collections::BTreeSet::new();
             let mut tasks = self.tasks.borrow_mut();
-            tasks
-                .values_mut()
-                .filter(|it| !it.may_be_complete() && keys.insert(it.key))
-                .for_each(|it| it.delivery_count += 1);
+            for task in tasks.values_mut() {
+                if !task.may_be_complete() && keys.insert(task.key) {
+                    task.delivery_count += 1;
+                }
+            }
             return None;
         };
-        (response.error_code == 0).then_some(())?;
-        self.session = Some((node, leader_epoch, epoch + 1));
+        if response.error_code != 0 {
+            return None;
+        }
+
+        self.session = Some(Session { node, leader_epoch, epoch: epoch + 1 });
+
         let Some(data) = response.responses.first().and_then(|topic| topic.partitions.first()) else {
             return Some(());
         };
@@ -230,21 +264,29 @@ impl Worker {
                 self.client.name, data.acknowledge_error_code, data.acquired_records
             )
         });
+
         if data.acknowledge_error_code == 0 {
-            held.into_values()
-                .for_each(|(value, acknowledgement)| self.confirm(value, acknowledgement, sent_at));
+            for (value, acknowledgement) in held.into_values() {
+                self.confirm(value, acknowledgement, sent_at);
+            }
         }
         self.receive(data, leader_epoch, sent_at);
-        (data.error_code == 0).then_some(()).or_else(|| {
+
+        if data.error_code != 0 {
             self.held.clear();
-            None
-        })
+            return None;
+        }
+        Some(())
     }
 
     /// Returns the partition's leader epoch in the committed metadata.
     fn leader_epoch(&self) -> i32 {
         let image = self.context.sim.image.borrow();
-        image.topics.by_name(TOPIC).and_then(|topic| topic.partition(0)).map_or(-1, |it| it.leader_epoch.0)
+        image
+            .topics
+            .by_name(TOPIC)
+            .and_then(|topic| topic.partition(0))
+            .map_or(-1, |state| state.leader_epoch.0)
     }
 
     fn confirm(&mut self, value: Value, acknowledgement: i8, sent_at: u64) {
@@ -259,6 +301,7 @@ impl Worker {
     fn receive(&mut self, data: &PartitionData, session_leader_epoch: i32, sent_at: u64) {
         let sim = self.context.sim.clone();
         let values = values(data.records.clone());
+
         // A new leader does not know the backoffs.
         let has_same_leader = session_leader_epoch == self.leader_epoch();
         for acquired in &data.acquired_records {
@@ -266,16 +309,18 @@ impl Worker {
                 let value = values[&offset];
                 let mut tasks = self.tasks.borrow_mut();
                 let task = tasks[&value.number];
-                let mut earlier = tasks.range(..value.number).filter(|(_, it)| it.key == task.key);
-                let mut later = tasks.range(value.number + 1..).filter(|(_, it)| it.key == task.key);
-                let released_at = self.released_at.remove(&value).filter(|_| has_same_leader);
-                if let Some(earlier) = earlier.find(|(_, it)| !it.may_be_complete()) {
+                let mut earlier = tasks.range(..value.number).filter(|(_, other)| other.key == task.key);
+                let mut later = tasks.range(value.number + 1..).filter(|(_, other)| other.key == task.key);
+                let own_release = self.released_at.remove(&value);
+                let released_at = if has_same_leader { own_release } else { None };
+
+                if let Some(earlier) = earlier.find(|(_, other)| !other.may_be_complete()) {
                     self.context.history().fail(
                         "a record waits for the earlier ones of its key",
                         format!("{value} overtook {earlier:?}"),
                     );
                 } else if let Some(later) =
-                    later.find(|(_, it)| it.delivered_at.is_some_and(|at| at < sent_at))
+                    later.find(|(_, other)| other.delivered_at.is_some_and(|at| at < sent_at))
                 {
                     let detail = format!("{value} was delivered after {later:?}");
                     self.context.history().fail("the records of a key are delivered in order", detail);
@@ -286,6 +331,7 @@ impl Worker {
                         .history()
                         .fail("a released record backs off", format!("{value}, released at {released_at:?}"));
                 }
+
                 let delivered_at = task.delivered_at.or(Some(sim.now()));
                 let delivery_count = task.delivery_count.max(acquired.delivery_count);
                 tasks.insert(value.number, Task { delivered_at, delivery_count, ..task });

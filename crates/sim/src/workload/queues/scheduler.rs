@@ -71,6 +71,9 @@ pub async fn run(
     let mut drained_at = None;
     while sim.is_working() || instance == 0 {
         let image = sim.image.borrow().clone();
+
+        // Keep the tasks whose assignments are the same, and start the others. Dropping `previous` ends the
+        // rest.
         if !Arc::ptr_eq(&image, &applied) {
             let mut previous = std::mem::take(&mut partitions);
             for (assignment, settings) in assignments(&image) {
@@ -83,6 +86,7 @@ pub async fn run(
             applied = image;
         }
 
+        // Only a fetch that has started after the last record was sent shows that nothing is pending.
         if is_drained.get() {
             let since = *drained_at.get_or_insert(sim.now());
             if partitions.values().all(|served| served.empty_at.get() >= since) {
@@ -178,6 +182,8 @@ impl Host {
         Now { wall: Timestamp(wall_ms(sim) - self.clock_lag_ms), mono: Monotonic(sim.now()) }
     }
 
+    /// Performs the releaser's effects in random order, and waits for records when it has none. It never
+    /// returns.
     async fn serve(&mut self, served: &Weak<Served>) {
         let sim = self.context.sim.clone();
         let mut effects = Vec::new();
@@ -227,6 +233,7 @@ impl Host {
         false
     }
 
+    /// Performs one effect, and passes its result to the releaser.
     async fn perform(&mut self, effect: Effect) {
         let input = match effect {
             Effect::OpenLog => {
@@ -330,6 +337,7 @@ impl Host {
         fetch_batches(&mut self.client, &partition, source, offset.0, Isolation::Committed).await.ok()?
     }
 
+    /// Commits the checkpoint and writes the copies in one transaction. Errors: the transaction has failed.
     async fn commit(&mut self, Transaction { offset, writes }: Transaction) -> Result<(), ErrorCode> {
         let sim = self.context.sim.clone();
         let now = self.now().wall.0;
