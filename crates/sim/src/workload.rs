@@ -90,7 +90,12 @@ pub fn permanent_topics(sim: &Kernel) -> Vec<(&'static str, i32)> {
     if sim.has_mirror {
         return Vec::new();
     }
-    TOPICS.into_iter().chain(sim.scenario.has_moves.then_some((PARCELS, PARCELS_PARTITIONS))).collect()
+
+    let mut topics = TOPICS.to_vec();
+    if sim.scenario.has_moves {
+        topics.push((PARCELS, PARCELS_PARTITIONS));
+    }
+    topics
 }
 
 /// Returns the name and partition count of every audited topic of this run.
@@ -108,6 +113,7 @@ pub fn is_tiered(sim: &Kernel, topic: &str) -> bool {
         let configs = sim.image.borrow().configs.get_or_empty(&ConfigResource::topic(topic));
         return configs.get("remote.storage.enable").is_some_and(|value| &**value == "true");
     }
+
     [ARCHIVE, PARCELS, TAIL, CHURNED, DRAFTS].contains(&topic)
         || TOPICS.iter().any(|(name, _)| *name == topic)
 }
@@ -133,6 +139,7 @@ pub fn write_during_outage(context: &ClientContext) {
 pub fn begin(context: &ClientContext) {
     let sim = Rc::clone(&context.sim);
     let own = context.clone();
+
     let mut kinds = choose_clients(&sim);
     kinds.retain(|kind| sim.is_enabled(Part::Clients(*kind)));
     kinds.retain(|kind| *kind != Clients::Trash || sim.trash.has_restores);
@@ -140,17 +147,20 @@ pub fn begin(context: &ClientContext) {
     kinds.retain(|kind| *kind != Clients::AuditLog || sim.has_audit_log);
     kinds.retain(|kind| *kind != Clients::Table || sim.has_table);
     kinds.retain(|kind| !matches!(kind, Clients::Archive | Clients::Replay) || sim.tiering.is_some());
+
     let group_config = share_member::choose_config(&sim);
     sim.spawn(SETUP_TASK, async move {
         if own.sim.has_authorizer {
             access::grant_workload(&own).await;
         }
+
         if kinds.contains(&Clients::Share) {
             share_member::configure(&own, group_config).await;
             if group_config.dead_letter_queue.is_some_and(|queue| !queue.is_auto_created) {
                 own.sim.spawn("dead-letter-admin", dead_letters::create_late(own.clone()));
             }
         }
+
         create_topics(&own).await;
         for kind in kinds {
             let part = Part::Clients(kind);
@@ -203,7 +213,9 @@ async fn create_topics(context: &ClientContext) {
         }
         return;
     }
-    // A hole needs a log of at least three segments.
+
+    // A hole, which a lost segment leaves, needs a log of at least three segments. So they roll sooner in a
+    // run with corruption.
     let roll_max = if context.sim.scenario.has_corruption { 10_000 } else { 40_000 };
     let roll = context.sim.range(4_000, roll_max).to_string();
     for (name, partitions) in permanent_topics(&context.sim) {
@@ -247,11 +259,15 @@ fn create(name: &str, partitions: i32, configs: &[(&str, &str)]) -> CreateTopics
 fn choose_clients(sim: &Kernel) -> Vec<Clients> {
     const GROUPS: [Clients; 4] = [Clients::Classic, Clients::Consumer, Clients::Share, Clients::Streams];
     const QUEUES: [Clients; 3] = [Clients::Delays, Clients::Ordered, Clients::Conditions];
+
     // The topics of a scenario take the place of the second group.
     let group_count = if sim.scenario.has_moves || sim.scenario.has_corruption { 1 } else { 2 };
     let chosen: Vec<_> = (0..group_count).map(|_| GROUPS[sim.index(GROUPS.len())]).collect();
+
     // The operator's mistakes can lose records, which only the audited topics account for.
-    let queue = Some(QUEUES[sim.index(QUEUES.len())]).filter(|_| !sim.has_operator);
+    let drawn_queue = QUEUES[sim.index(QUEUES.len())];
+    let queue = if sim.has_operator { None } else { Some(drawn_queue) };
+
     let is_optional =
         |kind: &Clients| GROUPS.contains(kind) || (QUEUES.contains(kind) && !sim.has_combination);
     Clients::ALL
@@ -267,8 +283,8 @@ fn start_clients(context: &ClientContext, kind: Clients) {
         Clients::Pipeline => start_pipeline(context),
         Clients::Transactions => {
             for index in 0..4 {
-                // Two of them share a transactional id and fence each other.
-                let id = format!("transfer-{}", index / 2 * 2 + index % 2 * usize::from(index < 2));
+                // The last two share a transactional id and fence each other.
+                let id = format!("transfer-{}", usize::min(index, 2));
                 sim.spawn(
                     format!("transfers {index} as {id}"),
                     transactions::run(context.clone(), id, TRANSFERS),
@@ -285,7 +301,11 @@ fn start_clients(context: &ClientContext, kind: Clients) {
         }
         Clients::Readers => start_readers(context),
         Clients::Guests => sim.spawn("acl-admin", access::run(context.clone())),
-        Clients::Archive => sim.tiering.iter().for_each(|tiering| archive::start(context, tiering.config)),
+        Clients::Archive => {
+            if let Some(tiering) = &sim.tiering {
+                archive::start(context, tiering.config);
+            }
+        }
         Clients::Replay => {
             for isolation in [fetch::Isolation::Uncommitted, fetch::Isolation::Committed] {
                 sim.spawn(format!("replay {isolation:?}"), replay::run(context.clone(), isolation));
@@ -327,10 +347,10 @@ fn start_members<F: Future<Output = ()> + 'static>(
 fn start_producers(context: &ClientContext) {
     let sim = &context.sim;
     for partition in 0..EVENTS_PARTITIONS {
-        let guarantee =
+        let guarantees =
             [Guarantee::ExactlyOnce, Guarantee::AtLeastOnce, Guarantee::ExactlyOnce, Guarantee::None];
         for index in 0..2 {
-            let guarantee = guarantee[(partition as usize + index) % 4];
+            let guarantee = guarantees[(partition as usize + index) % 4];
             sim.spawn(
                 format!("producer {partition}.{index}"),
                 producer::run(context.clone(), guarantee, EVENTS, partition),
@@ -367,9 +387,12 @@ fn start_readers(context: &ClientContext) {
     for (topic, partition) in [(TRANSFERS, 0), (TRANSFERS, 1), (TRANSFERS, 2), (INVOICES, 0)] {
         sim.spawn(format!("watcher {topic} {partition}"), watcher::run(context.clone(), topic, partition));
     }
+
     // With one node, consumers see records before they are synced
     // (docs/design/durability.md#acknowledgements).
-    for partition in (0..EVENTS_PARTITIONS).filter(|_| sim.nodes() > 1) {
-        sim.spawn(format!("witness {partition}"), witness::run(context.clone(), EVENTS, partition));
+    if sim.nodes() > 1 {
+        for partition in 0..EVENTS_PARTITIONS {
+            sim.spawn(format!("witness {partition}"), witness::run(context.clone(), EVENTS, partition));
+        }
     }
 }

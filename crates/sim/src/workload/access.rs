@@ -50,8 +50,11 @@ pub async fn grant_workload(context: &ClientContext) {
     });
     let creations: Vec<_> = creations.collect();
     let count = creations.len();
+
     let mut client = Client::with_user(context, "acl-admin", ADMIN_USER);
     create_acls(&mut client, creations).await;
+
+    // Poll each broker until it reports all of these ACLs.
     let request = DescribeAclsRequest {
         resource_type_filter: ANY,
         resource_name_filter: None,
@@ -72,6 +75,7 @@ pub async fn grant_workload(context: &ClientContext) {
             pending.retain(|node| context.sim.members().contains(node));
         }
     }
+
     client.disconnect_all();
 }
 
@@ -82,6 +86,7 @@ pub async fn run(context: ClientContext) {
     for name in [VAULT, HIDDEN] {
         create_topic(&mut client, name, 1, &[]).await;
     }
+
     let round = Rc::new(Cell::new(0));
     sim.spawn("guest", guest::run(context.clone(), Rc::clone(&round)));
     while sim.is_working() {
@@ -90,20 +95,26 @@ pub async fn run(context: ClientContext) {
             let operations = [AclOperation::Read, AclOperation::Write];
             operations.map(|operation| acl(&user, permission, operation, ResourceType::Topic, VAULT)).to_vec()
         };
+
         let attempts = create_acls(&mut client, on_vault(ALLOW)).await;
         sim.sleep(sim.range(SECOND, 8 * SECOND)).await;
+
         // A failed attempt to grant may still take effect after a deletion, but cannot override a DENY.
         if attempts > 1 || sim.chance(300) {
             create_acls(&mut client, on_vault(DENY)).await;
         } else {
             delete_acls(&mut client, &user).await;
         }
+
+        // The marker follows the revocation in the metadata log, so a broker that has it has both.
         let marker = acl(&user, ALLOW, AclOperation::Describe, ResourceType::Topic, MARKER);
         create_acls(&mut client, vec![marker]).await;
         context.history().count("rights revoked", 1);
+
         sim.sleep(sim.range(SECOND, 8 * SECOND)).await;
         round.set(round.get() + 1);
     }
+
     client.disconnect_all();
 }
 
@@ -123,14 +134,17 @@ pub fn acl(user: &str, permission: i8, operation: AclOperation, on: ResourceType
 /// Creates ACLs. Returns the number of attempts.
 async fn create_acls(client: &mut Client, creations: Vec<AclCreation>) -> u32 {
     let request = CreateAclsRequest { creations };
-    retry(client, &request, |response| response.results.iter().all(|it| it.error_code == ErrorCode::NONE.0))
-        .await
+    retry(client, &request, |response| {
+        response.results.iter().all(|result| result.error_code == ErrorCode::NONE.0)
+    })
+    .await
 }
 
 /// Deletes a user's ACLs on the vault.
 async fn delete_acls(client: &mut Client, user: &str) {
     let request = acl_deletion(user, VAULT);
-    retry(client, &request, |response| response.filter_results.iter().all(|it| it.error_code == 0)).await;
+    retry(client, &request, |response| response.filter_results.iter().all(|result| result.error_code == 0))
+        .await;
 }
 
 /// Builds the request that deletes a user's literal ACLs on a topic.

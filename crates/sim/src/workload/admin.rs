@@ -24,6 +24,7 @@ pub async fn run(context: ClientContext) {
         let (topic, partitions) = TOPICS[sim.index(TOPICS.len())];
         let partition = sim.index(partitions as usize) as i32;
         let node = client.any_node();
+
         if sim.chance(300) {
             let partitions = TopicPartitions { topic: topic.to_owned(), partitions: vec![partition] };
             let request = ElectLeadersRequest {
@@ -36,8 +37,10 @@ pub async fn run(context: ClientContext) {
             }
             continue;
         }
+
         reassign(&context, &mut client, node, (topic, partition), REPLICAS).await;
     }
+
     client.disconnect_all();
 }
 
@@ -57,6 +60,7 @@ pub async fn reassign(
     let topic = ReassignableTopic { name: topic.to_owned(), partitions: vec![to] };
     let request =
         AlterPartitionReassignmentsRequest { timeout_ms: 5_000, topics: vec![topic], ..Default::default() };
+
     let response = client.call(node, &request).await;
     let error =
         response.ok().and_then(|response| Some(response.responses.first()?.partitions.first()?.error_code));

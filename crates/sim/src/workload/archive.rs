@@ -28,6 +28,7 @@ pub fn start(context: &ClientContext, config: TieringConfig) {
         sim.spawn(format!("archive producer {partition}"), run);
     }
     sim.spawn("archive transactions", transactions::run(context.clone(), ARCHIVE.to_owned(), ARCHIVE));
+
     if config.deletes_records {
         sim.spawn("record deleter", delete_records(context.clone()));
     }
@@ -50,16 +51,20 @@ async fn delete_records(context: ClientContext) {
         let partition_index = sim.index(ARCHIVE_PARTITIONS as usize) as i32;
         let topic_partition = (ARCHIVE.to_owned(), partition_index);
         let offset = sim.range(0, context.history().durable_end(&topic_partition) as u64 + 1) as i64;
+
         context.history().delete_records(&topic_partition, offset);
         let partitions = vec![DeleteRecordsPartition { partition_index, offset }];
         let topics = vec![DeleteRecordsTopic { name: ARCHIVE.to_owned(), partitions }];
+
         let (_, node) = client.leader(ARCHIVE, partition_index).await;
         let response = client.call(node, &DeleteRecordsRequest { topics, timeout_ms: 3_000 }).await;
-        match response.ok().and_then(|it| Some(it.topics.first()?.partitions.first()?.error_code)) {
+        match response.ok().and_then(|response| Some(response.topics.first()?.partitions.first()?.error_code))
+        {
             Some(0) => context.history().count("record deletions", 1),
             _ => client.refresh(),
         }
     }
+
     client.disconnect_all();
 }
 
@@ -76,17 +81,24 @@ async fn switch_tiering(context: ClientContext, config: TieringConfig) {
     let local_retention = |bytes: i64, ms: i64| {
         [("local.retention.bytes", bytes.to_string()), ("local.retention.ms", ms.to_string())]
     };
+
     while sim.is_working() {
-        // Records that are in both tiers must survive.
+        // Mostly lift the local retention first (-2 means the total retention), so that records are in both
+        // tiers. These must survive the disabling.
         if sim.chance(700) {
             set_configs(&mut client, &local_retention(-2, -2)).await;
         }
+
         sim.sleep(sim.range(3 * SECOND, 20 * SECOND)).await;
-        // The controller requires this. Replicas may have skipped records by now.
+        // The controller requires that replicas no longer skip tiered records. They may have skipped some by
+        // now.
         stop_skipping(&mut client).await;
+
         context.history().set_tiering_disabled(true);
+
         let mut disabled_time = [0, 20 * MS, SECOND, 10 * SECOND][sim.index(4)];
-        // Among the other faults, a leader rarely gets as far as announcing a deletion.
+        // Among the other faults, a leader rarely gets as far as announcing a deletion. So the records of the
+        // deletions are delayed only after those faults have ended.
         if sim.phase() > Phase::Faults && sim.chance(900) {
             sim.after(0, Event::Tiering(TieringEvent::DelayDeletions));
             disabled_time = SECOND;
@@ -94,11 +106,13 @@ async fn switch_tiering(context: ClientContext, config: TieringConfig) {
             sim.after(0, Event::Tiering(TieringEvent::PauseNode));
             disabled_time = SECOND;
         }
+
         set_configs(&mut client, &switch(false)).await;
         context.history().count("tiering disabled", 1);
         sim.sleep(disabled_time).await;
         set_configs(&mut client, &switch(true)).await;
         context.history().set_tiering_disabled(false);
+
         sim.sleep(2 * SECOND).await;
         set_configs(
             &mut client,
@@ -107,6 +121,7 @@ async fn switch_tiering(context: ClientContext, config: TieringConfig) {
         .await;
         sim.sleep(sim.range(SECOND, 10 * SECOND)).await;
     }
+
     // The audit must see the effect of the delayed requests.
     let arrival = sim.network.borrow().deletions_arrive_at;
     sim.sleep(arrival.saturating_sub(sim.now())).await;
@@ -135,10 +150,13 @@ async fn alter(client: &mut Client, kind: ConfigResourceType, name: &str, config
         configs: configs.iter().map(config).collect(),
     };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+
     loop {
         let node = client.any_node();
         let response = client.call(node, &request).await;
-        if response.is_ok_and(|it| it.responses.first().is_some_and(|resource| resource.error_code == 0)) {
+        if response
+            .is_ok_and(|response| response.responses.first().is_some_and(|resource| resource.error_code == 0))
+        {
             return;
         }
         client.backoff().await;
@@ -155,9 +173,12 @@ async fn move_replicas(context: ClientContext) {
         let partitions = vec![sim.index(count as usize) as i32];
         let topics = vec![AlterReplicaLogDirTopic { name: name.to_owned(), partitions }];
         let dirs = vec![AlterReplicaLogDir { path: LOG_DIRS[sim.index(LOG_DIRS.len())].to_owned(), topics }];
+
         let node = client.any_node();
         let response = client.call(node, &AlterReplicaLogDirsRequest { dirs }).await;
-        if response.ok().and_then(|it| Some(it.results.first()?.partitions.first()?.error_code)) == Some(0) {
+        if response.ok().and_then(|response| Some(response.results.first()?.partitions.first()?.error_code))
+            == Some(0)
+        {
             context.history().count("log directory moves", 1);
         }
     }

@@ -77,11 +77,12 @@ pub async fn audit(context: ClientContext) {
     check::check(sim, &entries, end, &mut context.history());
 }
 
+/// Runs a copier until the workload ends. It does nothing during `stall`, a range of virtual time.
 async fn copy(context: ClientContext, stall: std::ops::Range<u64>) {
     let sim = &context.sim;
     let mut host = Host::new(&context);
     while sim.is_working() {
-        // The process of a copier ends.
+        // Sometimes the copier's process restarts, and loses its state.
         if sim.chance(50) {
             host.copier = Copier::default();
         }
@@ -165,6 +166,8 @@ impl Host {
                     return;
                 }
             };
+
+            // After a failed step, the copier starts over, with fresh metadata.
             if result.is_none() {
                 self.copier.reset();
                 self.client.refresh();
@@ -173,6 +176,7 @@ impl Host {
         }
     }
 
+    /// Passes the end and the last batch of the audit partition to the copier. Returns `None` after an error.
     async fn load(&mut self, source: Source) -> Option<()> {
         let end = list_offset(&mut self.client, &partition(), LATEST).await?;
 
@@ -189,6 +193,8 @@ impl Host {
         Some(())
     }
 
+    /// Passes the committed metadata from the offset `from` on to the copier. Returns `None` if the node has
+    /// not responded in time.
     async fn read(&mut self, source: Source, from: Offset) -> Option<()> {
         let sim = &self.client.sim;
         let result: Arc<OnceLock<CommittedMetadata>> = Arc::default();
@@ -225,7 +231,12 @@ impl Host {
         if code == ErrorCode::INVALID_RECORD {
             self.client.context.history().count("audit appends with a failed condition", 1);
         }
-        (code == ErrorCode::NONE).then(|| self.copier.on_appended(append, now(&sim)))
+        if code != ErrorCode::NONE {
+            return None;
+        }
+
+        self.copier.on_appended(append, now(&sim));
+        Some(())
     }
 }
 

@@ -19,14 +19,18 @@ const HANGING_TRANSACTION_TIMEOUT: u64 = 40 * SECOND;
 /// Audits the partitions of these topics.
 pub async fn run(context: ClientContext, topics: &[(&str, i32)]) {
     let mut client = Client::new(&context, "auditor");
+
+    // The check of the pipeline needs its final committed offsets.
     for partition in 0..2 {
         let topic_partition = (ORDERS.to_owned(), partition);
         let sent_at = client.sim.now();
         let offset = committed_offset(&mut client, PIPELINE_GROUP, &topic_partition).await;
         context.history().fetch_committed(PIPELINE_GROUP, &topic_partition, offset, sent_at);
-        // The responses to some commits never reached the clients.
+        // The responses to some commits never reached the clients, so the fetched offset is recorded as a
+        // commit.
         context.history().commit(PIPELINE_GROUP, &topic_partition, offset, (sent_at, client.sim.now()));
     }
+
     let partitions =
         topics.iter().flat_map(|(name, count)| (0..*count).map(|index| ((*name).to_owned(), index)));
     for topic_partition in partitions {
@@ -36,9 +40,11 @@ pub async fn run(context: ClientContext, topics: &[(&str, i32)]) {
             context.history().audit(&topic_partition, isolation == Isolation::Committed, records);
         }
     }
+
     client.disconnect_all();
 }
 
+/// Reads a partition from its beginning to its end, and waits until it has no open transaction.
 async fn read_all(
     context: &ClientContext,
     client: &mut Client,
@@ -50,6 +56,7 @@ async fn read_all(
     let since = client.sim.now();
     loop {
         match fetch(client, topic_partition, next, isolation).await {
+            // Only the records of this topic may expire, so only here may the auditor skip to the log start.
             Err(ErrorCode::OFFSET_OUT_OF_RANGE) if topic_partition.0 == ARCHIVE => {
                 match list_offset(client, topic_partition, EARLIEST).await {
                     Some(start) if start > next => next = start,
@@ -73,6 +80,7 @@ async fn read_all(
                 {
                     break;
                 }
+
                 if client.sim.now() > since + HANGING_TRANSACTION_TIMEOUT {
                     let detail = format!("{topic_partition:?}: the last stable offset is stuck at {next}");
                     context.history().fail("no transaction hangs", detail);
@@ -116,15 +124,18 @@ pub async fn stable_commit(
         };
         let request =
             OffsetFetchRequest { groups: vec![of_group], require_stable: true, ..Default::default() };
+
         let response = client
             .call_coordinator(CoordinatorType::Group, group, &request, |response| {
                 response.groups.first().map_or(-1, |group| group.error_code)
             })
             .await;
+
         let partition = response.ok().and_then(|(response, _)| {
             let topic = response.groups.into_iter().next()?.topics.into_iter().next()?;
             topic.partitions.into_iter().next()
         });
+
         if let Some(partition) = partition.filter(|partition| partition.error_code == 0) {
             client.update_leader_epoch(topic_id, topic_partition.1, partition.committed_leader_epoch);
             return partition;

@@ -33,18 +33,23 @@ pub async fn run(context: ClientContext) {
         maintenance_brokers: Vec::new(),
         full_brokers: Vec::new(),
     };
+
     let mut balancer = Balancer::new(true);
     while sim.is_working() {
+        // Sometimes another node takes over the balancer, without its state.
         if sim.chance(5) {
             balancer = Balancer::new(true);
         }
+
         config.cordoned_brokers = sim.cordoned.borrow().iter().map(ToString::to_string).collect();
         let image = sim.image.borrow().clone();
         let requests = balancer.step(&image, &config, Monotonic(sim.now()));
+
         for node in sim.members().into_iter().filter(|node| requests.measure.contains(&broker_id(*node))) {
             let Some(response) = describe_log_dirs(&mut client, node).await else { continue };
             balancer.on_log_dirs(&image, broker_id(node), &response, Monotonic(sim.now()));
         }
+
         if let Some(request) = &requests.reassign {
             let reason = &balancer.status().reason;
             sim.log(|| format!("the balancer requests, for {reason:?}: {:?}", request.topics));
@@ -55,17 +60,21 @@ pub async fn run(context: ClientContext) {
             };
 
             check_moves(&context, &image, request);
+
+            // Sometimes the balancer is paused between its decision and its request.
             if sim.chance(50) {
                 sim.sleep(sim.range(0, 10 * SECOND)).await;
             }
             if let Ok(response) = client.call(client.any_node(), request).await {
                 let results = response.responses.iter().flat_map(|topic| &topic.partitions);
-                context.history().count(name, results.filter(|it| it.error_code == 0).count() as u64);
+                context.history().count(name, results.filter(|result| result.error_code == 0).count() as u64);
             }
         }
+
         if let Some(request) = &requests.elect {
             let _ = client.call(client.any_node(), request).await;
         }
+
         sim.sleep(balancer.poll_deadline().0.saturating_sub(sim.now()).max(10 * MS)).await;
     }
     client.disconnect_all();
@@ -90,7 +99,7 @@ fn check_moves(context: &ClientContext, image: &MetadataImage, request: &AlterPa
     for topic in &request.topics {
         for requested in &topic.partitions {
             let index = requested.partition_index;
-            let state = image.topics.by_name(&topic.name).and_then(|it| it.partition(index));
+            let state = image.topics.by_name(&topic.name).and_then(|known| known.partition(index));
             let is_allowed = state.is_some_and(|state| {
                 state.has_leader()
                     && requested.replicas.as_ref().is_none_or(|to| to.len() == state.replicas.len())

@@ -35,11 +35,13 @@ pub async fn run(context: ClientContext) {
         )
         .await;
         context.history().count("topics created", 1);
+
         client.refresh();
         let producer = context.history().new_producer(Guarantee::AtLeastOnce);
         let topic_id = fill(&context, &mut client, producer, 0).await;
         sim.think(0, 3 * SECOND).await;
         verify_records(&context, &mut client, producer, topic_id).await;
+
         // Delete by id, so that a delayed request cannot delete the next topic of this name.
         let topic = DeleteTopicState { topic_id, ..Default::default() };
         let request = DeleteTopicsRequest { topics: vec![topic], timeout_ms: 20_000, ..Default::default() };
@@ -50,6 +52,7 @@ pub async fn run(context: ClientContext) {
             |response| response.responses.first().map_or(-1, |topic| topic.error_code),
         )
         .await;
+
         client.refresh();
         sim.think(0, 5 * SECOND).await;
     }
@@ -84,6 +87,7 @@ async fn fill(context: &ClientContext, client: &mut Client, producer: u32, parti
         let sender =
             Sender { producer_id: -1, producer_epoch: -1, base_sequence: -1, is_transactional: false };
         let records = batch(&client.sim, sender, &[(None, value)]);
+
         loop {
             let (topic_id, node) = client.leader(NAME, partition).await;
             let request = produce(&topic_partition, topic_id, -1, records.clone());
@@ -100,6 +104,7 @@ async fn fill(context: &ClientContext, client: &mut Client, producer: u32, parti
     filled
 }
 
+/// Reads partition 0 of the topic `topic_id`, and checks that it has records of `producer`, and no others.
 async fn verify_records(context: &ClientContext, client: &mut Client, producer: u32, topic_id: Uuid) {
     let topic_partition = (NAME.to_owned(), 0);
     let mut next = 0;
@@ -123,13 +128,17 @@ async fn verify_records(context: &ClientContext, client: &mut Client, producer: 
                     }
                     found += 1;
                 }
+
                 let has_ended = fetched.next_offset == next;
                 next = fetched.next_offset;
+
+                // The timeout counts only while there are no faults.
                 let now = client.sim.now();
                 let since = *responsive_since.get_or_insert(now);
                 if client.sim.phase() == Phase::Faults {
                     responsive_since = None;
                 }
+
                 if has_ended && (found > 0 || now > since + VISIBILITY_TIMEOUT) {
                     break;
                 }
@@ -147,6 +156,7 @@ async fn verify_records(context: &ClientContext, client: &mut Client, producer: 
             }
         }
     }
+
     if found == 0 {
         context.history().fail("lost write", format!("no record of p{producer} is in its topic"));
     }

@@ -26,31 +26,46 @@ const PARTITIONS: i32 = 4;
 const SESSION_MS: u64 = 6_000;
 const REBALANCE_MS: u64 = 9_000;
 
+/// The result of joining a generation.
+struct Joined {
+    membership: Membership,
+    assigned: Vec<TopicPartition>,
+    /// The virtual time at which SyncGroup was sent. The session lasts from then at the earliest.
+    synced_since: u64,
+}
+
 /// Joins the group repeatedly until the workload ends.
 pub async fn run(context: ClientContext, index: usize) {
     let sim = context.sim.clone();
     let mut client = Client::new(&context, format!("classic-{index}"));
     let mut member_id = String::new();
     sim.think(0, 5 * SECOND).await;
+
     while sim.is_working() {
         context.history().release(GROUP, &member_id, None);
-        let Some((membership, assigned, since)) = join(&context, &mut client, &mut member_id).await else {
+        let Some(joined) = join(&context, &mut client, &mut member_id).await else {
             client.backoff().await;
             continue;
         };
-        let until = since + context.sim.on_fastest_clock(SESSION_MS * MS);
+
+        let Joined { membership, assigned, synced_since } = joined;
+        let until = synced_since + context.sim.on_fastest_clock(SESSION_MS * MS);
+
         for topic_partition in &assigned {
             let lease = Lease { member: member_id.clone(), until };
             context.history().own(GROUP, topic_partition, &lease, sim.now());
         }
+
         if consume(&context, &mut client, &membership, &assigned).await {
             continue;
         }
+
         // The member crashes and returns with a new member id.
         client.disconnect_all();
         member_id.clear();
         sim.think(SECOND, 15 * SECOND).await;
     }
+
     context.history().release(GROUP, &member_id, None);
     let member = MemberIdentity { member_id, ..Default::default() };
     let request =
@@ -62,18 +77,15 @@ pub async fn run(context: ClientContext, index: usize) {
     client.disconnect_all();
 }
 
-/// Joins and syncs. Returns the membership, the assignment and the time at which SyncGroup was sent, or
-/// `None` if the member must join again.
-async fn join(
-    context: &ClientContext,
-    client: &mut Client,
-    member_id: &mut String,
-) -> Option<(Membership, Vec<TopicPartition>, u64)> {
+/// Sends JoinGroup and SyncGroup. Returns `None` if the member must join again.
+async fn join(context: &ClientContext, client: &mut Client, member_id: &mut String) -> Option<Joined> {
     let subscription = ConsumerProtocolSubscription {
         topics: vec![EVENTS.to_owned()],
         generation_id: -1,
         ..Default::default()
     };
+
+    // The two bytes before a subscription or an assignment are its version.
     let protocol = JoinGroupRequestProtocol {
         name: "range".to_owned(),
         metadata: Bytes::from([&[0, 1][..], &subscription.to_vec(1)].concat()),
@@ -87,6 +99,7 @@ async fn join(
         protocols: vec![protocol],
         ..Default::default()
     };
+
     let node = client.coordinator(CoordinatorType::Group, GROUP).await;
     let joined = client.call_with_timeout(node, &request, (REBALANCE_MS + 6_000) * MS).await;
     let Ok(joined) = joined else {
@@ -108,6 +121,7 @@ async fn join(
             return None;
         }
     }
+
     member_id.clone_from(&joined.member_id);
     let since = client.sim.now();
     let request = SyncGroupRequest {
@@ -123,20 +137,24 @@ async fn join(
         .call_coordinator(CoordinatorType::Group, GROUP, &request, |response| response.error_code)
         .await;
     let Ok((synced, ErrorCode::NONE)) = synced else { return None };
+
     let assigned = decode(&synced.assignment);
     let name = &client.name;
     let generation = joined.generation_id;
     client.sim.log(|| format!("{name} has {assigned:?} in generation {generation}"));
     context.history().count("generations joined", 1);
     let membership = Membership { group: GROUP, member_id: member_id.clone(), generation };
-    Some((membership, assigned, since))
+    Some(Joined { membership, assigned, synced_since: since })
 }
 
 /// Computes the group leader's assignment for each member.
 fn assign_partitions(joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
     let count = joined.members.len().max(1);
     let mut shares: BTreeMap<usize, Vec<i32>> = BTreeMap::new();
-    (0..PARTITIONS).for_each(|index| shares.entry(index as usize % count).or_default().push(index));
+    for index in 0..PARTITIONS {
+        shares.entry(index as usize % count).or_default().push(index);
+    }
+
     let assignments = joined.members.iter().enumerate().map(|(index, member)| {
         let partitions = shares.remove(&index).unwrap_or_default();
         let topic = consumer_protocol_assignment::TopicPartition { topic: EVENTS.to_owned(), partitions };
@@ -173,6 +191,7 @@ async fn consume(
     for topic_partition in topic_partitions {
         consumer.assign(client, GROUP, topic_partition).await;
     }
+
     let mut next_heartbeat = sim.now();
     while sim.is_working() {
         if sim.now() >= next_heartbeat {
@@ -201,6 +220,7 @@ async fn consume(
                 _ => {}
             }
         }
+
         consumer.read(client, GROUP).await;
         if sim.chance(200) && consumer.commit(client, membership).await.is_err() {
             return true;
@@ -213,6 +233,7 @@ async fn consume(
             return false;
         }
     }
+
     let _ = consumer.commit(client, membership).await;
     true
 }

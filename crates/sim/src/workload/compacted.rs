@@ -63,6 +63,7 @@ async fn write(context: ClientContext, index: i32) {
     writer.client.disconnect_all();
 }
 
+/// Checks that the log has the `latest` record of every key.
 async fn check(context: &ClientContext, client: &mut Client, partition: &TopicPartition, latest: &Latest) {
     let end = latest.values().map(|(offset, _)| offset + 1).max().unwrap_or(0);
     let mut next = 0;

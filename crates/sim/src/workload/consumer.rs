@@ -17,9 +17,9 @@ use crate::kernel::SECOND;
 /// The identity with which a member commits offsets.
 #[derive(Clone, Debug)]
 pub struct Membership {
-    /// The group id.
+    /// The id of the group in which the member commits.
     pub group: &'static str,
-    /// The member id.
+    /// The id that the coordinator knows the member by.
     pub member_id: String,
     /// The generation or member epoch.
     pub generation: i32,
@@ -64,6 +64,7 @@ impl Consumer {
         let sent_at = client.sim.now();
         let committed = committed_offset(client, group, topic_partition).await;
         self.context.history().fetch_committed(group, topic_partition, committed, sent_at);
+
         let committed = committed.max(0);
         self.positions
             .insert(topic_partition.clone(), Position { next: committed, leader_epoch: -1, committed });
@@ -76,10 +77,13 @@ impl Consumer {
         else {
             return client.backoff().await;
         };
+
         let from = self.positions[&topic_partition].next;
         match fetch(client, &topic_partition, from, Isolation::Committed).await {
             Ok(Some(fetched)) => {
                 let mut history = self.context.history();
+
+                // A crash may replace the records above the last acknowledged one, so they are ignored.
                 let end = history.durable_end(&topic_partition);
                 for read in fetched.records.iter().take_while(|read| read.offset < end) {
                     history.read(&topic_partition, read.offset, read.value);
@@ -112,6 +116,7 @@ impl Consumer {
         let changed = self.positions.iter().filter(|(_, position)| position.next > position.committed);
         let changed: Vec<_> =
             changed.map(|(topic_partition, position)| (topic_partition.clone(), *position)).collect();
+
         for (topic_partition, Position { next, leader_epoch, .. }) in changed {
             let (topic_id, _) = client.leader(&topic_partition.0, topic_partition.1).await;
             let partition = OffsetCommitRequestPartition {
@@ -133,6 +138,7 @@ impl Consumer {
                 topics: vec![topic],
                 ..Default::default()
             };
+
             let code = |response: &OffsetCommitResponse| {
                 let topic = response.topics.first();
                 topic.and_then(|topic| topic.partitions.first()).map_or(-1, |partition| partition.error_code)

@@ -73,6 +73,7 @@ pub async fn run<H: Heartbeat>(context: ClientContext, index: usize) {
     client.disconnect_all();
 }
 
+/// Heartbeats and consumes under one member id, until the member leaves, is fenced or crashes.
 async fn run_membership<H: Heartbeat>(context: &ClientContext, client: &mut Client, member_id: &str) -> End {
     let sim = context.sim.clone();
     let topic_id = client.topic(EVENTS).await.id;
@@ -82,10 +83,13 @@ async fn run_membership<H: Heartbeat>(context: &ClientContext, client: &mut Clie
     let mut next_heartbeat = sim.now();
     // Send time of the first heartbeat whose response may have revoked partitions.
     let mut revoked_at = None;
+
     loop {
         if is_over(context, H::GROUP) {
             let _ = consumer.commit(client, &membership).await;
             context.history().release(H::GROUP, member_id, None);
+
+            // The epoch -1 leaves the group.
             membership.generation = -1;
             let request = H::of(HeartbeatState {
                 membership: &membership,
@@ -96,6 +100,7 @@ async fn run_membership<H: Heartbeat>(context: &ClientContext, client: &mut Clie
             let _ = client.call_coordinator(CoordinatorType::Group, H::GROUP, &request, H::error_code).await;
             return End::Left;
         }
+
         if sim.now() >= next_heartbeat {
             let owned = consumer.topic_partitions().map(|topic_partition| topic_partition.1).collect();
             let request = H::of(HeartbeatState { membership: &membership, topic_id, owned, is_full });
@@ -105,11 +110,13 @@ async fn run_membership<H: Heartbeat>(context: &ClientContext, client: &mut Clie
             let response =
                 client.call_coordinator(CoordinatorType::Group, H::GROUP, &request, H::error_code).await;
             next_heartbeat = sim.now() + 1500 * MS;
+
             match response {
                 Ok((response, ErrorCode::NONE)) => {
                     is_full = false;
                     let (epoch, indexes) = H::assignment(response);
                     membership.generation = epoch;
+
                     // A member that must revoke partitions is fenced at the rebalance timeout, even if it
                     // missed the responses that revoked them (KIP-848).
                     let keeps_all = indexes.as_ref().is_none_or(|kept| {
@@ -117,8 +124,11 @@ async fn run_membership<H: Heartbeat>(context: &ClientContext, client: &mut Clie
                     });
                     let session_end = since + context.sim.on_fastest_clock(SESSION);
                     let until = if keeps_all { session_end } else { rebalance_end.min(session_end) };
-                    revoked_at = revoked_at.filter(|_| !keeps_all);
+                    if keeps_all {
+                        revoked_at = None;
+                    }
                     context.history().renew(H::GROUP, member_id, until);
+
                     let Some(indexes) = indexes else { continue };
                     let target: BTreeSet<TopicPartition> =
                         indexes.into_iter().map(|index| (EVENTS.to_owned(), index)).collect_set();
@@ -131,6 +141,7 @@ async fn run_membership<H: Heartbeat>(context: &ClientContext, client: &mut Clie
                 _ => is_full = true,
             }
         }
+
         consumer.read(client, H::GROUP).await;
         if sim.chance(200) {
             // If the epoch is stale, the next heartbeat returns the new one.
@@ -159,6 +170,7 @@ async fn reconcile(
     if owned == *target {
         return false;
     }
+
     if owned.difference(target).next().is_some() {
         let _ = consumer.commit(client, membership).await;
     }
@@ -166,6 +178,8 @@ async fn reconcile(
         consumer.revoke(topic_partition);
         context.history().release(membership.group, &membership.member_id, Some(topic_partition));
     }
+
+    // Record all leases before the first `await`, while they still match the heartbeat's response.
     for topic_partition in target.difference(&owned) {
         let lease = Lease {
             member: membership.member_id.clone(),
@@ -176,6 +190,7 @@ async fn reconcile(
     for topic_partition in target.difference(&owned) {
         consumer.assign(client, membership.group, topic_partition).await;
     }
+
     true
 }
 

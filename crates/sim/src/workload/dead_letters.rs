@@ -17,6 +17,7 @@ pub async fn create_late(context: ClientContext) {
     while context.sim.is_working() && context.sim.now() < at {
         context.sim.sleep(SECOND).await;
     }
+
     let mut client = Client::new(&context, "dead-letter-admin");
     create_topic(&mut client, TOPIC, 2, &[("errors.deadletterqueue.group.enable", "true")]).await;
     client.disconnect_all();
@@ -45,6 +46,7 @@ impl DeadLetterReader {
         if self.context.history().dead_letter_queue().is_none() {
             return;
         }
+
         let partition_count = self.client.fetch_metadata(TOPIC).await.map_or(0, |topic| topic.leaders.len());
         for index in 0..partition_count as i32 {
             let partition = (TOPIC.to_owned(), index);
@@ -52,10 +54,9 @@ impl DeadLetterReader {
             while let Ok(Some(fetched)) =
                 fetch(&mut self.client, &partition, *next, Isolation::Uncommitted).await
             {
-                fetched
-                    .dead_letters
-                    .iter()
-                    .for_each(|letter| self.context.history().find_dead_letter(letter));
+                for letter in &fetched.dead_letters {
+                    self.context.history().find_dead_letter(letter);
+                }
                 *next = fetched.next_offset;
                 if *next >= fetched.end {
                     break;

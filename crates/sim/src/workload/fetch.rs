@@ -90,6 +90,7 @@ pub async fn fetch_from(
     let Some(partition) = fetch_batches(client, topic_partition, from, offset, isolation).await? else {
         return Ok(None);
     };
+
     let end = match isolation {
         Isolation::Committed => partition.last_stable_offset,
         Isolation::Uncommitted => partition.high_watermark,
@@ -126,13 +127,19 @@ pub async fn fetch_batches(
         topics: vec![topic],
         ..Default::default()
     };
+
     let Ok(response) = client.call_with_timeout(from.node, &request, 4 * SECOND).await else {
         client.refresh();
         return Ok(None);
     };
+
     let partition =
         response.responses.into_iter().next().and_then(|topic| topic.partitions.into_iter().next());
-    let Some(partition) = partition.filter(|_| response.error_code == 0) else { return Ok(None) };
+    if response.error_code != 0 {
+        return Ok(None);
+    }
+    let Some(partition) = partition else { return Ok(None) };
+
     match ErrorCode(partition.error_code) {
         ErrorCode::NONE => {}
         error if error.is_retriable() => {
@@ -141,6 +148,7 @@ pub async fn fetch_batches(
         }
         error => return Err(error),
     }
+
     check_gaps(client, topic_partition, from.node, offset, partition.records.as_deref().unwrap_or_default());
     Ok(Some(partition))
 }
@@ -175,39 +183,48 @@ pub fn values(batches: Bytes) -> BTreeMap<i64, Value> {
     records.into_iter().map(|read| (read.offset, read.value)).collect_map()
 }
 
+/// Decodes the records of a response from the offset `from` on. With [`Isolation::Committed`], it drops those
+/// of aborted transactions.
 fn read(partition: &PartitionData, from: i64, isolation: Isolation) -> Fetched {
     let aborted = partition.aborted_transactions.iter().flatten();
     let mut aborted: Vec<(i64, i64)> =
         aborted.map(|transaction| (transaction.first_offset, transaction.producer_id)).collect();
     aborted.sort_unstable();
-    let mut skipped = Vec::new();
+
+    // The producers whose current transaction is aborted. A producer enters this list at the first offset of
+    // such a transaction, and leaves it at the abort marker.
+    let mut aborting_producers = Vec::new();
     let mut found = Fetched { next_offset: from, ..Fetched::default() };
     for batch in batches(partition.records.as_deref().unwrap_or_default()) {
         // The last batch may be truncated.
         let Ok(batch) = batch else { break };
         let header = *batch.header();
         assert!(batch.verify_crc().is_ok(), "a corrupt batch was served at {}", header.base_offset);
+
         let producer_id = header.producer_id.0;
         while aborted.first().is_some_and(|(first, _)| *first <= header.last_offset().0) {
-            skipped.push(aborted.remove(0).1);
+            aborting_producers.push(aborted.remove(0).1);
         }
+
         let plain = batch.uncompressed_records(1 << 20).unwrap_or_else(|error| panic!("{error}"));
         for record in records(&plain, header.record_count) {
             let record = record.unwrap_or_else(|error| panic!("{error:?}"));
             if header.attributes.is_control() {
                 let marker = EndTransactionMarker::from_record(record.key, record.value).ok().flatten();
                 if marker.is_some_and(|marker| marker.result == TransactionResult::Abort) {
-                    skipped.retain(|id| *id != producer_id);
+                    aborting_producers.retain(|id| *id != producer_id);
                 }
                 continue;
             }
+
             let offset = record.offset(&header).0;
             let is_aborted = isolation == Isolation::Committed
                 && header.attributes.is_transactional()
-                && skipped.contains(&producer_id);
+                && aborting_producers.contains(&producer_id);
             if offset < from || is_aborted {
                 continue;
             }
+
             let value = record.value.and_then(Value::parse);
             if let Some(letter) = dead_letter(&record, value) {
                 found.dead_letters.push(letter);
@@ -217,14 +234,17 @@ fn read(partition: &PartitionData, from: i64, isolation: Isolation) -> Fetched {
             if is_tombstone {
                 continue;
             }
+
             let value = value.unwrap_or_else(|| panic!("the record at {offset} was never sent"));
             let key = record.key.and_then(Value::parse);
             let leader_epoch = header.leader_epoch.0;
             let timestamp = header.max_timestamp.0;
             found.records.push(Read { offset, leader_epoch, timestamp, value, key });
         }
+
         found.next_offset = found.next_offset.max(header.next_offset().0);
     }
+
     found
 }
 

@@ -22,6 +22,7 @@ pub async fn run(context: ClientContext) {
     let sim = context.sim.clone();
     let mut client = Client::new(&context, "operator");
     client.topic(ORDERS).await;
+
     let mut value = 0;
     while sim.is_working() {
         value += 1;
@@ -29,6 +30,8 @@ pub async fn run(context: ClientContext) {
             client.backoff().await;
         }
         context.history().count("configs changed", 1);
+
+        // Read from random nodes until one has the new value.
         let since = sim.now();
         loop {
             match read(&mut client).await {
@@ -40,6 +43,7 @@ pub async fn run(context: ClientContext) {
                 _ => client.backoff().await,
             }
         }
+
         sim.think(0, 600 * MS).await;
     }
     client.disconnect_all();
@@ -54,6 +58,7 @@ async fn change(client: &mut Client, value: u64) -> bool {
         configs: vec![config],
     };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+
     let node = client.any_node();
     let response = client.call(node, &request).await;
     response.is_ok_and(|response| response.responses.first().is_some_and(|resource| resource.error_code == 0))
@@ -67,6 +72,7 @@ async fn read(client: &mut Client) -> Option<u64> {
         configuration_keys: Some(vec![CONFIG.to_owned()]),
     };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+
     let node = client.any_node();
     let response = client.call(node, &request).await.ok()?;
     let resource = response.results.into_iter().next().filter(|resource| resource.error_code == 0)?;

@@ -20,29 +20,36 @@ pub async fn run(context: ClientContext, partition: i32, instance: usize) {
     let mut client = Client::new(&context, format!("pipeline-{partition}.{instance}"));
     let topic_partition = (ORDERS.to_owned(), partition);
     let mut number = 0;
+
     sim.think(0, 8 * SECOND).await;
     while sim.is_working() {
+        // Each start fences the other instance, and continues from the committed offset.
         let mut transactional =
             Transactional::init(&context, &mut client, &format!("pipeline-{partition}")).await;
         let sent_at = sim.now();
         let committed = committed_offset(&mut client, PIPELINE_GROUP, &topic_partition).await;
         context.history().fetch_committed(PIPELINE_GROUP, &topic_partition, committed, sent_at);
         let mut next = committed.max(0);
+
         while sim.is_working() {
             let orders = durable_orders(&context, &mut client, &topic_partition, next).await;
             let Some(last) = orders.last().copied() else {
                 sim.think(20 * MS, 300 * MS).await;
                 continue;
             };
+
+            // The key of each invoice is its order.
             let values: Vec<(Option<Value>, Value)> = orders
                 .iter()
                 .zip(number..)
                 .map(|(order, number)| (Some(order.value), Value { producer, number }))
                 .collect();
             number += values.len() as u32;
-            orders
-                .iter()
-                .for_each(|order| context.history().process(PIPELINE_GROUP, &topic_partition, order.offset));
+
+            for order in &orders {
+                context.history().process(PIPELINE_GROUP, &topic_partition, order.offset);
+            }
+
             let transaction = context.history().begin_transaction();
             let result = invoice(
                 &context,
@@ -54,12 +61,14 @@ pub async fn run(context: ClientContext, partition: i32, instance: usize) {
                 &last,
             );
             let result = result.await;
+
             let outcome = match result {
                 Ok(outcome) => outcome,
                 Err(_) if transactional.may_be_committed => TransactionOutcome::Unknown,
                 Err(_) => TransactionOutcome::Aborted,
             };
             context.history().end_transaction(transaction, outcome);
+
             if let Err(error) = result {
                 sim.log(|| format!("{}: {}", client.name, error.name()));
                 sim.think(SECOND, 12 * SECOND).await;
@@ -70,9 +79,11 @@ pub async fn run(context: ClientContext, partition: i32, instance: usize) {
                 next = committed_offset(&mut client, PIPELINE_GROUP, &topic_partition).await.max(0);
                 continue;
             }
+
             next = last.offset + 1;
         }
     }
+
     client.disconnect_all();
 }
 
@@ -88,7 +99,9 @@ async fn durable_orders(
             let end = context.history().durable_end(topic_partition);
             let durable = fetched.records.into_iter().take_while(|read| read.offset < end);
             let durable: Vec<Read> = durable.take(1 + client.sim.index(20)).collect();
-            durable.iter().for_each(|read| context.history().read(topic_partition, read.offset, read.value));
+            for read in &durable {
+                context.history().read(topic_partition, read.offset, read.value);
+            }
             durable
         }
         Ok(None) => Vec::new(),
@@ -100,6 +113,8 @@ async fn durable_orders(
     }
 }
 
+/// Writes `values` and the offset after the `last` order in one transaction, and commits or aborts that at
+/// random. Errors: the error that has ended the producer.
 async fn invoice(
     context: &ClientContext,
     client: &mut Client,
@@ -109,19 +124,22 @@ async fn invoice(
     values: &[(Option<Value>, Value)],
     last: &Read,
 ) -> Result<TransactionOutcome, ErrorCode> {
+    // Split the invoices at a random point between the two partitions.
     let half = client.sim.index(values.len() + 1);
     for (values, partition) in [(&values[..half], 0), (&values[half..], 1)] {
         if values.is_empty() {
             continue;
         }
+
         let topic_partition = (INVOICES.to_owned(), partition);
-        values
-            .iter()
-            .for_each(|(_, value)| context.history().send(*value, &topic_partition, Some(transaction)));
+        for (_, value) in values {
+            context.history().send(*value, &topic_partition, Some(transaction));
+        }
         let offset = transactional.send(client, &topic_partition, values).await?;
         let values: Vec<Value> = values.iter().map(|(_, value)| *value).collect();
         context.history().acknowledge(&topic_partition, Some(offset), &values);
     }
+
     transactional.commit_offset(client, PIPELINE_GROUP, orders, last).await?;
     let sent_at = client.sim.now();
     let commits = client.sim.chance(850);
@@ -129,6 +147,7 @@ async fn invoice(
     if !commits {
         return Ok(TransactionOutcome::Aborted);
     }
+
     context.history().commit(PIPELINE_GROUP, orders, last.offset + 1, (sent_at, client.sim.now()));
     Ok(TransactionOutcome::Committed)
 }

@@ -55,6 +55,7 @@ pub fn batch(sim: &Kernel, sender: Sender, values: &[(Option<Value>, Value)]) ->
         ..BatchOptions::default()
     };
     let mut builder = BatchBuilder::new(options);
+
     let now = Timestamp(1_700_000_000_000 + (sim.now() / MS) as i64);
     let padding = "-".repeat(sim.index(200));
     for (key, value) in values {
@@ -66,6 +67,7 @@ pub fn batch(sim: &Kernel, sender: Sender, values: &[(Option<Value>, Value)]) ->
         let appended = builder.append(now, key.as_ref().map(String::as_bytes), Some(bytes.as_bytes()), &[]);
         assert!(appended.is_ok(), "a small record fits: {appended:?}");
     }
+
     Bytes::from(builder.build())
 }
 
@@ -135,16 +137,20 @@ pub async fn run(context: ClientContext, guarantee: Guarantee, topic: &'static s
     let topic_partition = (topic.to_owned(), partition);
     let producer = context.history().new_producer(guarantee);
     let mut client = Client::new(&context, format!("producer-{producer}"));
+
     let is_idempotent = guarantee == Guarantee::ExactlyOnce;
     let (producer_id, producer_epoch) =
         if is_idempotent { new_producer_id(&context, &mut client).await } else { (-1, -1) };
     let acks = if guarantee == Guarantee::None { 1 } else { -1 };
+
     // A new replica does not know a producer whose records have expired, and so accepts any sequence number.
     let may_forget = topic == ARCHIVE;
     let in_flight_max = if is_idempotent && !may_forget { 1 + sim.index(IN_FLIGHT_MAX) } else { 1 };
+
     // A few producers are busy; most are not.
     let busy = if sim.nodes() > 1 { 150 * MS } else { 20 * MS };
     let pace = [busy, 400 * MS, 400 * MS, 2000 * MS][sim.index(4)];
+
     let mut window: VecDeque<Batch> = VecDeque::new();
     let mut number = 0;
     let mut sequence = 0;
@@ -153,11 +159,15 @@ pub async fn run(context: ClientContext, guarantee: Guarantee, topic: &'static s
         // A partition without state for a producer accepts any sequence number, so the first batch is sent
         // alone.
         let window_size = if has_begun { in_flight_max } else { 1 };
+
         while sim.is_working() && window.len() < window_size {
             let count = 1 + sim.index(4) as u32;
             let values: Vec<Value> =
                 (number..number + count).map(|number| Value { producer, number }).collect();
-            values.iter().for_each(|value| context.history().send(*value, &topic_partition, None));
+            for value in &values {
+                context.history().send(*value, &topic_partition, None);
+            }
+
             let base_sequence = if is_idempotent { sequence } else { -1 };
             let sender = Sender { producer_id, producer_epoch, base_sequence, is_transactional: false };
             let pairs: Vec<_> = values.iter().map(|value| (None, *value)).collect();
@@ -165,15 +175,19 @@ pub async fn run(context: ClientContext, guarantee: Guarantee, topic: &'static s
             number += count;
             sequence += count as i32;
         }
+
         if window.is_empty() {
             return client.disconnect_all();
         }
+
+        // Send the batches that are not in flight, and wait for the response to the oldest one.
         let (topic_id, node) = client.leader(topic, partition).await;
         for batch in window.iter_mut().filter(|batch| batch.response.is_none()) {
             sim.log(|| format!("{}: {} goes to node {}", client.name, batch.values[0], node + 1));
             let request = produce(&topic_partition, topic_id, acks, batch.records.clone());
             batch.response = Some(client.send(node, &request, TIMEOUT));
         }
+
         let response = window[0].response.take().expect("every batch in the window was sent").get().await;
         let outcome = response.as_ref().map(produced);
         match outcome {
@@ -187,6 +201,8 @@ pub async fn run(context: ClientContext, guarantee: Guarantee, topic: &'static s
                 has_begun = true;
                 sim.think(0, pace).await;
             }
+
+            // An earlier attempt has appended the batch, but this response has no offset.
             Ok((ErrorCode::DUPLICATE_SEQUENCE_NUMBER, _)) if is_idempotent => {
                 let batch = window.pop_front().expect("the window is not empty");
                 context.history().acknowledge(&topic_partition, None, &batch.values);
@@ -199,7 +215,9 @@ pub async fn run(context: ClientContext, guarantee: Guarantee, topic: &'static s
             failure => {
                 sim.log(|| format!("{}: retries {} after {failure:?}", client.name, window[0].values[0]));
                 // The other batches in flight are sent again after the first.
-                window.iter_mut().for_each(|batch| batch.response = None);
+                for batch in &mut window {
+                    batch.response = None;
+                }
                 if failure.is_err() {
                     client.disconnect(node);
                 }

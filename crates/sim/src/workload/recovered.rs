@@ -29,7 +29,7 @@ pub async fn adopt(context: ClientContext, events: Vec<SegmentEvent>) {
     let count = client.topic(REMOTE_LOG_METADATA).await.leaders.len() as i32;
     for index in 0..count {
         let own: Vec<_> =
-            events.iter().filter(|it| metadata_partition(it.target().0.id, count) == index).collect();
+            events.iter().filter(|event| metadata_partition(event.target().0.id, count) == index).collect();
         for events in own.chunks(40) {
             let mut builder = BatchBuilder::new(BatchOptions::default());
             for event in events {
@@ -40,6 +40,7 @@ pub async fn adopt(context: ClientContext, events: Vec<SegmentEvent>) {
             append(&mut client, &(REMOTE_LOG_METADATA.to_owned(), index), builder.build().into()).await;
         }
     }
+
     client.disconnect_all();
 }
 
@@ -49,6 +50,7 @@ pub async fn write_and_read(context: ClientContext, topic_partition: TopicPartit
     let value = Value { producer: context.history().new_producer(Guarantee::AtLeastOnce), number: 0 };
     let sender = Sender { producer_id: -1, producer_epoch: -1, base_sequence: -1, is_transactional: false };
     let offset = append(&mut client, &topic_partition, batch(&context.sim, sender, &[(None, value)])).await;
+
     let mut next = loop {
         match list_offset(&mut client, &topic_partition, EARLIEST).await {
             Some(start) => break start,
@@ -68,6 +70,7 @@ pub async fn write_and_read(context: ClientContext, topic_partition: TopicPartit
             }
         }
     }
+
     if !served.borrow().contains(&(offset, value)) {
         context.history().fail("lost write", format!("{value} at {topic_partition:?} {offset}"));
     }

@@ -24,12 +24,15 @@ pub async fn run(context: ClientContext, isolation: Isolation) {
         let (topic, count) = topics[sim.index(topics.len())];
         let topic_partition = (topic.to_owned(), sim.index(count as usize) as i32);
         let Some(start) = list_offset(&mut client, &topic_partition, EARLIEST).await else { continue };
+
         let records = replay(&context, &mut client, &topic_partition, start, isolation).await;
+
         // The other topics have markers, whose timestamps the consumer does not see.
         if topic == EVENTS && !records.is_empty() {
             search(&context, &mut client, &topic_partition, &records).await;
         }
     }
+
     client.disconnect_all();
 }
 
@@ -60,6 +63,7 @@ async fn replay(
                     history.count("records replayed", 1);
                     records.push(read);
                 }
+
                 if fetched.next_offset > end {
                     break;
                 }
@@ -86,6 +90,7 @@ async fn search(
 ) {
     let target = records[client.sim.index(records.len())].timestamp;
     let expected = records.iter().find(|read| read.timestamp >= target).map(|read| read.offset);
+
     // A new leader whose high watermark is still below the record returns no offset.
     let Some(found) = list_offset(client, topic_partition, target).await else { return };
     context.history().count("timestamps searched", 1);
@@ -107,9 +112,12 @@ pub async fn list_offset(
         vec![ListOffsetsPartition { partition_index: *partition, current_leader_epoch, timestamp }];
     let topics = vec![ListOffsetsTopic { name: topic.clone(), partitions }];
     let request = ListOffsetsRequest { replica_id: -1, topics, timeout_ms: 4_000, ..Default::default() };
+
     let response = client.call(node, &request).await.ok();
-    let found = response.and_then(|it| it.topics.into_iter().next()?.partitions.into_iter().next());
+    let found =
+        response.and_then(|response| response.topics.into_iter().next()?.partitions.into_iter().next());
     let offset = found.filter(|found| found.error_code == 0 && found.offset >= 0).map(|found| found.offset);
+
     if offset.is_none() {
         client.refresh();
     }

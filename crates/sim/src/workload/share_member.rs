@@ -45,6 +45,7 @@ pub async fn configure(context: &ClientContext, group_config: ShareGroupOverride
     let topic_partitions =
         topics.flat_map(|(name, count)| (0..count).map(move |index| (name.to_owned(), index)));
     context.history().share(group_config, topic_partitions);
+
     let limit = group_config.delivery_count_max.to_string();
     let queue = group_config.dead_letter_queue;
     let copies_records = queue.is_some_and(|queue| queue.copies_records).to_string();
@@ -61,6 +62,7 @@ pub async fn configure(context: &ClientContext, group_config: ShareGroupOverride
         ("errors.deadletterqueue.topic.name", queue.map_or("", |_| dead_letters::TOPIC)),
         ("errors.deadletterqueue.copy.record.enable", &copies_records),
     ];
+
     let resource = |resource_type, name: &str, configs: &[(&str, &str)]| {
         let configs = configs.iter().map(|(name, value)| AlterableConfig {
             name: (*name).to_owned(),
@@ -78,12 +80,13 @@ pub async fn configure(context: &ClientContext, group_config: ShareGroupOverride
         ),
     ];
     let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+
     loop {
         let node = client.any_node();
         let response = client.call(node, &request).await;
-        if response
-            .is_ok_and(|response| response.responses.iter().filter(|it| it.error_code == 0).count() == 2)
-        {
+        if response.is_ok_and(|response| {
+            response.responses.iter().filter(|result| result.error_code == 0).count() == 2
+        }) {
             return client.disconnect_all();
         }
         // All other clients wait for this, so the think time factor does not apply.
@@ -107,6 +110,7 @@ pub async fn run(context: ClientContext, index: usize) {
             };
             sim.sleep(sim.range(0, longest)).await;
         }
+
         if !sim.is_working() || sim.chance(500) {
             member.leave().await;
         }
@@ -121,6 +125,8 @@ pub async fn run(context: ClientContext, index: usize) {
 pub async fn drain(context: &ClientContext) {
     let mut reader = DeadLetterReader::new(context);
     reader.await_rejected(DELIVERY_TIMEOUT).await;
+
+    // The timeout starts again whenever the oldest undelivered record changes.
     let Some(mut awaited) = context.history().undelivered_record() else { return };
     let mut member = Member::join(context, "share-last".to_owned()).await;
     let mut since = context.sim.now();
@@ -130,6 +136,7 @@ pub async fn drain(context: &ClientContext) {
         let Some(undelivered) = context.history().undelivered_record() else {
             return member.client.disconnect_all();
         };
+
         if undelivered != awaited {
             awaited = undelivered;
             since = context.sim.now();
@@ -182,14 +189,18 @@ impl Member {
         if sim.now() >= self.next_heartbeat {
             self.heartbeat().await;
         }
+
         let mut led: BTreeMap<usize, Partitions> = BTreeMap::new();
         for (id, topic_partition) in &self.assigned {
             let (_, node) = self.client.leader(&topic_partition.0, topic_partition.1).await;
             led.entry(node).or_default().insert(*id, topic_partition.clone());
         }
+
+        // Close the sessions with the nodes that lead none of its partitions any more.
         for (_, session) in self.sessions.extract_if(.., |node, _| !led.contains_key(node)) {
             session.close(&mut self.client).await;
         }
+
         let Some((node, wanted)) = led.iter().nth(sim.index(led.len().max(1))) else {
             return sim.sleep(500 * MS).await;
         };
@@ -213,7 +224,10 @@ impl Member {
             .client
             .call_coordinator(CoordinatorType::Group, GROUP, &request, |response| response.error_code)
             .await;
+
         self.next_heartbeat = self.context.sim.now() + 1500 * MS;
+
+        // A failed heartbeat may have hidden an assignment.
         self.is_full = !matches!(response, Ok((_, ErrorCode::NONE)));
         match response {
             Ok((response, ErrorCode::NONE)) => {

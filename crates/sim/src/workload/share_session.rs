@@ -64,9 +64,11 @@ impl Session {
 
     /// Fetches once. Returns `None` on any error, because the node may no longer be the leader.
     pub async fn poll(&mut self, client: &mut Client, wanted: &Partitions) -> Option<()> {
+        // A fetch carries only the acknowledgements of the wanted partitions, so send the others first.
         if self.held.keys().any(|id| !wanted.contains_key(id)) {
             self.acknowledge(client).await?;
         }
+
         self.fetch(client, wanted).await?;
         if !self.held.is_empty() && (!client.sim.is_working() || client.sim.chance(400)) {
             self.acknowledge(client).await?;
@@ -85,6 +87,9 @@ impl Session {
     async fn fetch(&mut self, client: &mut Client, wanted: &Partitions) -> Option<()> {
         let sim = self.context.sim.clone();
         self.partitions.extend(wanted.clone());
+
+        // Note the durable end of each partition before the request. Only a single node serves records that
+        // it can lose.
         let durable_end = |topic_partition| {
             if sim.nodes() > 1 { i64::MAX } else { self.context.history().durable_end(topic_partition) }
         };
@@ -93,17 +98,19 @@ impl Session {
             .iter()
             .map(|(id, topic_partition)| (*id, durable_end(topic_partition)))
             .collect_map();
+
         let acks = self.take_acknowledgements();
         let request = self.fetch_request(wanted, &acks);
         let sent_at = sim.now();
         let response = client.call(self.node, &request).await.ok();
         if response.is_none() {
-            wanted
-                .values()
-                .for_each(|topic_partition| self.context.history().miss_delivery(topic_partition, sim.now()));
+            for topic_partition in wanted.values() {
+                self.context.history().miss_delivery(topic_partition, sim.now());
+            }
         }
         let exchange =
             self.advance(client, response.as_ref().map(|response| response.error_code), sent_at)?;
+
         let mut is_ok = true;
         for topic in response?.responses {
             for partition in topic.partitions {
@@ -124,6 +131,7 @@ impl Session {
             });
             FetchPartition { partition_index: id.1, acknowledgement_batches: batches.collect() }
         });
+
         let forgotten = self.partitions.keys().filter(|id| self.epoch > 0 && !wanted.contains_key(id));
         let forgotten = by_topic(forgotten, |id| id.1)
             .map(|(topic_id, partitions)| ForgottenTopic { topic_id, partitions });
@@ -155,6 +163,7 @@ impl Session {
             });
             AcknowledgePartition { partition_index: id.1, acknowledgement_batches: batches.collect() }
         });
+
         let request = ShareAcknowledgeRequest {
             group_id: Some(GROUP.to_owned()),
             member_id: Some(self.member_id.clone()),
@@ -162,10 +171,12 @@ impl Session {
             is_renew_ack: false,
             topics: topics.map(|(topic_id, partitions)| AcknowledgeTopic { topic_id, partitions }).collect(),
         };
+
         let sent_at = client.sim.now();
         let response = client.call(self.node, &request).await.ok();
         let exchange =
             self.advance(client, response.as_ref().map(|response| response.error_code), sent_at)?;
+
         for topic in response?.responses {
             for partition in topic.partitions {
                 let id = (topic.topic_id, partition.partition_index);
@@ -207,6 +218,7 @@ impl Session {
                 )
             });
         }
+
         let values = values(partition.records.clone());
         for acquired in &partition.acquired_records {
             let offsets = acquired.first_offset..=acquired.last_offset;
@@ -217,6 +229,8 @@ impl Session {
                     self.node + 1
                 )
             });
+
+            // Most ranges are accepted as a whole. In the others, each record gets a random acknowledgement.
             let is_random = sim.is_working() && sim.chance(200);
             for offset in offsets {
                 let value = values.get(&offset).copied();
@@ -260,10 +274,11 @@ impl Session {
                 )
             });
         }
+
         if code == 0 {
-            finished(acks, id).for_each(|offset| {
-                self.context.history().confirm_delivery(topic_partition, offset, exchange)
-            });
+            for offset in finished(acks, id) {
+                self.context.history().confirm_delivery(topic_partition, offset, exchange);
+            }
         }
     }
 }
@@ -291,6 +306,8 @@ fn by_topic<'a, T>(
     make: impl Fn(Id) -> T,
 ) -> impl Iterator<Item = (Uuid, Vec<T>)> {
     let mut topics: BTreeMap<Uuid, Vec<T>> = BTreeMap::new();
-    ids.for_each(|id| topics.entry(id.0).or_default().push(make(*id)));
+    for id in ids {
+        topics.entry(id.0).or_default().push(make(*id));
+    }
     topics.into_iter()
 }

@@ -128,7 +128,9 @@ async fn produce(context: ClientContext, topic: &'static str, index: i32) {
     while sim.is_working() {
         let values: Vec<_> = (0..=sim.index(3)).map(|_| producer.new_value()).collect();
         let records: Vec<_> = values.iter().map(|value| Outgoing::new(value.number, *value, None)).collect();
-        values.iter().for_each(|value| context.history().send(*value, &partition, None));
+        for value in &values {
+            context.history().send(*value, &partition, None);
+        }
 
         match producer.send(&partition, wall_ms(&sim), &records).await {
             Ok(offset) => context.history().acknowledge(&partition, Some(offset), &values),
@@ -159,6 +161,8 @@ async fn write(context: ClientContext, table: Rc<Table>, instance: usize) {
                 step(&mut writer, &settings, &host).await;
             }
 
+            // The audit continues with the writer that ends last. One that is replaced discards or finishes
+            // its work.
             if !sim.is_working() {
                 table.last_writer.replace(Some(writer));
             } else if sim.chance(500) {
@@ -203,7 +207,8 @@ fn choose_settings(sim: &Kernel) -> Settings {
     }
 }
 
-/// Makes one step, has the operator look at a stop, and waits until the next step is due.
+/// Runs one step of a writer, lets the operator handle a stop of the table, and waits until the next step is
+/// due.
 async fn step(writer: &mut Writer, settings: &Settings, host: &Host) {
     let sim = &host.context.sim;
     let resume = host.table.resume.borrow().clone();

@@ -19,6 +19,7 @@ pub async fn run(context: ClientContext) {
     let sim = context.sim.clone();
     let until = sim.now() + DURATION;
     sim.spawn("remote reader", read_remote(context.clone(), until));
+
     let mut client = Client::new(&context, "tail");
     let producer = context.history().new_producer(Guarantee::AtLeastOnce);
     let mut number = 0;
@@ -29,6 +30,7 @@ pub async fn run(context: ClientContext) {
             client.refresh();
             client.backoff().await;
         }
+
         if sim.now() > deadline {
             let detail = format!("{value} was not written and read in time");
             return context.history().fail("an outage of the store does not affect the tail", detail);
@@ -37,6 +39,7 @@ pub async fn run(context: ClientContext) {
         number += 1;
         sim.sleep(sim.range(100 * MS, SECOND)).await;
     }
+
     client.disconnect_all();
 }
 
@@ -47,6 +50,7 @@ async fn write_and_read(client: &mut Client, value: Value) -> bool {
     let request = produce(&topic_partition, topic_id, -1, batch(&client.sim, sender, &[(None, value)]));
     let response = client.call(node, &request).await;
     let Ok((ErrorCode::NONE, offset)) = response.as_ref().map(produced) else { return false };
+
     let fetched = fetch(client, &topic_partition, offset, Isolation::Committed).await;
     matches!(fetched, Ok(Some(fetched)) if fetched.records.first().is_some_and(|read| read.value == value))
 }

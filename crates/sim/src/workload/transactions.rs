@@ -92,6 +92,7 @@ impl Transactional {
         let producer_id = self.producer_id;
         let producer_epoch = self.producer_epoch;
         let records = build(self.sender(base_sequence));
+
         loop {
             let (topic_id, node) = client.leader(&topic_partition.0, topic_partition.1).await;
             let request = ProduceRequest {
@@ -106,6 +107,7 @@ impl Transactional {
                 let (topic, partition) = topic_partition;
                 format!("{name}: sequence {base_sequence} of {id} {producer_id}/{producer_epoch} to {topic}-{partition}: {response:?}")
             });
+
             match response {
                 Ok((ErrorCode::NONE, offset)) => {
                     self.sequences.insert(topic_partition.clone(), base_sequence + count as i32);
@@ -159,6 +161,7 @@ impl Transactional {
                 topics: vec![topic],
                 ..Default::default()
             };
+
             let code =
                 |response: &ottla_protocol::messages::txn_offset_commit_response::TxnOffsetCommitResponse| {
                     let topic = response.topics.first();
@@ -184,6 +187,7 @@ impl Transactional {
             producer_epoch: self.producer_epoch,
             committed,
         };
+
         loop {
             let id = self.id.clone();
             let response = client
@@ -196,10 +200,13 @@ impl Transactional {
                 let error = response.as_ref().map(|(_, error)| error.name());
                 format!("{name}: end of {id} {producer_id}/{epoch}, committed {committed}: {error:?}")
             });
+
             match response {
                 Ok((response, ErrorCode::NONE)) => {
                     self.producer_id = response.producer_id;
                     self.producer_epoch = response.producer_epoch;
+
+                    // The next transaction has a new epoch, so its sequence numbers start at 0.
                     self.sequences.clear();
                     self.may_be_committed = false;
                     return Ok(());
@@ -237,6 +244,7 @@ pub async fn run(context: ClientContext, id: String, topic: &'static str) {
                 &mut number,
             )
             .await;
+
             let outcome = match &attempt {
                 Ok(Attempt::Ended(outcome)) => *outcome,
                 Ok(Attempt::Abandoned) => TransactionOutcome::Aborted,
@@ -244,6 +252,7 @@ pub async fn run(context: ClientContext, id: String, topic: &'static str) {
                 Err(_) => TransactionOutcome::Aborted,
             };
             context.history().end_transaction(transaction, outcome);
+
             match attempt {
                 Ok(Attempt::Ended(_)) => sim.think(0, 600 * MS).await,
                 Ok(Attempt::Abandoned) => {
@@ -263,6 +272,8 @@ pub async fn run(context: ClientContext, id: String, topic: &'static str) {
     client.disconnect_all();
 }
 
+/// Writes a few batches to random partitions, and then commits, aborts or abandons the transaction. `number`
+/// is that of the producer's next value. Errors: the error that has ended the producer.
 async fn transfer(
     context: &ClientContext,
     client: &mut Client,
@@ -278,15 +289,20 @@ async fn transfer(
         let values: Vec<Value> =
             (*number..*number + count).map(|number| Value { producer, number }).collect();
         *number += count;
-        values.iter().for_each(|value| context.history().send(*value, &topic_partition, Some(transaction)));
+        for value in &values {
+            context.history().send(*value, &topic_partition, Some(transaction));
+        }
+
         let pairs: Vec<_> = values.iter().map(|value| (None, *value)).collect();
         let offset = transactional.send(client, &topic_partition, &pairs).await?;
         context.history().acknowledge(&topic_partition, Some(offset), &values);
         sim.think(0, 20 * MS).await;
     }
+
     if sim.chance(40) {
         return Ok(Attempt::Abandoned);
     }
+
     let commits = sim.chance(700);
     transactional.end(client, commits).await?;
     Ok(Attempt::Ended(if commits { TransactionOutcome::Committed } else { TransactionOutcome::Aborted }))

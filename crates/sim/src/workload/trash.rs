@@ -57,10 +57,12 @@ pub async fn run(context: ClientContext) {
     client.disconnect_all();
 }
 
+/// Draws one step: purges or restores a topic in the trash, or creates, erases, deletes or inspects the live
+/// one.
 async fn take_step(client: &mut Client) {
     let sim = client.sim.clone();
     let trashed = trashed_ids(&sim);
-    let entry = (!trashed.is_empty()).then(|| trashed[sim.index(trashed.len())]);
+    let entry = if trashed.is_empty() { None } else { Some(trashed[sim.index(trashed.len())]) };
 
     match (live_topic(&sim), entry, sim.index(20)) {
         (_, Some(id), draw) if draw == 0 || trashed.len() > TRASHED_MAX => purge(client, id).await,

@@ -18,6 +18,8 @@ pub async fn run(context: ClientContext, topic: &'static str, partition: i32) {
         match fetch(&mut client, &topic_partition, next, Isolation::Committed).await {
             Ok(Some(fetched)) => {
                 let mut history = context.history();
+
+                // A crash may replace the records above the last acknowledged one, so they are ignored.
                 let end = history.durable_end(&topic_partition);
                 for read in fetched.records.iter().take_while(|read| read.offset < end) {
                     history.read(&topic_partition, read.offset, read.value);

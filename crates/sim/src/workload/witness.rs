@@ -25,12 +25,12 @@ pub async fn run(context: ClientContext, topic: &'static str, partition: i32) {
         let response = fetch_from(&mut client, &topic_partition, from, next, Isolation::Uncommitted).await;
         if let Ok(Some(fetched)) = response {
             let mut history = context.history();
-            fetched
-                .records
-                .iter()
-                .for_each(|read| history.record_replica_read(&topic_partition, read.offset, read.value));
+            for read in &fetched.records {
+                history.record_replica_read(&topic_partition, read.offset, read.value);
+            }
             next = fetched.next_offset;
         }
+
         if sim.chance(20) {
             next = 0;
         }

@@ -40,37 +40,48 @@ pub async fn run(context: ClientContext, round: Rc<Cell<u32>>) {
             guest_round = round.get();
             guest = Client::with_user(&context, "guest", &user(round.get()));
         }
+
         admin.refresh();
         // A lost response ends a visit: the next request would use a new connection.
         let (id, node) = admin.leader(VAULT, 0).await;
         let _ = visit_vault(&context, &mut guest, id, node).await;
+
         let (id, node) = admin.leader(HIDDEN, 0).await;
         let _ = visit_hidden(&context, &mut guest, id, node).await;
+
+        // No write of a guest may have reached the hidden topic.
         if let Ok((ErrorCode::NONE, end @ 1..)) = read(&mut admin, id, node).await {
             context.history().fail(NEVER_ALLOWED, format!("{HIDDEN} has {end} records"));
         }
+
         sim.sleep(sim.range(300 * MS, 2 * SECOND)).await;
     }
+
     admin.disconnect_all();
     guest.disconnect_all();
 }
 
+/// Writes and reads the vault on `node`, and checks that both are denied if the node has the revocation.
 async fn visit_vault(
     context: &ClientContext,
     guest: &mut Client,
     id: Uuid,
     node: usize,
 ) -> Result<(), RequestError> {
+    // The marker is no topic, so a guest that may describe it gets `UNKNOWN_TOPIC_OR_PARTITION`, and not a
+    // denial.
     let marker = MetadataRequestTopic { name: Some(MARKER.to_owned()), ..Default::default() };
     let response = guest.call(node, &metadata(Some(marker))).await?;
     let is_revoked =
-        response.topics.iter().any(|it| it.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0);
+        response.topics.iter().any(|topic| topic.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0);
+
     let errors = [write(guest, id, node).await?, read(guest, id, node).await?.0];
+
     let mut history = context.history();
     if !is_revoked {
         history.count(
             "guest requests allowed",
-            errors.iter().filter(|it| **it == ErrorCode::NONE).count() as u64,
+            errors.iter().filter(|error| **error == ErrorCode::NONE).count() as u64,
         );
     } else if errors.into_iter().all(is_denied) {
         history.count("revocations verified", 1);
@@ -81,6 +92,7 @@ async fn visit_vault(
     Ok(())
 }
 
+/// Checks that `node` reveals no resource but the vault to the guest, and denies it the hidden topic.
 async fn visit_hidden(
     context: &ClientContext,
     guest: &mut Client,
@@ -92,10 +104,12 @@ async fn visit_hidden(
     topics.extend(guest.call(node, &metadata(None)).await?.topics);
     let groups = guest.call(node, &ListGroupsRequest::default()).await?.groups;
     let transactions = guest.call(node, &ListTransactionsRequest::default()).await?.transaction_states;
+
     let names: Vec<String> = (topics.into_iter().filter_map(|topic| topic.name).filter(|name| name != VAULT))
         .chain(groups.into_iter().map(|group| group.group_id))
         .chain(transactions.into_iter().map(|transaction| transaction.transactional_id))
         .collect();
+
     let errors = [write(guest, id, node).await?, read(guest, id, node).await?.0];
     let mut history = context.history();
     if names.is_empty() && errors.into_iter().all(is_denied) {

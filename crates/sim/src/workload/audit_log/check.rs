@@ -145,7 +145,9 @@ fn replay(states: &[(Offset, State)], events: &[(Offset, &Event)], end: Offset) 
                 model.get(key)
             ));
         }
-        model = (!is_in_gap).then(|| state.clone());
+
+        // The model continues from the state, which also has the replicas of new partitions.
+        model = if is_in_gap { None } else { Some(state.clone()) };
     }
     Ok(count)
 }
@@ -155,7 +157,7 @@ fn first_difference<'a>(model: &'a State, state: &'a State) -> Option<&'a (Strin
     model.keys().chain(expected).find(|key| model.get(*key) != state.get(*key))
 }
 
-/// Errors: `event` does not start from the values of `model`.
+/// Applies the changes of `event` to `model`. Errors: `event` does not start from the values of `model`.
 fn apply(model: &mut State, event: &Event) -> Result<(), String> {
     let resource = match &event.resource {
         Resource::Topic { name, id } => format!("topic {name} {}", id.unwrap_or_default()),

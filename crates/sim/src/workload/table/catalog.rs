@@ -15,6 +15,7 @@ const CONFLICT: u16 = 409;
 /// The status and the message of an error response.
 type Refusal = (u16, String);
 
+/// Performs a request, and returns its response. Panics if the catalog has no route for it.
 pub fn respond(
     request: &CatalogRequest,
     warehouse: &mut Warehouse,
@@ -27,6 +28,7 @@ pub fn respond(
     CatalogResponse { status, body: body.to_string().into_bytes() }
 }
 
+/// Performs a request, and returns the body of its response. Errors: the status and message of a refusal.
 fn route(
     request: &CatalogRequest,
     warehouse: &mut Warehouse,
@@ -112,6 +114,7 @@ fn highest_id(json: &Json) -> i64 {
     }
 }
 
+/// Checks one requirement of a commit. Errors: a conflict, if the table has another value.
 fn check(requirement: &Json, metadata: &Json) -> Result<(), Refusal> {
     let (name, actual) = match text(&requirement["type"]) {
         "assert-table-uuid" => ("uuid", &metadata["table-uuid"]),
@@ -128,6 +131,7 @@ fn check(requirement: &Json, metadata: &Json) -> Result<(), Refusal> {
     Ok(())
 }
 
+/// Applies one update of a commit to `metadata`. Errors: a new snapshot is invalid.
 fn apply(update: &Json, metadata: &mut Json) -> Result<(), Refusal> {
     match text(&update["action"]) {
         "add-schema" => {

@@ -217,6 +217,8 @@ impl Checker {
             return Err(Violation { rule: "a snapshot's summary counts its rows", detail });
         }
 
+        // The other engine's snapshots keep the progress. A writer's snapshot advances it, and applies the
+        // operator's decision about the previous commit: to skip deleted records, or to read records again.
         let mut progress = self.progress_of(previous).clone();
         if files::is_append(snapshot) {
             let positions = Checkpoint::of(metadata).positions;

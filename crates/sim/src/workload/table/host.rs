@@ -97,7 +97,9 @@ impl Host {
         }
     }
 
-    /// Sends a request to the store or the catalog, which performs `effect` never, once or twice.
+    /// Sends a request to the store or the catalog, which performs `effect` never, once or twice. `risk`
+    /// multiplies the probability of a fault. Errors: the request has timed out, whether or not it takes
+    /// effect.
     async fn request<T>(
         &self,
         name: String,
@@ -221,7 +223,9 @@ impl ottla_table::Host for Host {
 
     fn delete(&self, keys: Vec<String>) -> Reply<'_, ()> {
         Box::pin(self.request(format!("delete {keys:?}"), 1, move |warehouse, context| {
-            keys.iter().for_each(|key| warehouse.delete(key, context));
+            for key in &keys {
+                warehouse.delete(key, context);
+            }
         }))
     }
 

@@ -242,7 +242,8 @@ impl IdempotentWriter {
         let partitions = vec![DeleteRecordsPartition { partition_index: id.partition, offset }];
         let topics = vec![DeleteRecordsTopic { name: NAME.to_owned(), partitions }];
         let response = client.call(node, &DeleteRecordsRequest { topics, timeout_ms: 3_000 }).await.ok();
-        let code = response.and_then(|it| Some(it.topics.first()?.partitions.first()?.error_code));
+        let code =
+            response.and_then(|response| Some(response.topics.first()?.partitions.first()?.error_code));
         client.sim.log(|| format!("{}: deletion below {offset} of {id}: {code:?}", client.name));
 
         // Only if the topic has had the name all the time, the request is known to have reached it.
@@ -286,7 +287,11 @@ impl IdempotentWriter {
         let result = client.call_coordinator(CoordinatorType::Group, GROUP, &request, code).await;
         let error = result.map(|(_, error)| error);
         client.sim.log(|| {
-            format!("{}: commit of {offset} in {id}: {:?}", client.name, error.as_ref().map(|it| it.name()))
+            format!(
+                "{}: commit of {offset} in {id}: {:?}",
+                client.name,
+                error.as_ref().map(|code| code.name())
+            )
         });
 
         if matches!(error, Ok(ErrorCode::NONE)) {
@@ -315,6 +320,8 @@ impl TransactionalWriter {
             None => Transactional::init(&context, &mut self.writer.client, TRANSACTIONAL_ID).await,
         };
         let number = context.history().begin_transaction();
+
+        // Until a commit is requested, the transaction can only be aborted.
         context.history().set_outcome(number, TransactionOutcome::Aborted);
 
         let mut sequences = BTreeMap::new();
