@@ -28,6 +28,7 @@ use crate::commands::output::Table;
 pub async fn run(args: AclArgs) -> anyhow::Result<ExitCode> {
     let client = super::connect(&args.cluster, super::BRIEF_WAIT).await?;
     let acls = Acls { admin: client.admin(), is_json: args.output.json };
+
     let result =
         acls.run(args.command).await.map_err(|error| match error.downcast_ref().and_then(Error::code) {
             Some(ErrorCode::SECURITY_DISABLED) => {
@@ -35,6 +36,7 @@ pub async fn run(args: AclArgs) -> anyhow::Result<ExitCode> {
             }
             _ => super::explain_timeout(error),
         });
+
     super::close(&client).await;
     or_broken_pipe(result)
 }
@@ -55,6 +57,7 @@ impl Acls {
                 } else {
                     self.admin.create_acls(&acls).await?;
                 }
+
                 self.print(mode.select("Added:\n", "Would add:\n"), &acls)?;
                 self.note_unknown_users(&acls).await;
                 mode.finish();
@@ -66,6 +69,7 @@ impl Acls {
                 } else {
                     to_acls(&acls)?.into_iter().map(AclFilter::from).collect()
                 };
+
                 if all && confirmation.is_needed() {
                     let found = self.find(&filters).await?;
                     if !found.is_empty() {
@@ -73,12 +77,14 @@ impl Acls {
                         confirmation.confirm("Remove these ACLs?")?;
                     }
                 }
+
                 let mode = confirmation.mode;
                 let removed = if mode.is_dry_run {
                     self.find(&filters).await?
                 } else {
                     self.admin.delete_acls(&filters).await?
                 };
+
                 ensure!(!removed.is_empty(), "no such ACL exists; `ottla acl list` shows the ACLs");
                 self.print(mode.select("Removed:\n", "Would remove:\n"), &removed)?;
                 mode.finish();
@@ -86,6 +92,7 @@ impl Acls {
             AclCommand::List { principal, resources, unused } => {
                 let all = AclFilter { principal, ..AclFilter::default() };
                 let resources = to_resources(&resources);
+
                 let mut acls = BTreeSet::new();
                 for (resource_type, name) in &resources {
                     acls.extend(
@@ -102,11 +109,14 @@ impl Acls {
                 }
                 self.print("", &listed)?;
             }
+
             AclCommand::Suggest(options) => return self.suggest(&options).await,
+
             AclCommand::Explain { principal, access, resources, host } => {
                 return self.explain(&principal, host, &access, &resources).await;
             }
         }
+
         Ok(ExitCode::SUCCESS)
     }
 
@@ -145,6 +155,7 @@ impl Acls {
         if self.is_json {
             return print_json(&acls.iter().map(|acl| json!(json::Acl::from(acl))).collect());
         }
+
         print(&heading)?;
         print_table(&acl_table(acls))
     }
@@ -193,13 +204,14 @@ fn to_resources(options: &ResourceOptions) -> Vec<(ResourceType, &str)> {
 
 /// Returns the operations that brokers check on resources of a type.
 fn operations_of(resource_type: ResourceType) -> Vec<AclOperation> {
-    let known = authorizer::ResourceType::from_code(resource_type.0).map_or(&[][..], |it| it.operations());
+    let known =
+        authorizer::ResourceType::from_code(resource_type.0).map_or(&[][..], |known| known.operations());
     known.iter().map(|operation| AclOperation(*operation as i8)).collect()
 }
 
 /// Returns the operations that `access` selects on resources of a type. Source: Kafka `AclCommand`.
 ///
-/// Errors: there is none, or one is meaningless for the type.
+/// Errors: no operation is selected, or a selected one is meaningless for the type.
 fn selected_operations(access: &AccessOptions, kind: ResourceType) -> anyhow::Result<BTreeSet<AclOperation>> {
     use AclOperation as Op;
     let roles: [(bool, ResourceType, &[Op]); 4] = [
@@ -208,9 +220,15 @@ fn selected_operations(access: &AccessOptions, kind: ResourceType) -> anyhow::Re
         (access.consumer, ResourceType::TOPIC, &[Op::READ, Op::DESCRIBE]),
         (access.consumer, ResourceType::GROUP, &[Op::READ]),
     ];
-    let of_roles = roles.iter().filter(|role| role.0 && role.1 == kind).flat_map(|role| role.2);
-    let selected = of_roles.chain(&access.operation).copied().collect_set();
+
+    let mut selected = access.operation.iter().copied().collect_set();
+    for (is_selected, resource_type, operations) in roles {
+        if is_selected && resource_type == kind {
+            selected.extend(operations);
+        }
+    }
     ensure!(!selected.is_empty(), "no operation is selected for {kind}: use --operation");
+
     let valid = operations_of(kind);
     for operation in &selected {
         let names = || valid.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
@@ -220,16 +238,20 @@ fn selected_operations(access: &AccessOptions, kind: ResourceType) -> anyhow::Re
             names()
         );
     }
+
     Ok(selected)
 }
 
+/// Returns one ACL for each combination of the resources, operations, principals and hosts in `options`.
 fn to_acls(options: &AclOptions) -> anyhow::Result<Vec<Acl>> {
     let resources = to_resources(&options.resources);
     ensure!(!resources.is_empty(), "no resource is selected: use --topic, --group or --cluster, for example");
+
     let mut hosts = options.host.iter().map(|host| to_host(host)).collect::<anyhow::Result<Vec<_>>>()?;
     if hosts.is_empty() {
         hosts.push("*".to_owned());
     }
+
     let permission = if options.deny { AclPermission::DENY } else { AclPermission::ALLOW };
     let mut acls = Vec::new();
     for (resource_type, name) in resources {
@@ -238,6 +260,7 @@ fn to_acls(options: &AclOptions) -> anyhow::Result<Vec<Acl>> {
             !(is_prefixed && name.ends_with('*')),
             "`*` is no wildcard in a prefix: omit it or --prefixed"
         );
+
         for operation in selected_operations(&options.access, resource_type)? {
             for principal in &options.principals {
                 acls.extend(hosts.iter().map(|host| Acl {
@@ -252,6 +275,7 @@ fn to_acls(options: &AclOptions) -> anyhow::Result<Vec<Acl>> {
             }
         }
     }
+
     Ok(acls)
 }
 

@@ -32,6 +32,7 @@ pub async fn run(options: AuditOptions) -> anyhow::Result<ExitCode> {
     if is_turned_off(&client).await {
         eprintln!("note: the audit log is off ({ENABLE}=false), so it lacks the latest changes");
     }
+
     let mut printer = Printer { output, widths: None };
 
     if limit > 0 {

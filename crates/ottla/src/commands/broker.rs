@@ -17,6 +17,7 @@ use crate::cli::{BrokerArgs, BrokerCommand};
 pub async fn run(args: BrokerArgs) -> anyhow::Result<ExitCode> {
     let client = super::connect(&args.cluster, super::BRIEF_WAIT).await?;
     let brokers = Brokers { admin: client.admin(), is_json: args.output.json };
+
     // The client is not closed, because that would wait for the responses to requests that timed out.
     match args.command {
         BrokerCommand::List => brokers.list().await,
@@ -34,6 +35,7 @@ struct Brokers {
 impl Brokers {
     async fn list(&self) -> anyhow::Result<ExitCode> {
         let brokers = status::of_cluster(&self.admin).await?;
+
         let mut exit = ExitCode::SUCCESS;
         for broker in brokers.iter().filter(|broker| broker.state() == BrokerState::Unreachable) {
             if let Err(error) = broker.check_running() {
@@ -41,10 +43,12 @@ impl Brokers {
                 super::explain::print_error(error);
             }
         }
+
         if self.is_json {
             print_json(&brokers.iter().map(BrokerStatus::to_json).collect())?;
             return Ok(exit);
         }
+
         let mut table = table(&["BROKER", "ADDRESS", "RACK", "STATE", "SIZE", "FREE"]);
         for broker in &brokers {
             table.add_row([
@@ -57,6 +61,7 @@ impl Brokers {
             ]);
         }
         align_right(&mut table, &[0, 4, 5]);
+
         print_table(&table)?;
         Ok(exit)
     }

@@ -57,6 +57,7 @@ impl Confirmation {
                 .iter()
                 .any(|(key, safe)| change.name() == *key && **change != ConfigChange::set(*key, *safe))
         };
+
         match changes.iter().find(deletes) {
             Some(change) if self.is_needed() => {
                 Effect::write_all(effects, &mut terminal::stderr())?;
@@ -73,6 +74,7 @@ impl Confirmation {
         if !self.is_needed() {
             return Ok(());
         }
+
         eprint!("{question} [y/N] ");
         let mut line = String::new();
         std::io::stdin().read_line(&mut line)?;

@@ -32,13 +32,16 @@ impl Acls {
     ) -> anyhow::Result<ExitCode> {
         let user = principal.strip_prefix("User:").context("brokers authenticate only `User:` principals")?;
         let requester = Requester { user, address: host.unwrap_or(UNNAMED_HOST) };
+
         let resources = to_resources(resources);
         ensure!(
             !resources.is_empty(),
             "no resource is selected: use --topic, --group or --cluster, for example"
         );
+
         let is_selective = access.producer || access.consumer || !access.operation.is_empty();
         let (config, unknown_keys) = self.authorizer_config().await;
+
         let mut table = table(&["TYPE", "NAME", "OPERATION", "RESULT", "REASON"]);
         let mut list = Vec::new();
         let mut is_any_denied = false;
@@ -55,26 +58,32 @@ impl Acls {
         for (kind, name) in resources {
             let acls = self.admin.describe_acls(&covering(kind, name, AclFilter::default())).await?;
             depends_on_host |=
-                acls.iter().any(|it| it.host != "*" && [principal, "User:*"].contains(&&*it.principal));
+                acls.iter().any(|acl| acl.host != "*" && [principal, "User:*"].contains(&&*acl.principal));
             let image: AclsImage = acls.into_iter().chain(related.iter().cloned()).map(to_standard).collect();
+
             let mut operations = operations_of(kind);
             if is_selective {
                 let selected = selected_operations(access, kind)?;
-                operations.retain(|it| selected.contains(it) || selected.contains(&AclOperation::ALL));
+                operations.retain(|operation| {
+                    selected.contains(operation) || selected.contains(&AclOperation::ALL)
+                });
             }
+
             let resource_type =
                 authorizer::ResourceType::from_code(kind.0).context("unknown resource type")?;
             for operation in operations {
                 let checked =
                     authorizer::AclOperation::from_code(operation.0).context("unknown operation")?;
                 let rule = authorizer::decide(&config, &image, requester, checked, resource_type, name);
+
                 is_any_denied |= !rule.is_allowed();
-                let kind = kind.to_string();
+
+                let type_name = kind.to_string();
                 let reason = reason(rule, operation);
                 let result = if rule.is_allowed() { "allowed" } else { "denied" };
-                table.add_row([kind.as_str(), name, &operation.to_string(), result, &reason]);
+                table.add_row([type_name.as_str(), name, &operation.to_string(), result, &reason]);
                 list.push(json!({
-                    "resource_type": kind,
+                    "resource_type": type_name,
                     "resource_name": name,
                     "operation": operation.to_string(),
                     "allowed": rule.is_allowed(),
@@ -82,17 +91,20 @@ impl Acls {
                 }));
             }
         }
+
         if self.is_json {
             print_json(&Value::Array(list))?;
         } else {
             print_table(&table)?;
         }
+
         for key in unknown_keys {
             eprintln!("warning: the broker does not reveal {key}, which may allow more than is shown");
         }
         if depends_on_host && host.is_none() {
             eprintln!("warning: some ACLs of {principal} apply only to certain hosts; use --host");
         }
+
         Ok(if is_selective && is_any_denied { ExitCode::FAILURE } else { ExitCode::SUCCESS })
     }
 
@@ -105,23 +117,30 @@ impl Acls {
             None => None,
         };
         let Some(entries) = entries else { return (config, vec![SUPER_USERS, ALLOW_EVERYONE]) };
+
         let mut unknown = Vec::new();
         let mut value = |key: &'static str| {
             let entry = entries.iter().find(|entry| entry.name == key)?;
+
             // The authorizer ignores a dynamic value, which hides the one in the configuration file.
             let is_static = matches!(entry.source, ConfigSource::StaticBroker | ConfigSource::Default);
-            let value = entry.value.as_deref().filter(|_| is_static);
-            unknown.extend(value.is_none().then_some(key));
-            value
+            if !is_static || entry.value.is_none() {
+                unknown.push(key);
+                return None;
+            }
+            entry.value.as_deref()
         };
+
         let principals = value(SUPER_USERS).unwrap_or_default().split(';');
         config.super_users =
-            principals.filter_map(|it| it.trim().strip_prefix("User:")).map(Into::into).collect_set();
+            principals.filter_map(|name| name.trim().strip_prefix("User:")).map(Into::into).collect_set();
         config.allows_if_no_acl_found =
-            value(ALLOW_EVERYONE).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+            value(ALLOW_EVERYONE).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
+
         if value("ottla.registry.listener").is_some_and(|address| !address.is_empty()) {
             config.registry_group_id = value("ottla.registry.group.id").map(str::to_owned);
         }
+
         (config, unknown)
     }
 }

@@ -109,7 +109,10 @@ impl<'a> Observed<'a> {
     }
 }
 
-/// Returns the missing rights on the topics `GROUP-*SUFFIX` that a member of `GROUP` has created or written.
+/// Returns the rights on internal topics that a Kafka Streams application will need, but that `rights` lack.
+/// A topic counts as internal if the principal has created or written it, its name has one of the suffixes of
+/// [`STREAMS_TOPICS`], and it starts with the name of a group that the principal reads, followed by a hyphen.
+/// For example, WRITE on `app-store-changelog` and READ on the group `app` add READ on that topic.
 fn missing_streams_rights<'a>(rights: &Rights<'a>) -> Rights<'a> {
     let mut added = Rights::new();
     for right in rights {

@@ -150,7 +150,8 @@ impl<'a> Suggestion<'a> {
                 continue;
             }
 
-            // While a cluster is open, any client can make these appear, even with an empty request.
+            // While a cluster allows everything, any client can make these rights appear as observed, even
+            // with an empty request. So they are granted only to a principal that the operator has named.
             if pattern.resource_type == ResourceType::Cluster && options.principal.is_none() {
                 let withheld = operations.extract_if(.., |operation| OPERATOR_RIGHTS.contains(operation));
                 self.withhold(Grant::new(principal, pattern, &withheld.collect_set()));
@@ -184,6 +185,8 @@ impl<'a> Suggestion<'a> {
             }
 
             let mut pattern = Pattern::of(*right, prefixes);
+
+            // A guessed prefix must not give access to the names that another principal uses.
             if pattern.is_guess(prefixes)
                 && let Some(other) = pattern.other_user(observed, principal)
             {
@@ -280,6 +283,7 @@ fn reason_not_grantable(principal: &str, pattern: Pattern<'_>) -> Option<&'stati
     }
 }
 
+/// Returns the reason why `principal` gets ACLs only if `--principal` names it, or `None` if there is none.
 fn reason_to_omit(principal: &str, rights: &Rights<'_>, config: &AuthorizerConfig) -> Option<&'static str> {
     if principal.strip_prefix("User:").is_some_and(|user| config.is_super_user(user)) {
         Some("it is a super user, and needs no ACLs")
@@ -304,13 +308,16 @@ impl<'a> Pattern<'a> {
         let guessed = match resource_type {
             ResourceType::Group => before_random,
             ResourceType::TransactionalId => {
+                // A UUID or a hash ends the prefix. A final number does so only as a last resort, because
+                // other counters may precede it: `sink-0-12345` gives `sink-`, not `sink-0-`.
                 let before_uuid = before_random.filter(|prefix| !is_number(&name[prefix.len()..]));
                 before_uuid.or_else(|| before_counters(name)).or(before_random)
             }
             // A prefix would open the records of other topics, so only the operator chooses one.
             _ => None,
         };
-        // Otherwise the group `b12345` would give its client all groups that start with `b`.
+        // A guess must end with a separator. Otherwise the group `b12345` would give its client all groups
+        // that start with `b`.
         let guessed = guessed.filter(|prefix| prefix.ends_with(SEPARATORS));
 
         let prefix = match resource_type {
@@ -351,7 +358,10 @@ impl<'a> Pattern<'a> {
         }
     }
 
+    /// Returns `true` if the name of one of `rights`, on this type of resource, starts with this name.
     fn is_prefix_of_any(self, rights: &Rights<'a>) -> bool {
+        // Rights are sorted by type and then by name, so it is enough to test the first one that does not
+        // sort before the prefix.
         let lowest = NeededRight {
             resource_type: self.resource_type,
             name: self.name,

@@ -48,6 +48,7 @@ impl Acls {
                  that are on the cluster"
             );
         }
+
         let (config, _) = self.authorizer_config().await;
         if config.registry_group_id.is_some() {
             eprintln!(

@@ -30,6 +30,7 @@ impl Brokers {
             !configs.is_empty() || !levels.is_empty(),
             "nothing to change: use --set KEY=VALUE, --delete KEY or --log-level LEVEL"
         );
+
         let all = status::of_cluster(&self.admin).await?;
         let (resource, brokers) = match options.id.map(BrokerId) {
             Some(id) => {
@@ -42,20 +43,25 @@ impl Brokers {
                 (ConfigResource::BrokerDefault, running.collect())
             }
         };
+
         let mut requests = Vec::new();
         if !configs.is_empty() {
             check_configs(&brokers, options)?;
             requests.push((resource.clone(), &configs));
         }
-        for broker in brokers.iter().filter(|_| !levels.is_empty()) {
-            self.check_loggers(broker, &levels).await?;
-            requests.push((ConfigResource::BrokerLogger(broker.id), &levels));
+        if !levels.is_empty() {
+            for broker in &brokers {
+                self.check_loggers(broker, &levels).await?;
+                requests.push((ConfigResource::BrokerLogger(broker.id), &levels));
+            }
         }
+
         // Validate everything first, so that a rejection leaves nothing half changed.
         for (resource, changes) in &requests {
             self.admin.validate_configs(resource, changes).await?;
         }
 
+        // The old values are those of one broker, which stands for all.
         let described = brokers.iter().find(|broker| !broker.configs.is_empty());
         let entries = described.map_or(&[][..], |broker| &broker.configs[..]);
         let mut effects = Effect::of_configs(&resource, entries, &configs);
@@ -65,32 +71,40 @@ impl Brokers {
         }
         options.confirmation.confirm_configs(&configs, &effects)?;
 
-        for (resource, changes) in requests.iter().filter(|_| !options.confirmation.mode.is_dry_run) {
-            self.admin.alter_configs(resource, changes).await?;
+        if !options.confirmation.mode.is_dry_run {
+            for (resource, changes) in &requests {
+                self.admin.alter_configs(resource, changes).await?;
+            }
         }
+
         if self.is_json {
             let id = options.id;
-            let configs = configs.len();
-            let levels = levels.len();
-            print_json(&json!({ "broker": id, "configs_changed": configs, "loggers_changed": levels }))?;
+            print_json(
+                &json!({ "broker": id, "configs_changed": configs.len(), "loggers_changed": levels.len() }),
+            )?;
         } else {
             let names: Vec<&str> = configs.iter().chain(&levels).map(ConfigChange::name).collect();
             let done = options.confirmation.mode.select("altered", "would alter");
             writeln!(terminal::stdout(), "{done} {resource}: {}", names.join(", "))?;
             Effect::write_all(&effects, &mut terminal::stdout())?;
         }
+
         options.confirmation.mode.finish();
         Ok(ExitCode::SUCCESS)
     }
 
     async fn check_loggers(&self, broker: &BrokerStatus, changes: &[ConfigChange]) -> anyhow::Result<()> {
         broker.check_running()?;
+
         let loggers = self.admin.describe_configs(&ConfigResource::BrokerLogger(broker.id)).await?;
-        let Some(unknown) =
-            changes.iter().map(ConfigChange::name).find(|name| loggers.iter().all(|it| it.name != *name))
+        let Some(unknown) = changes
+            .iter()
+            .map(ConfigChange::name)
+            .find(|name| loggers.iter().all(|logger| logger.name != *name))
         else {
             return Ok(());
         };
+
         let error = lookup::unknown("logger", unknown, loggers.iter().map(|logger| &logger.name));
         bail!("{error}\n  `ottla broker describe {} --log-levels` lists the loggers.", broker.id)
     }
@@ -113,27 +127,37 @@ fn level_changes(options: &BrokerAlterOptions) -> Vec<ConfigChange> {
 fn check_configs(brokers: &[&BrokerStatus], options: &BrokerAlterOptions) -> anyhow::Result<()> {
     // The right to alter configs does not include the right to describe them.
     let Some(reference) = brokers.iter().find(|broker| !broker.configs.is_empty()) else { return Ok(()) };
+
     for key in &options.delete {
+        // An override that exists can always be deleted, even if its key is unknown or read-only.
         if !reference.config(key).is_some_and(|config| config.is_override()) {
             check_key(reference, key, options)?;
         }
     }
+
     for key in options.set.iter().map(|config| &config.key) {
         check_key(reference, key, options)?;
+
         let is_ottla = reference.config(OTTLA_KEY).is_some();
-        match broker_def(key).filter(|_| is_ottla).map(|def| def.status) {
-            Some(Status::NotYet(feature)) => {
+        match broker_def(key).map(|def| def.status) {
+            Some(Status::NotYet(feature)) if is_ottla => {
                 eprintln!("warning: {key} has no effect: not implemented: {feature}")
             }
-            Some(Status::NotApplicable(reason)) => eprintln!("warning: {key} has no effect: {reason}"),
+            Some(Status::NotApplicable(reason)) if is_ottla => {
+                eprintln!("warning: {key} has no effect: {reason}")
+            }
             _ => {}
         }
-        for broker in brokers.iter().filter(|_| options.all) {
-            if broker.config(key).is_some_and(|config| config.source == ConfigSource::DynamicBroker) {
-                let id = broker.id;
-                eprintln!(
-                    "warning: broker {id} keeps its own value until `ottla broker alter {id} --delete {key}`"
-                );
+
+        // A broker's own value takes precedence over the cluster-wide default that `--all` sets.
+        if options.all {
+            for broker in brokers {
+                if broker.config(key).is_some_and(|config| config.source == ConfigSource::DynamicBroker) {
+                    let id = broker.id;
+                    eprintln!(
+                        "warning: broker {id} keeps its own value until `ottla broker alter {id} --delete {key}`"
+                    );
+                }
             }
         }
     }
@@ -151,19 +175,24 @@ fn check_key(broker: &BrokerStatus, key: &str, options: &BrokerAlterOptions) -> 
         let error = lookup::unknown("config", plain, broker.configs.iter().map(|config| &config.name));
         bail!("{error}\n  `ottla broker describe {} --all-configs` lists the configs.", broker.id);
     }
-    // Brokers also report the keys of plug-ins as read-only.
+
+    // Brokers also report the keys of plug-ins as read-only, so the checks below apply only to the keys that
+    // Ottla defines.
     let Some(def) = broker_def(key) else { return Ok(()) };
+
     let is_read_only = |key: &str| broker.config(key).map(|config| config.is_read_only);
     if let Some(synonym) = lookup::in_milliseconds(key)
         && (is_read_only(key), is_read_only(&synonym)) == (Some(true), Some(false))
     {
         bail!("{key} is read-only\n  Use its dynamic synonym {synonym}, whose value is in milliseconds.");
     }
+
     ensure!(
         is_read_only(key) != Some(true),
         "{key} is read-only: a broker reads it only at startup\n  Set it in the broker's configuration file \
          or environment, and restart the broker."
     );
+
     ensure!(
         !options.all || def.update_mode != UpdateMode::PerBroker,
         "{key} has no cluster-wide default\n  Change it on each broker, as in `ottla broker alter {} ...`.",

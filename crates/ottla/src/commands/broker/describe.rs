@@ -19,11 +19,14 @@ impl Brokers {
         if options.all {
             return self.describe_defaults().await;
         }
+
         let all = status::of_cluster(&self.admin).await?;
         for &id in &options.ids {
             status::find(&all, BrokerId(id))?;
         }
-        let brokers = all.iter().filter(|it| options.ids.is_empty() || options.ids.contains(&it.id.0));
+        let brokers =
+            all.iter().filter(|broker| options.ids.is_empty() || options.ids.contains(&broker.id.0));
+
         let mut exit = ExitCode::SUCCESS;
         let mut list = Vec::new();
         for broker in brokers {
@@ -44,6 +47,7 @@ impl Brokers {
             }
             list.push(json);
         }
+
         if self.is_json {
             print_json(&list.into())?;
         }
@@ -53,9 +57,10 @@ impl Brokers {
     async fn describe_defaults(&self) -> anyhow::Result<ExitCode> {
         let mut configs = self.admin.describe_configs(&ConfigResource::BrokerDefault).await?;
         configs.sort_by(|a, b| a.name.cmp(&b.name));
+
         if self.is_json {
             print_json(
-                &json!({ "configs": configs.iter().map(|it| json!(Config::from(it))).collect::<Value>() }),
+                &json!({ "configs": configs.iter().map(|config| json!(Config::from(config))).collect::<Value>() }),
             )?;
         } else {
             print_configs(&configs)?;
@@ -73,14 +78,17 @@ impl Brokers {
         if let Some(error) = &broker.error {
             return Err(error.clone().into());
         }
+
         if options.log_levels {
             let mut loggers = self.admin.describe_configs(&ConfigResource::BrokerLogger(broker.id)).await?;
             loggers.sort_by(|a, b| a.name.cmp(&b.name));
             return Ok(loggers);
         }
+
         if let Some(key) = options.config.iter().find(|key| broker.config(key).is_none()) {
             return Err(lookup::unknown("config", key, broker.configs.iter().map(|config| &config.name)));
         }
+
         let is_selected = |config: &&ConfigEntry| match &options.config[..] {
             [] => options.all_configs || config.source != ConfigSource::Default,
             keys => keys.contains(&config.name),
@@ -97,6 +105,7 @@ fn print_broker(
     let mut out = terminal::stdout();
     let rack = broker.rack.as_ref().map(|rack| format!(", rack {rack}")).unwrap_or_default();
     writeln!(out, "broker {} ({}{rack}, {})", broker.id, broker.address, broker.state().name())?;
+
     if options.log_levels {
         let mut table = table(&["LOGGER", "LEVEL"]);
         for logger in entries {
@@ -104,11 +113,14 @@ fn print_broker(
         }
         return print_table(&table);
     }
+
     if !options.config.is_empty() {
         print_configs(entries)?;
-        let mut documented = entries.iter().filter_map(|it| Some((&it.name, it.documentation.as_ref()?)));
+        let mut documented =
+            entries.iter().filter_map(|config| Some((&config.name, config.documentation.as_ref()?)));
         return documented.try_for_each(|(key, text)| writeln!(out, "  {key}: {text}"));
     }
+
     let dirs = broker.dirs.as_deref().unwrap_or_default();
     print_dirs(dirs)?;
     writeln!(out)?;
@@ -134,8 +146,9 @@ fn print_dirs(dirs: &[LogDir]) -> io::Result<()> {
 /// Prints the replicas, the largest first.
 fn print_replicas(dirs: &[LogDir]) -> io::Result<()> {
     let mut replicas: Vec<_> =
-        dirs.iter().flat_map(|dir| dir.replicas.iter().map(move |it| (it, dir))).collect();
+        dirs.iter().flat_map(|dir| dir.replicas.iter().map(move |replica| (replica, dir))).collect();
     replicas.sort_by(|(a, _), (b, _)| b.size_bytes.cmp(&a.size_bytes).then(a.partition.cmp(&b.partition)));
+
     let mut table = table(&["PARTITION", "SIZE", "LOG DIRECTORY"]);
     for (replica, dir) in replicas {
         let path = format!("{}{}", dir.path, if replica.is_future { " (being copied)" } else { "" });
@@ -156,6 +169,7 @@ fn print_configs(configs: &[ConfigEntry]) -> io::Result<()> {
             ConfigSource::Default => "default",
             other => other.name(),
         };
+
         // Brokers report every key with a listener prefix as read-only, even one that was set dynamically.
         let change = if config.is_read_only && !config.is_override() { "restart" } else { "dynamic" };
         table.add_row([
@@ -195,7 +209,7 @@ fn add_details(
         json["log_levels"] =
             entries.iter().map(|logger| (logger.name.clone(), json!(logger.value))).collect();
     } else if !options.partitions {
-        json["configs"] = entries.iter().map(|it| json!(Config::from(it))).collect();
+        json["configs"] = entries.iter().map(|config| json!(Config::from(config))).collect();
     }
 }
 

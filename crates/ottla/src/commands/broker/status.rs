@@ -20,9 +20,9 @@ use crate::commands::explain::FROZEN;
 
 /// A registered broker.
 pub struct BrokerStatus {
-    /// `node.id`.
+    /// The broker's `node.id`.
     pub id: BrokerId,
-    /// The advertised address.
+    /// The address that the broker advertises to this client.
     pub address: Address,
     /// `broker.rack`, if set.
     pub rack: Option<String>,
@@ -88,6 +88,7 @@ pub async fn of_brokers(admin: &Admin, brokers: Vec<BrokerDescription>) -> Vec<B
             is_fenced,
             is_silent: false,
         };
+
         requests.spawn(async move {
             if !is_fenced {
                 status.error = status.fetch(&admin).await.err();
@@ -97,6 +98,7 @@ pub async fn of_brokers(admin: &Admin, brokers: Vec<BrokerDescription>) -> Vec<B
             status
         });
     }
+
     let mut statuses = requests.join_all().await;
     statuses.sort_by_key(|status| status.id);
     statuses
@@ -153,6 +155,7 @@ fn topic_sizes(dir: &LogDir) -> Vec<health::TopicSize> {
         let size = sizes.entry(&replica.partition.topic).or_default();
         *size = size.saturating_add(replica.size_bytes.max(0).unsigned_abs());
     }
+
     let describe = |(name, size_bytes): (&str, u64)| health::TopicSize {
         name: name.to_owned(),
         size_bytes,
@@ -162,12 +165,16 @@ fn topic_sizes(dir: &LogDir) -> Vec<health::TopicSize> {
 }
 
 impl BrokerStatus {
+    /// Requests the log directories and the configs, and stores those that the broker returns.
     async fn fetch(&mut self, admin: &Admin) -> Result<(), Error> {
         let dirs = match admin.describe_log_dirs(self.id).await {
+            // An error without a code is no response of the broker, so a second request is pointless.
             Err(error) if error.code().is_none() => return Err(error),
-            // The directories and the configs need different rights.
+            // The directories and the configs need different rights, so the configs are still requested
+            // after a rejection. The rejection is returned at the end.
             result => result.map(|dirs| self.dirs = Some(dirs)),
         };
+
         self.configs = admin.describe_configs(&ConfigResource::Broker(self.id)).await?;
         self.configs.sort_by(|a, b| a.name.cmp(&b.name));
         dirs
@@ -194,7 +201,8 @@ impl BrokerStatus {
             }
             _ => health::BrokerState::Up,
         };
-        // Kafka has no reserve.
+
+        // Kafka does not have this config, and keeps no reserve of free space.
         let reserve = self.value("ottla.disk.reserve.bytes").unwrap_or(0);
         let disk = |dir: &LogDir| {
             let report = disk_report(dir);
@@ -206,10 +214,12 @@ impl BrokerStatus {
                 ..health::Disk::default()
             }
         };
+
         let config = |key| {
             let is_default = self.config(key)?.source == ConfigSource::Default;
             Some((key, health::Config { value: self.value(key)?, is_default }))
         };
+
         health::Broker {
             state,
             is_cordoned: self.state() == BrokerState::Cordoned,
@@ -279,12 +289,17 @@ impl BrokerStatus {
         self.config(key)?.value.as_ref()?.parse().ok()
     }
 
-    /// Returns the replication factor that follows the number of `brokers`, or `None` if this broker has
-    /// disabled that, or sets Kafka's `factor_key`.
+    /// Returns the automatic replication factor: the number of `brokers` that are not cordoned, at least 1
+    /// and at most `ottla.replication.factor.max`. Returns `None` if this broker has disabled that, or sets
+    /// Kafka's `factor_key`.
     pub fn automatic_factor(&self, factor_key: &str, brokers: &[Self]) -> Option<usize> {
         let is_default = self.config(factor_key)?.source == ConfigSource::Default;
-        let max = self.value::<usize>("ottla.replication.factor.max").filter(|max| *max > 0 && is_default)?;
-        Some(brokers.iter().filter(|it| it.state() != BrokerState::Cordoned).count().clamp(1, max))
+        let max = self.value::<usize>("ottla.replication.factor.max")?;
+        if max == 0 || !is_default {
+            return None;
+        }
+
+        Some(brokers.iter().filter(|broker| broker.state() != BrokerState::Cordoned).count().clamp(1, max))
     }
 
     /// Returns the total size in bytes of the replicas.

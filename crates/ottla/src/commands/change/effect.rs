@@ -84,6 +84,7 @@ impl fmt::Display for Effect {
     }
 }
 
+/// Returns the value that applies to `resource` before the change.
 fn current_value(resource: &ConfigResource, entry: &ConfigEntry, entries: &[ConfigEntry]) -> String {
     match &entry.value {
         Some(value) if applies_to(resource, entry.source) => format_value(&entry.name, value),
@@ -117,6 +118,8 @@ fn inherited_value(resource: &ConfigResource, entry: &ConfigEntry, entries: &[Co
         ConfigResource::ClientMetrics(_) => ConfigSource::ClientMetrics,
         ConfigResource::Group(_) => ConfigSource::Group,
     };
+
+    // If the value does not come from `resource` itself, the deletion changes nothing.
     if entry.source != deleted && applies_to(resource, entry.source) {
         return current_value(resource, entry, entries);
     }
