@@ -47,9 +47,9 @@ pub async fn run(args: ClusterArgs) -> anyhow::Result<ExitCode> {
     cluster.run(args.command.unwrap_or(ClusterCommand::Status)).await.map_err(add_remedy)
 }
 
-/// The context of the commands.
+/// The connection and the output format that all subcommands of `ottla cluster` share.
 pub struct ClusterAdmin {
-    /// The client.
+    /// The admin client, which is connected to the cluster.
     pub admin: Admin,
     /// `true` if standard output carries JSON.
     pub is_json: bool,

@@ -14,15 +14,25 @@ const RATES: [&str; 2] = ["follower.replication.throttled.rate", "leader.replica
 const FOLLOWERS: &str = "follower.replication.throttled.replicas";
 const LEADERS: &str = "leader.replication.throttled.replicas";
 
+/// The throttled replicas of one topic, in the `partition:broker` format of the throttle configs.
+#[derive(Default)]
+struct ThrottledReplicas {
+    /// The current replicas, any of which may be the source of a copy.
+    leaders: Vec<String>,
+    /// The replicas that the plan adds.
+    followers: Vec<String>,
+}
+
 /// Throttles the replication of `plan` to `bytes_per_second` for each broker.
 pub async fn set_throttles(admin: &Admin, plan: &[Move], bytes_per_second: u64) -> Result<(), Error> {
-    for (topic, (leaders, followers)) in replicas(plan) {
+    for (topic, ThrottledReplicas { leaders, followers }) in replicas(plan) {
         let changes = [
             ConfigChange::set(LEADERS, leaders.join(",")),
             ConfigChange::set(FOLLOWERS, followers.join(",")),
         ];
         admin.alter_configs(&ConfigResource::Topic(topic.into()), &changes).await?;
     }
+
     let rates = RATES.map(|key| ConfigChange::set(key, bytes_per_second.to_string()));
     admin.alter_configs(&ConfigResource::BrokerDefault, &rates).await
 }
@@ -54,20 +64,21 @@ pub async fn remove_stale_throttles(admin: &Admin) -> Result<(), Error> {
     }) {
         return Ok(());
     }
+
     eprintln!("removing the replication throttles of an earlier run");
     let topics = admin.list_topics().await?;
     remove_topic_throttles(admin, topics.iter().map(|topic| &*topic.name)).await?;
+
     // The rates are removed last, because they mark an incomplete cleanup.
     admin.alter_configs(&resource, &RATES.map(ConfigChange::delete)).await
 }
 
-/// Returns the source and destination replicas of each topic, in the `partition:broker` format of the
-/// throttle configs.
-fn replicas(plan: &[Move]) -> BTreeMap<&str, (Vec<String>, Vec<String>)> {
-    let mut topics: BTreeMap<&str, (Vec<String>, Vec<String>)> = BTreeMap::new();
+/// Returns the replicas that `plan` throttles, by topic.
+fn replicas(plan: &[Move]) -> BTreeMap<&str, ThrottledReplicas> {
+    let mut topics: BTreeMap<&str, ThrottledReplicas> = BTreeMap::new();
     for step in plan {
         let name = |broker: &_| format!("{}:{broker}", step.partition.partition);
-        let (leaders, followers) = topics.entry(&step.partition.topic).or_default();
+        let ThrottledReplicas { leaders, followers } = topics.entry(&step.partition.topic).or_default();
         leaders.extend(step.from.iter().map(name));
         followers.extend(step.to.iter().filter(|broker| !step.from.contains(broker)).map(name));
     }

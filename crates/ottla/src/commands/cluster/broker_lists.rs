@@ -7,7 +7,7 @@ use ottla_protocol::types::BrokerId;
 /// Returns the ids in the config `key` of `resource`.
 pub async fn read(admin: &Admin, resource: &ConfigResource, key: &str) -> Result<NumberSet, Error> {
     let configs = admin.describe_configs(resource).await?;
-    let list = configs.iter().filter(|it| it.name == key).flat_map(|it| &it.value);
+    let list = configs.iter().filter(|config| config.name == key).flat_map(|config| &config.value);
     Ok(NumberSet::parse(list.flat_map(|list| list.split(','))))
 }
 

@@ -17,7 +17,7 @@ impl ClusterAdmin {
         let shown = format_rfc3339(format::now());
         confirmation.confirm(&format!("Is the time {shown}? Retention will delete records by it."))?;
 
-        // The prompt may have been open for long.
+        // Read the clock again, because the prompt may have been open for a long time.
         let now_ms = format::now();
         let is_dry_run = confirmation.mode.is_dry_run;
         if !is_dry_run {

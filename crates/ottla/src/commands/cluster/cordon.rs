@@ -37,10 +37,12 @@ impl ClusterAdmin {
                  restart it."
             );
         }
+
         if !mode.is_dry_run {
             broker_lists::set_listed(&self.admin, CORDONED_BROKERS, node, false).await?;
             uncordon(&self.admin, node, broker.state() == BrokerState::Fenced).await?;
         }
+
         // A rebalance that follows must already see the change.
         if !mode.is_dry_run && broker.state() == BrokerState::Cordoned {
             ensure!(
@@ -49,11 +51,13 @@ impl ClusterAdmin {
                  restart it."
             );
         }
+
         let done = mode.select("is uncordoned", "would be uncordoned");
         self.print_message(&format!("broker {node} {done}; `ottla cluster rebalance` moves replicas to it"))?;
         if self.is_json {
             print_json(&json!({ "node": node.0, "was_cordoned": broker.state() == BrokerState::Cordoned }))?;
         }
+
         mode.finish();
         Ok(ExitCode::SUCCESS)
     }
@@ -69,11 +73,12 @@ pub async fn cordon(
 ) -> anyhow::Result<String> {
     let id = broker.id;
     let not_cordoned = format!("broker {id} cannot be cordoned, and may get new replicas");
-    let others = brokers.iter().filter(|it| it.id != id && it.state() == BrokerState::Up).count();
+    let others = brokers.iter().filter(|other| other.id != id && other.state() == BrokerState::Up).count();
     if others == 0 {
         return Ok(format!("{not_cordoned}: no other broker accepts replicas"));
     }
 
+    // Try Kafka's own config first. If there is an obstacle to that, fall back to Ottla's list.
     let is_down = broker.state() == BrokerState::Fenced;
     let obstacle = match broker.config(CORDONED_LOG_DIRS) {
         _ if is_down => Some("it is down".to_owned()),
@@ -81,10 +86,12 @@ pub async fn cordon(
         Some(config) if !config.is_sensitive => cordon_log_dirs(admin, id).await?,
         _ => Some(format!("it does not report {CORDONED_LOG_DIRS}")),
     };
+
     if let Some(obstacle) = obstacle {
-        // Kafka would store the key and ignore it. No balancer runs while a broker of Kafka does.
-        let mut running = brokers.iter().filter(|it| it.state() != BrokerState::Fenced);
-        if !running.all(|it| it.config(CORDONED_BROKERS).is_some_and(|config| !config.is_sensitive)) {
+        // The list needs Ottla on every running broker. Kafka would store the key and ignore it, and no
+        // balancer runs while a broker of Kafka does.
+        let mut running = brokers.iter().filter(|broker| broker.state() != BrokerState::Fenced);
+        if !running.all(|broker| broker.config(CORDONED_BROKERS).is_some_and(|config| !config.is_sensitive)) {
             return Ok(format!("{not_cordoned}: {obstacle}"));
         }
         broker_lists::set_listed(admin, CORDONED_BROKERS, id, true).await?;
@@ -110,6 +117,7 @@ async fn cordon_log_dirs(admin: &Admin, id: BrokerId) -> Result<Option<String>, 
     }
 }
 
+/// Returns `true` if the broker `id` itself reports that it is cordoned, in either of the two ways.
 async fn reports_cordon(admin: &Admin, id: BrokerId) -> Result<bool, Error> {
     let listed = broker_lists::read(admin, &ConfigResource::Broker(id), CORDONED_BROKERS).await?;
     Ok(listed.contains(id.0) || is_cordoned(&admin.describe_log_dirs(id).await?))

@@ -27,10 +27,12 @@ impl ClusterAdmin {
         let selected = self.selected_partitions(&options.topic).await?;
         let topics = self.admin.list_topics().await?;
         let election_type = if options.unclean { ElectionType::Unclean } else { ElectionType::Preferred };
+
         let mut plan: Vec<Move> = topics.iter().flat_map(|topic| unchanged(topic)).collect();
         plan.retain(|step| selected.is_empty() || selected.contains(&step.partition));
         plan.retain(|step| !is_elected(election_type, step.leader, &step.to));
         let is_election_needed = !plan.is_empty();
+
         if !options.unclean && is_election_needed {
             for broker in status::of_cluster(&self.admin).await? {
                 let Some(obstacle) = broker.leadership_obstacle() else { continue };
@@ -38,12 +40,16 @@ impl ClusterAdmin {
                 plan.retain(|step| step.to.first() != Some(&broker.id));
             }
         }
+
         if options.unclean {
             if !plan.is_empty() {
                 print_candidates(&plan, &topics, &status::of_cluster(&self.admin).await?);
             }
             confirm_unclean(&plan, options)?;
         }
+
+        // A dry run reports the predictions. A real run requests only the elections that can succeed, and
+        // replaces their predictions with the results.
         let predict = |step: &Move| (step.partition.clone(), predict(election_type, step, &topics));
         let mut results: Elected = plan.iter().map(predict).collect_map();
         if !mode.is_dry_run {
@@ -51,6 +57,7 @@ impl ClusterAdmin {
             let possible: Vec<_> = possible.map(|(partition, _)| partition.clone()).collect();
             results.extend(elect(&self.admin, election_type, &possible).await?);
         }
+
         let mut list = Vec::new();
         let mut table = table(&["PARTITION", "OLD LEADER", "NEW LEADER"]);
         for Move { partition, leader, .. } in &plan {
@@ -70,6 +77,7 @@ impl ClusterAdmin {
             }
             list.push(json);
         }
+
         let count = results.values().filter(|result| result.is_ok()).count();
         if self.is_json {
             print_json(&list.into())?;
@@ -86,6 +94,7 @@ impl ClusterAdmin {
             let state = if options.unclean { "has a leader" } else { "is led by its preferred replica" };
             self.print_message(&format!("nothing to do: every partition {state}"))?;
         }
+
         mode.finish();
         Ok(if count == plan.len() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
@@ -94,7 +103,9 @@ impl ClusterAdmin {
 /// Returns a move without any change for each partition of `topic`.
 pub fn unchanged(topic: &Topic) -> impl Iterator<Item = Move> {
     let name = |index| TopicPartition::new(topic.name.clone(), index);
-    topic.partitions.iter().map(move |it| Move::unchanged(name(it.index), it.leader, &it.isr, &it.replicas))
+    topic.partitions.iter().map(move |partition| {
+        Move::unchanged(name(partition.index), partition.leader, &partition.isr, &partition.replicas)
+    })
 }
 
 /// Returns the partitions that another replica than the preferred one leads.
@@ -117,16 +128,21 @@ pub async fn elect(
     if partitions.is_empty() {
         return Ok(Elected::new());
     }
+
     let results = admin.elect_leaders(election_type, partitions).await?;
-    let errors = results.into_iter().filter_map(|(key, it)| Some((key, it.err()?))).collect_map();
+    let errors = results.into_iter().filter_map(|(key, result)| Some((key, result.err()?))).collect_map();
+
     let leader = |topics: &[Arc<Topic>], partition: &TopicPartition| {
         let found = find_partition(topics, partition)?;
-        found.leader.filter(|_| is_elected(election_type, found.leader, &found.replicas))
+        if is_elected(election_type, found.leader, &found.replicas) { found.leader } else { None }
     };
     let is_visible = |topics: &[Arc<Topic>]| {
-        partitions.iter().all(|it| errors.contains_key(it) || leader(topics, it).is_some())
+        partitions
+            .iter()
+            .all(|partition| errors.contains_key(partition) || leader(topics, partition).is_some())
     };
     let topics = wait_for_metadata(admin, is_visible).await?;
+
     let result = |partition: &TopicPartition| {
         let reason = match (errors.get(partition), leader(&topics, partition)) {
             (None, Some(leader)) => return Ok(leader),
@@ -174,9 +190,11 @@ fn is_online(topics: &[Arc<Topic>], partition: &TopicPartition, id: BrokerId) ->
 fn print_candidates(plan: &[Move], topics: &[Arc<Topic>], brokers: &[BrokerStatus]) {
     let mut sizes = BTreeMap::new();
     for broker in brokers {
-        let replicas = broker.dirs.iter().flatten().flat_map(|dir| &dir.replicas).filter(|it| !it.is_future);
+        let replicas =
+            broker.dirs.iter().flatten().flat_map(|dir| &dir.replicas).filter(|replica| !replica.is_future);
         sizes.extend(replicas.map(|replica| ((broker.id, &replica.partition), replica.size_bytes)));
     }
+
     for Move { partition, to, .. } in plan {
         let describe = |id: &BrokerId| {
             if is_online(topics, partition, *id) {
@@ -200,9 +218,11 @@ fn confirm_unclean(plan: &[Move], options: &ElectionOptions) -> anyhow::Result<(
             plan.len()
         );
     }
+
     if plan.is_empty() {
         return Ok(());
     }
+
     eprintln!(
         "warning: an unclean election loses every record that the new leader lacks, even acknowledged ones, \
          and reuses their offsets.\n  If a broker with an in-sync replica can still be started, start it \

@@ -24,6 +24,7 @@ impl ClusterAdmin {
             print_json(&rows.collect())?;
             return Ok(ExitCode::SUCCESS);
         }
+
         let mut table = table(&["FEATURE", "LEVEL", "SUPPORTED"]);
         for FeatureDescription { name, level, supported } in &features {
             let min = level_name(name, *supported.start());
@@ -44,6 +45,7 @@ impl ClusterAdmin {
         let mode = options.confirmation.mode;
         let current = |name: &str| level_of(&features, name);
         let changes = changes(&features, options, direction)?;
+
         if changes.is_empty() {
             self.print_message("nothing to do: the cluster has these feature levels")?;
         } else {
@@ -62,12 +64,15 @@ impl ClusterAdmin {
                     .confirmation
                     .confirm(&format!("Upgrade {}? Most upgrades cannot be undone.", steps.join(", ")))?;
             }
-            let result = match mode.is_dry_run {
-                true => self.admin.validate_features(&changes, direction).await,
-                false => self.admin.update_features(&changes, direction).await,
+
+            let result = if mode.is_dry_run {
+                self.admin.validate_features(&changes, direction).await
+            } else {
+                self.admin.update_features(&changes, direction).await
             };
             result.map_err(|error| add_remedy(error, direction))?;
         }
+
         let done = match direction {
             UpgradeType::Upgrade => mode.select("upgraded", "would upgrade"),
             UpgradeType::SafeDowngrade => mode.select("downgraded", "would downgrade"),
@@ -77,6 +82,7 @@ impl ClusterAdmin {
             let to = level_name(name, level);
             self.print_message(&format!("{done} {name} from {from} to {to}"))?;
         }
+
         if self.is_json {
             let row =
                 |&(name, level): &(&str, i16)| json!({ "name": name, "from": current(name), "to": level });
@@ -107,13 +113,14 @@ pub fn changes<'a>(
         levels.push((key.as_str(), parse_level(features, key, value)?));
     }
     levels.extend(options.release_version.map(|release| (METADATA_VERSION, release.level())));
+
     let is_in_direction = |&(name, level): &(&str, i16)| match direction {
         UpgradeType::Upgrade => level > level_of(features, name),
         UpgradeType::SafeDowngrade => level < level_of(features, name),
     };
-    if let Some(&(name, level)) =
-        levels.iter().find(|it| it.1 != level_of(features, it.0) && !is_in_direction(it))
-    {
+    let is_in_other_direction =
+        |change: &&(&str, i16)| change.1 != level_of(features, change.0) && !is_in_direction(change);
+    if let Some(&(name, level)) = levels.iter().find(is_in_other_direction) {
         let current = level_name(name, level_of(features, name));
         let level = level_name(name, level);
         let (relation, command) = match direction {
@@ -122,6 +129,9 @@ pub fn changes<'a>(
         };
         bail!("{name} is at {current}, which is {relation} than {level}\n  Use `ottla cluster {command}`.");
     }
+
+    // So far, a release stood only for its `metadata.version`, which was checked above. Its other features
+    // may differ in either direction, and those in the wrong one are left as they are.
     if let Some(release) = options.release_version {
         levels = release.default_levels().collect();
     }
@@ -136,10 +146,12 @@ fn parse_level(features: &[FeatureDescription], name: &str, text: &str) -> anyho
         let error = lookup::unknown("feature", name, features.iter().map(|feature| &feature.name));
         bail!("{error}\n  `ottla cluster features` lists the features.");
     };
+
     let min = level_name(name, *supported.start());
     let max = level_name(name, *supported.end());
     let invalid = || format!("{name} has no level `{text}`\n  Use one from {min} to {max}.");
-    let named = text.parse::<MetadataVersion>().ok().filter(|_| name == METADATA_VERSION);
+
+    let named = if name == METADATA_VERSION { text.parse::<MetadataVersion>().ok() } else { None };
     let level = text.parse().ok().or(named.map(MetadataVersion::level)).with_context(invalid)?;
     ensure!(supported.contains(&level), invalid());
     Ok(level)

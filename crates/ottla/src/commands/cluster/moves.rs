@@ -36,6 +36,7 @@ pub async fn wait_for_existing(admin: &Admin, options: MoveOptions) -> anyhow::R
         }
         return Ok(());
     }
+
     let mut is_first = true;
     let mut down_brokers = DownBrokers::default();
     loop {
@@ -45,6 +46,7 @@ pub async fn wait_for_existing(admin: &Admin, options: MoveOptions) -> anyhow::R
             // tool removes them in `--verify`.
             return Ok(bandwidth::remove_stale_throttles(admin).await?);
         }
+
         if std::mem::take(&mut is_first) {
             eprintln!(
                 "waiting for {} reassignments already in progress; `ottla cluster reassignments` lists or \
@@ -52,6 +54,7 @@ pub async fn wait_for_existing(admin: &Admin, options: MoveOptions) -> anyhow::R
                 ongoing.len()
             );
         }
+
         down_brokers.cancel_stuck(admin, &ongoing, None).await?;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -61,9 +64,12 @@ pub async fn wait_for_existing(admin: &Admin, options: MoveOptions) -> anyhow::R
 /// its partitions. It does not wait for those that start meanwhile, because the balancer may go on for hours.
 pub async fn settle_existing(admin: &Admin, leaving: BrokerId) -> anyhow::Result<()> {
     let mut awaited = admin.list_reassignments().await?;
-    awaited.retain(|it| it.replicas.contains(&leaving));
-    // To cancel these would revert a change of the replication factor. The drain gives them another target.
-    awaited.retain(|it| !it.adding.contains(&leaving) || it.adding.len() == it.removing.len());
+    awaited.retain(|moving| moving.replicas.contains(&leaving));
+    // Do not wait for a move to `leaving` that also changes the replication factor, because to cancel it
+    // would revert that change. The drain gives such a move another target.
+    awaited
+        .retain(|moving| !moving.adding.contains(&leaving) || moving.adding.len() == moving.removing.len());
+
     if !awaited.is_empty() {
         eprintln!(
             "waiting for {} already in progress; `ottla cluster reassignments` lists or cancels them",
@@ -76,7 +82,7 @@ pub async fn settle_existing(admin: &Admin, leaving: BrokerId) -> anyhow::Result
         down_brokers.cancel_stuck(admin, &awaited, Some(leaving)).await?;
         tokio::time::sleep(POLL_INTERVAL).await;
         let ongoing = admin.list_reassignments().await?;
-        awaited.retain(|it| ongoing.contains(it));
+        awaited.retain(|moving| ongoing.contains(moving));
     }
 
     if admin.list_reassignments().await?.is_empty() {
@@ -88,13 +94,15 @@ pub async fn settle_existing(admin: &Admin, leaving: BrokerId) -> anyhow::Result
 /// The downtime of destination brokers. A reassignment to such a broker cannot complete.
 #[derive(Default)]
 struct DownBrokers {
+    /// The time at which each of these brokers was first seen to be down.
     since: BTreeMap<BrokerId, Instant>,
     /// Partitions whose cancellation the controller rejected, because only a newly added replica is in sync.
     uncancelable: BTreeSet<TopicPartition>,
 }
 
 impl DownBrokers {
-    /// Cancels the reassignments that cannot complete, and returns their partitions.
+    /// Cancels the reassignments that cannot complete, and returns their partitions. These are the ones that
+    /// add a replica on `leaving`, or on a broker that has been down for longer than [`DOWN_MAX`].
     async fn cancel_stuck(
         &mut self,
         admin: &Admin,
@@ -108,6 +116,7 @@ impl DownBrokers {
         for id in ongoing.iter().flat_map(|moving| &moving.adding).filter(|id| !is_up(id)) {
             self.since.entry(*id).or_insert_with(Instant::now);
         }
+
         let is_lost = |id: &&BrokerId| {
             leaving == Some(**id) || self.since.get(id).is_some_and(|since| since.elapsed() > DOWN_MAX)
         };
@@ -115,10 +124,13 @@ impl DownBrokers {
         let stuck =
             stuck.filter_map(|moving| Some((&moving.partition, *moving.adding.iter().find(is_lost)?)));
         let stuck = stuck.collect_map();
+
+        // A target of `None` cancels a reassignment.
         let targets: Vec<_> = stuck.keys().map(|partition| ((*partition).clone(), None)).collect();
         if targets.is_empty() {
             return Ok(Vec::new());
         }
+
         let mut canceled = Vec::new();
         for (partition, result) in admin.reassign_partitions(&targets).await? {
             let broker = stuck.get(&partition).copied().unwrap_or(BrokerId::NONE);
@@ -152,23 +164,29 @@ pub async fn run(
     options: MoveOptions,
     is_json: bool,
 ) -> anyhow::Result<Outcome> {
+    // Moves that copy nothing come first, so that `execute` can start them in large batches.
     let (elections, mut plan): (Vec<_>, Vec<_>) = plan.into_iter().partition(|step| step.from == step.to);
     plan.sort_by_key(|step| step.copies() > 0);
     let mut progress = Progress::start(admin, &plan, is_json).await;
+
     let copying: Vec<Move> = plan.iter().filter(|step| step.copies() > 0).cloned().collect();
-    let bandwidth = options.bandwidth.filter(|_| !copying.is_empty());
+    let bandwidth = if copying.is_empty() { None } else { options.bandwidth };
     if let Some(bandwidth) = bandwidth {
         bandwidth::set_throttles(admin, &copying, bandwidth.0).await?;
     }
+
+    // An error is returned only after the throttles have been removed.
     let executed = execute(admin, &plan, usize::from(options.at_a_time), &mut progress).await;
     if bandwidth.is_some() {
         bandwidth::remove_throttles(admin, &copying).await?;
     }
-    let (ended, failed) = executed?;
+
+    let Executed { ended, failed } = executed?;
     let mut outcome = Outcome { failed, left: plan.len() - ended.len() - failed, ..Outcome::default() };
     verify_and_elect(admin, &ended, &elections, &mut outcome).await?;
     outcome.copied_bytes = progress.copied_bytes;
     outcome.elapsed = progress.started.elapsed();
+
     if outcome.left > 0 {
         eprintln!("stopped; {} not moved: run it again to resume", counted(outcome.left, "partition"));
     } else if outcome.failed > 0 {
@@ -181,40 +199,55 @@ pub async fn run(
     Ok(outcome)
 }
 
-/// Runs the reassignments. Returns those that have ended, and the number of those that have failed.
+/// The result of [`execute`]. Reassignments that a signal has prevented or canceled are in neither field.
+struct Executed<'a> {
+    /// The reassignments that the controller no longer lists. Another client may have canceled them.
+    ended: Vec<&'a Move>,
+    /// Number of reassignments that were rejected, or canceled because a broker was down.
+    failed: usize,
+}
+
+/// Runs the reassignments of `plan`, of which at most `at_a_time` copy data at once.
 async fn execute<'a>(
     admin: &Admin,
     plan: &'a [Move],
     at_a_time: usize,
     progress: &mut Progress,
-) -> anyhow::Result<(Vec<&'a Move>, usize)> {
+) -> anyhow::Result<Executed<'a>> {
     let mut waiting = plan.iter().peekable();
     let mut moving: Vec<&Move> = Vec::new();
     let mut ended = Vec::new();
     let mut failed = 0;
+
     let [mut interrupt, mut terminate, mut hangup] =
         [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?];
     let mut is_interrupted = false;
     let mut down_brokers = DownBrokers::default();
+
     loop {
-        let is_free = waiting.peek().is_some_and(|step| step.copies() == 0);
-        let slots = if is_free { BATCH_MAX } else { at_a_time }.saturating_sub(moving.len());
-        let next =
-            std::iter::from_fn(|| waiting.next_if(|step| !is_interrupted && (step.copies() == 0) == is_free));
-        let next: Vec<&Move> = next.take(slots).collect();
+        // Start the next moves, unless a signal has stopped the plan. A batch holds only one kind of move,
+        // because those that copy nothing have a higher limit.
+        let copies_nothing = waiting.peek().is_some_and(|step| step.copies() == 0);
+        let slots = if copies_nothing { BATCH_MAX } else { at_a_time }.saturating_sub(moving.len());
+        let is_in_batch = |step: &&Move| !is_interrupted && (step.copies() == 0) == copies_nothing;
+        let next: Vec<&Move> = std::iter::from_fn(|| waiting.next_if(is_in_batch)).take(slots).collect();
         let started = start(admin, &next).await?;
         failed += next.len() - started.len();
         moving.extend(started);
+
         if moving.is_empty() && (is_interrupted || waiting.peek().is_none()) {
-            return Ok((ended, failed));
+            return Ok(Executed { ended, failed });
         }
+
+        // Wait until the next poll. The first signal only stops new moves, and the second cancels those in
+        // progress.
         let stop = async {
             tokio::select! { _ = interrupt.recv() => {}, _ = terminate.recv() => {}, _ = hangup.recv() => {} }
         };
         tokio::select! {
             () = stop => {
                 if std::mem::replace(&mut is_interrupted, true) {
-                    let targets: Vec<_> = moving.drain(..).map(|it| (it.partition.clone(), None)).collect();
+                    let targets: Vec<_> = moving.drain(..).map(|step| (step.partition.clone(), None)).collect();
                     admin.reassign_partitions(&targets).await?;
                 } else {
                     eprintln!("waiting for {} reassignments in progress; Ctrl-C cancels them", moving.len());
@@ -222,12 +255,17 @@ async fn execute<'a>(
             }
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
+
+        // A move that the controller no longer lists has ended.
         let mut ongoing = admin.list_reassignments().await?;
-        ongoing.retain(|it| moving.iter().any(|step| step.partition == it.partition));
-        for step in moving.extract_if(.., |step| ongoing.iter().all(|it| it.partition != step.partition)) {
+        ongoing.retain(|listed| moving.iter().any(|step| step.partition == listed.partition));
+        for step in
+            moving.extract_if(.., |step| ongoing.iter().all(|listed| listed.partition != step.partition))
+        {
             progress.complete(step)?;
             ended.push(step);
         }
+
         let lost = down_brokers.cancel_stuck(admin, &ongoing, None).await?;
         failed += moving.extract_if(.., |step| lost.contains(&step.partition)).count();
         progress.maybe_report(admin, &moving).await;
@@ -238,11 +276,15 @@ async fn execute<'a>(
 async fn start<'a>(admin: &Admin, steps: &[&'a Move]) -> anyhow::Result<Vec<&'a Move>> {
     let targets: Vec<_> = steps.iter().map(|step| (step.partition.clone(), Some(step.to.clone()))).collect();
     let changes_factor = steps.iter().any(|step| step.to.len() != step.from.len());
+
+    // The first kind of request pins a partition, as an operator's move must. The second leaves it to the
+    // balancer.
     let results = match steps {
         [] => Vec::new(),
         _ if steps.iter().all(|step| step.is_pinned) => admin.reassign_partitions(&targets).await?,
         _ => admin.reassign_planned_partitions(&targets, changes_factor).await?,
     };
+
     let mut started = Vec::new();
     for (partition, result) in results {
         match result {
@@ -253,7 +295,9 @@ async fn start<'a>(admin: &Admin, steps: &[&'a Move]) -> anyhow::Result<Vec<&'a 
     Ok(started)
 }
 
-/// Returns `true` if a partition's `replicas` show that `step` has completed.
+/// Returns `true` if a partition's `replicas` show that `step` has completed. Replicas other than the target
+/// count too, if the old ones are gone and the partition has not shrunk. For example, `[1, 4]` shows that the
+/// move from `[1, 2]` to `[1, 3]` has completed.
 fn has_taken_effect(step: &Move, replicas: &[BrokerId]) -> bool {
     if replicas == step.to {
         return true;
@@ -280,15 +324,21 @@ async fn verify_and_elect(
     let topics = wait_for_metadata(admin, |topics| ended.iter().all(|step| is_done(topics, step))).await?;
     let (moved, undone): (Vec<&Move>, Vec<&Move>) =
         ended.iter().copied().partition(|step| is_done(&topics, step));
+
     for step in &undone {
         eprintln!("error: the reassignment of {} was canceled or replaced", step.partition);
     }
+
     let planned = moved.iter().copied().chain(elections).map(|step| &step.partition).collect_set();
     let possible = elections::not_preferred(&topics).filter(elections::can_elect_preferred);
-    let partitions: Vec<_> = possible.map(|step| step.partition).filter(|it| planned.contains(it)).collect();
+    let partitions: Vec<_> =
+        possible.map(|step| step.partition).filter(|partition| planned.contains(partition)).collect();
     let results = elections::elect(admin, ElectionType::Preferred, &partitions).await?;
     let errors: Vec<String> = results.into_values().filter_map(Result::err).collect();
-    errors.iter().for_each(|error| eprintln!("error: {error}"));
+    for error in &errors {
+        eprintln!("error: {error}");
+    }
+
     outcome.moved = moved.len();
     outcome.elected = partitions.len() - errors.len();
     outcome.failed += undone.len() + errors.len();

@@ -50,6 +50,7 @@ impl Outcome {
         if let Some(plan) = &self.planned {
             return plan.iter().map(move_json).collect();
         }
+
         json!({
             "moved": self.moved,
             "elected": self.elected,

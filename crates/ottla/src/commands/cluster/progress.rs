@@ -24,7 +24,8 @@ impl ReplicaSizes {
         let mut sizes: BTreeMap<TopicPartition, BTreeMap<BrokerId, u64>> = BTreeMap::new();
         for broker in BTreeSet::from_iter(brokers) {
             let dirs = admin.describe_log_dirs(broker).await.unwrap_or_default();
-            for replica in dirs.into_iter().flat_map(|dir| dir.replicas).filter(|it| !it.is_future) {
+            for replica in dirs.into_iter().flat_map(|dir| dir.replicas).filter(|replica| !replica.is_future)
+            {
                 let size = u64::try_from(replica.size_bytes).unwrap_or(0);
                 sizes.entry(replica.partition).or_default().insert(broker, size);
             }
@@ -75,6 +76,7 @@ impl Progress {
         if self.is_json {
             return Ok(());
         }
+
         self.printed_at = Instant::now();
         let line = self.line(&step.partition.to_string(), self.copied_bytes);
         writeln!(terminal::stdout(), "{line}")
@@ -85,11 +87,13 @@ impl Progress {
         if moving.is_empty() || self.printed_at.elapsed() < REPORT_INTERVAL {
             return;
         }
+
         let added = |step: &Move| -> Vec<BrokerId> {
             step.to.iter().copied().filter(|id| !step.from.contains(id)).collect()
         };
         let sizes = ReplicaSizes::fetch(admin, moving.iter().flat_map(|step| added(step))).await;
         let partial: u64 = moving.iter().map(|step| sizes.sum(&step.partition, &added(step))).sum();
+
         let names: Vec<String> = moving.iter().map(|step| step.partition.to_string()).collect();
         let subject = format!("in progress: {}", list_partitions(&names));
         eprintln!("{}", self.line(&subject, self.copied_bytes + partial));

@@ -25,6 +25,7 @@ impl ClusterAdmin {
         } else {
             self.print_quorum(&quorum)?;
         }
+
         let is_healthy = voters::unavailable(&quorum).is_empty() && voters::lagging(&quorum).is_empty();
         if !is_healthy {
             eprintln!("error: a voter is away or lagging\n  {VOTER_REMEDY}");
@@ -38,11 +39,12 @@ impl ClusterAdmin {
         self.print_message(&format!(
             "leader {leader}, epoch {leader_epoch}, high watermark {high_watermark}\n"
         ))?;
+
         let mut table = table(&["NODE", "ROLE", "STATE", "LOG END", "LAG", "LAST FETCH", "DIRECTORY"]);
         let json::Quorum { leader, voters, observers, .. } = quorum.into();
         let roles = [("voter", voters), ("observer", observers)];
         for (role, replica) in
-            roles.into_iter().flat_map(|(role, all)| all.into_iter().map(move |it| (role, it)))
+            roles.into_iter().flat_map(|(role, all)| all.into_iter().map(move |replica| (role, replica)))
         {
             let is_leader = role == "voter" && leader == Some(replica.id);
             let row = [
@@ -56,6 +58,7 @@ impl ClusterAdmin {
             ];
             table.add_row(row.map(|cell| cell.unwrap_or_else(|| "-".to_owned())));
         }
+
         align_right(&mut table, &[0, 3, 4, 5]);
         print_table(&table)?;
         self.print_message(&format!("\n{}", voters::fault_tolerance(quorum)))
@@ -69,12 +72,15 @@ impl ClusterAdmin {
         let node = BrokerId(options.node);
         let mode = options.mode;
         let quorum = self.admin.describe_quorum().await?;
-        ensure!(quorum.voters.iter().all(|it| it.directory_id.is_some()), voters::STATIC_QUORUM);
+        ensure!(quorum.voters.iter().all(|voter| voter.directory_id.is_some()), voters::STATIC_QUORUM);
+
         let observer = quorum
             .observers
             .iter()
-            .find(|it| it.id == node && ReplicaState::of(&quorum, it) == ReplicaState::Up);
+            .find(|observer| observer.id == node && ReplicaState::of(&quorum, observer) == ReplicaState::Up);
         if quorum.voters.iter().any(|voter| voter.id == node) {
+            // A node that is an absent voter and a running observer at once has returned with a new disk, and
+            // so with another directory id.
             ensure!(
                 observer.is_none() || !voters::unavailable(&quorum).contains(&node),
                 "node {node} is still a voter with its previous disk\n  Run `ottla cluster quorum \
@@ -82,6 +88,7 @@ impl ClusterAdmin {
             );
             return self.report_voter(node, "is already a voter", false, mode).await;
         }
+
         let directory_id = observer.and_then(|observer| observer.directory_id).with_context(|| {
             format!(
                 "node {node} is not an observer that has caught up\n  Start it as a controller of this \
@@ -89,16 +96,19 @@ impl ClusterAdmin {
                  up."
             )
         })?;
+
         let address = match address {
             Some(address) => address,
             None => self.controller_address(node).await?,
         };
         let listener = quorum.listener_name.as_deref().context(voters::STATIC_QUORUM)?;
+
         if !mode.is_dry_run {
             self.admin.add_voter(node, directory_id, listener, &address).await.map_err(|error| {
                 anyhow!("{error}\n  Check that the leader can reach node {node} at {address}.")
             })?;
         }
+
         self.report_voter(node, mode.select("is a voter", "would become a voter"), true, mode).await
     }
 
@@ -123,6 +133,7 @@ impl ClusterAdmin {
             return self.report_voter(node, "is not a voter", false, mode).await;
         };
         voters::check_voter_demotable(&quorum, node)?;
+
         if ReplicaState::of(&quorum, voter) != ReplicaState::Away {
             let brokers = status::of_cluster(&self.admin).await?;
             if brokers.iter().any(|broker| broker.id == node && broker.value(AUTO_JOIN) == Some(true)) {
@@ -132,9 +143,13 @@ impl ClusterAdmin {
                 );
             }
         }
-        if let Some(directory_id) = voter.directory_id.filter(|_| !mode.is_dry_run) {
+
+        if !mode.is_dry_run
+            && let Some(directory_id) = voter.directory_id
+        {
             self.admin.remove_voter(node, directory_id).await?;
         }
+
         self.report_voter(node, mode.select("is no longer a voter", "would stop being a voter"), true, mode)
             .await
     }
@@ -150,6 +165,7 @@ impl ClusterAdmin {
         if !mode.is_dry_run {
             self.print_message(&voters::fault_tolerance(&self.admin.describe_quorum().await?))?;
         }
+
         if self.is_json {
             print_json(&json!({ "node": node.0, "unchanged": !is_changed }))?;
         }

@@ -16,7 +16,9 @@ const NONE: &str = "no reassignments are in progress";
 impl ClusterAdmin {
     pub(super) async fn list_reassignments(&self) -> anyhow::Result<ExitCode> {
         let ongoing = self.admin.list_reassignments().await?;
-        let sizes = ReplicaSizes::fetch(&self.admin, ongoing.iter().flat_map(|it| it.replicas.clone())).await;
+        let sizes =
+            ReplicaSizes::fetch(&self.admin, ongoing.iter().flat_map(|moving| moving.replicas.clone())).await;
+
         let mut list = Vec::new();
         let mut table = table(&["PARTITION", "REPLICAS", "ADDING", "REMOVING", "COPIED", "TOTAL"]);
         for reassignment @ Reassignment { partition, replicas, adding, removing } in &ongoing {
@@ -29,6 +31,7 @@ impl ClusterAdmin {
             json["total_bytes"] = total.into();
             list.push(json);
         }
+
         if self.is_json {
             print_json(&list.into())?;
         } else if ongoing.is_empty() {
@@ -47,14 +50,17 @@ impl ClusterAdmin {
     ) -> anyhow::Result<ExitCode> {
         let selected = self.selected_partitions(topics).await?;
         let mut ongoing = self.admin.list_reassignments().await?;
-        ongoing.retain(|it| selected.is_empty() || selected.contains(&it.partition));
-        let targets: Vec<_> = ongoing.iter().map(|it| (it.partition.clone(), None)).collect();
+        ongoing.retain(|moving| selected.is_empty() || selected.contains(&moving.partition));
+
+        // A target of `None` cancels a reassignment.
+        let targets: Vec<_> = ongoing.iter().map(|moving| (moving.partition.clone(), None)).collect();
         let mut results = Vec::new();
         if targets.is_empty() {
             self.print_message(&format!("nothing to do: {NONE}"))?;
         } else if !mode.is_dry_run {
             results = self.admin.reassign_partitions(&targets).await?;
         }
+
         let mut exit = ExitCode::SUCCESS;
         let mut list = Vec::new();
         for reassignment @ Reassignment { partition, .. } in &ongoing {
@@ -73,9 +79,12 @@ impl ClusterAdmin {
             }
             list.push(json);
         }
+
+        // The throttles may be removed only once no reassignment needs them.
         if !mode.is_dry_run && !targets.is_empty() && self.admin.list_reassignments().await?.is_empty() {
             bandwidth::remove_stale_throttles(&self.admin).await?;
         }
+
         if self.is_json {
             print_json(&list.into())?;
         }

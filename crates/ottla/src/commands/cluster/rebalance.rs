@@ -28,14 +28,17 @@ impl ClusterAdmin {
         moves::wait_for_existing(&self.admin, options).await?;
         let brokers = self.brokers().await?;
         let topics = self.admin.list_topics().await?;
+
         let replicas = usize::from(replicas.unwrap_or(0));
         let mut partitions = loaded(&brokers, targets::of_cluster(&self.admin).await?);
         let names: Vec<&str> = topics.iter().map(|topic| &*topic.name).collect();
         let pinned = self.pinned_partitions(&names).await?;
         for step in &mut partitions {
-            step.is_pinned =
-                pinned.get(&*step.partition.topic).is_some_and(|it| it.contains(step.partition.partition));
+            step.is_pinned = pinned
+                .get(&*step.partition.topic)
+                .is_some_and(|indexes| indexes.contains(step.partition.partition));
         }
+
         let pinned_count = partitions.iter().filter(|step| step.is_pinned).count();
         if pinned_count > 0 {
             let count = plural(pinned_count, "pinned partition");
@@ -43,12 +46,15 @@ impl ClusterAdmin {
                 "{count} left out; `ottla cluster release` includes a partition again"
             ))?;
         }
+
         let mut plan = planner::rebalance(&infos(&brokers), partitions, replicas, Tolerance::None)
             .map_err(|error| too_few_brokers(&error, &brokers, None, "lower --replicas"))?;
-        // Even preferred leaders are not enough: after a restart, other replicas still lead.
+        // An even spread of preferred leaders is not enough, because after a restart other replicas still
+        // lead. So add an election for each such partition that the plan does not move anyway.
         let reassigned: Vec<_> = plan.iter().map(|step| step.partition.clone()).collect();
         let elections = elections::not_preferred(&topics).filter(elections::can_elect_preferred);
         plan.extend(elections.filter(|step| reassigned.binary_search(&step.partition).is_err()));
+
         let is_empty = plan.is_empty();
         let mut outcome = self.apply_plan(plan, options).await?;
         if is_empty || (!options.mode.is_dry_run && outcome.is_complete()) {
@@ -68,10 +74,12 @@ impl ClusterAdmin {
         let open: Vec<BrokerId> = open.iter().map(|broker| broker.id).collect();
         let loads = open.iter().map(|id| loads.get(id).copied().unwrap_or_default());
         let (replicas, leaders): (Vec<_>, Vec<_>) = loads.map(|load| (load.replicas, load.leaders)).unzip();
+
         let list = |counts: &[usize]| counts.iter().map(usize::to_string).collect::<Vec<_>>().join("/");
         let all = list(&replicas);
         let led = list(&leaders);
         self.print_message(&format!("{prefix}brokers {} have {all} replicas and lead {led}", ids(&open)))?;
+
         for broker in &closed {
             let id = broker.id;
             let state = broker.state();
@@ -84,6 +92,7 @@ impl ClusterAdmin {
                 state.name()
             ))?;
         }
+
         let waiting = elections::not_preferred(&topics).filter(|step| open.contains(&step.to[0]));
         let waiting: Vec<String> = waiting.map(|step| step.partition.to_string()).collect();
         let is_uneven = |counts: &[usize]| counts.iter().any(|a| counts.iter().any(|b| a > &(b + 1)));
@@ -177,6 +186,7 @@ impl ClusterAdmin {
         if shrinks.is_empty() {
             return Ok(());
         }
+
         let min_isrs = self.min_isrs(topics).await?;
         let min_isr = |step: &Move| min_isrs.get(&*step.partition.topic).copied().unwrap_or(1);
         if let Some(step) = shrinks.iter().find(|step| step.to.len() < min_isr(step)) {
@@ -189,6 +199,7 @@ impl ClusterAdmin {
                 to.len()
             );
         }
+
         if shrinks.iter().any(|step| step.to.len() == min_isr(step) && step.to.len() > 1) {
             eprintln!("warning: {MIN_ISR} then requires every replica, so writes fail if one broker stops");
         }
@@ -238,6 +249,7 @@ impl ClusterAdmin {
                 list_partitions(&names)
             );
         }
+
         let mut outcome = if options.mode.is_dry_run {
             if !plan.is_empty() && !self.is_json {
                 self.print_plan(&plan)?;
@@ -261,6 +273,7 @@ impl ClusterAdmin {
             ]);
         }
         print_table(&table)?;
+
         let copies: usize = plan.iter().map(Move::copies).sum();
         let deletions: usize = plan.iter().map(|step| step.from.len() + step.copies() - step.to.len()).sum();
         let elections = plan.iter().filter(|step| step.leader != step.to.first().copied()).count();
@@ -296,7 +309,9 @@ fn check_shrinks(plan: &[Move]) -> anyhow::Result<()> {
 /// Returns `partitions` for the planner, each with the size of its largest replica.
 fn loaded(brokers: &[BrokerStatus], partitions: Vec<Move>) -> Vec<Move> {
     let mut sizes = BTreeMap::new();
-    for replica in brokers.iter().flat_map(|it| it.dirs.iter().flatten()).flat_map(|dir| &dir.replicas) {
+    for replica in
+        brokers.iter().flat_map(|broker| broker.dirs.iter().flatten()).flat_map(|dir| &dir.replicas)
+    {
         let size = sizes.entry(&replica.partition).or_insert(0);
         *size = replica.size_bytes.max(0).unsigned_abs().max(*size);
     }
@@ -306,6 +321,7 @@ fn loaded(brokers: &[BrokerStatus], partitions: Vec<Move>) -> Vec<Move> {
         .collect()
 }
 
+/// Returns `brokers` as the planner reads them.
 fn infos(brokers: &[BrokerStatus]) -> Vec<BrokerInfo> {
     let info =
         |broker: &BrokerStatus| BrokerInfo {
@@ -338,12 +354,14 @@ fn too_few_brokers(
             }
         }
     }
+
     let running = brokers.iter().filter(|broker| broker.state() != BrokerState::Fenced);
     let seeds: Vec<String> = running.take(3).map(|broker| broker.address.to_string()).collect();
     remedies.push(format!(
         "add a broker with `ottla serve --join {}` (on the same machine, add --listen and --data-dir)",
         seeds.join(",")
     ));
+
     let subject = leaving.map(|id| format!("broker {id} cannot be drained: ")).unwrap_or_default();
     anyhow!("{subject}{error}\n  Either {},\n  or {other}.", remedies.join(",\n  or "))
 }

@@ -23,25 +23,34 @@ impl ClusterAdmin {
         let (quorum, broker) = self.check_removable(node).await?;
         let voter_directory =
             quorum.voters.iter().find(|voter| voter.id == node).and_then(|voter| voter.directory_id);
-        if let Some(broker) = broker.as_ref().filter(|_| !mode.is_dry_run) {
+
+        if !mode.is_dry_run
+            && let Some(broker) = &broker
+        {
             // Dynamic configs outlive a registration, and the next node to join may get this id.
             if let Err(error) = cordon::uncordon(&self.admin, node, broker.is_fenced).await {
                 eprintln!("a later node with this id may need `ottla cluster uncordon {node}`: {error}");
             }
             self.admin.unregister_broker(node).await?;
         }
-        if let Some(directory_id) = voter_directory.filter(|_| !mode.is_dry_run) {
+
+        if !mode.is_dry_run
+            && let Some(directory_id) = voter_directory
+        {
             self.admin.remove_voter(node, directory_id).await?;
         }
+
         // Below 4.4-IV2 the registration of a controller cannot be deleted.
         let was_controller = !mode.is_dry_run
             && self.can_unregister_controllers().await?
             && self.admin.unregister_controller(node).await?;
+
         if self.is_json {
             print_json(
                 &json!({ "node": node.0, "was_broker": broker.is_some(), "was_voter": voter_directory.is_some() }),
             )?;
         }
+
         let outcome = if broker.is_some() || voter_directory.is_some() || was_controller {
             mode.select("is removed", "would be removed")
         } else {
@@ -51,6 +60,7 @@ impl ClusterAdmin {
         if !mode.is_dry_run {
             self.print_message(&voters::fault_tolerance(&self.admin.describe_quorum().await?))?;
         }
+
         mode.finish();
         Ok(ExitCode::SUCCESS)
     }
@@ -76,7 +86,9 @@ impl ClusterAdmin {
         loop {
             let quorum = self.admin.describe_quorum().await?;
             voters::check_voter_removable(&quorum, node)?;
+
             if let Some(load) = loads(&self.admin.list_topics().await?).get(&node) {
+                // If a drain would fail too, the message also gives the reason for that.
                 let blocked = self.plan_drain(node, &self.brokers().await?, None).await.err();
                 bail!(
                     "node {node} still has {}\n  Run `ottla cluster drain {node}`, stop the node, and then \
@@ -85,16 +97,20 @@ impl ClusterAdmin {
                     blocked.map(|error| format!("\n  At present, {error}")).unwrap_or_default()
                 );
             }
-            let broker = self.admin.describe_cluster().await?.brokers.into_iter().find(|it| it.id == node);
+
+            let broker =
+                self.admin.describe_cluster().await?.brokers.into_iter().find(|broker| broker.id == node);
             if broker.as_ref().is_none_or(|broker| broker.is_fenced) && !voters::is_fetching(&quorum, node) {
                 return Ok((quorum, broker));
             }
+
             if has_waited {
                 bail!(
                     "node {node} is running, and would rejoin\n  Stop it first, and then run `ottla cluster \
                      remove {node}`."
                 );
             }
+
             // The node may have been stopped so recently that its last fetch has not timed out yet.
             tokio::time::sleep(FETCH_TIMEOUT * 5 / 4).await;
             has_waited = true;

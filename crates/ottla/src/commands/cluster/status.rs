@@ -80,6 +80,7 @@ impl ClusterAdmin {
         } else {
             status.print(&snapshot, &findings)?;
         }
+
         if let Err(Error::TimedOut { .. }) = status.quorum {
             bail!("no controller responded: metadata changes need a running majority of the voters");
         }
@@ -89,6 +90,7 @@ impl ClusterAdmin {
     async fn describe(&self) -> anyhow::Result<Status> {
         let cluster = self.admin.describe_cluster().await?;
         let topics = self.admin.list_topics().await?;
+
         // The requests run concurrently, so that unresponsive nodes cost only one timeout in total. Those
         // that need no controller use other connections.
         let local = Self { admin: self.admin.client().with_own_connections().admin(), is_json: self.is_json };
@@ -102,13 +104,16 @@ impl ClusterAdmin {
             monitors.balancer(),
             monitors.staleness(),
         );
+
         let staleness = match &quorum {
             Err(Error::TimedOut { .. }) => Some("no controller responded".to_owned()),
             _ => staleness,
         };
-        let adding = moves.into_iter().flatten().map(|it| (it.partition, it.adding)).collect_map();
+        let adding =
+            moves.into_iter().flatten().map(|moving| (moving.partition, moving.adding)).collect_map();
         let min_isrs = min_isrs.unwrap_or_default();
         let features = features.ok();
+
         Ok(Status {
             cluster_id: cluster.cluster_id,
             brokers,
@@ -140,12 +145,13 @@ pub fn loads(topics: &[Arc<Topic>]) -> BTreeMap<BrokerId, Load> {
 impl Status {
     /// Returns the input of the health rules.
     fn snapshot(&self) -> Snapshot<'_> {
-        let mut brokers = self.brokers.iter().map(|it| (it.id, it.health())).collect_map();
+        let mut brokers = self.brokers.iter().map(|broker| (broker.id, broker.health())).collect_map();
         // Kafka 3 does not list a fenced broker.
         for id in loads(&self.topics).into_keys() {
             let state = health::BrokerState::Fenced { has_shut_down: None };
             brokers.entry(id).or_insert(health::Broker { state, ..health::Broker::default() });
         }
+
         let has_share_groups = self.features.as_ref().is_none_or(|all| level_of(all, "share.version") > 0);
         let topics = self.topics.iter().map(|topic| self.topic_health(topic)).collect();
         Snapshot { brokers, quorum: self.quorum_health(), topics, has_share_groups, is_visible: &|_| true }
@@ -189,32 +195,46 @@ impl Status {
     }
 
     fn unreachable(&self) -> Vec<BrokerId> {
-        self.brokers.iter().filter(|it| it.state() == BrokerState::Unreachable).map(|it| it.id).collect()
+        self.brokers
+            .iter()
+            .filter(|broker| broker.state() == BrokerState::Unreachable)
+            .map(|broker| broker.id)
+            .collect()
     }
 
     fn led_by_unreachable(&self, snapshot: &Snapshot<'_>) -> Vec<String> {
         let unreachable = self.unreachable();
-        snapshot.names(&|it| it.leader.is_some_and(|id| unreachable.contains(&id)))
+        snapshot.names(&|partition| partition.leader.is_some_and(|id| unreachable.contains(&id)))
     }
 
-    /// Returns the names of the offline, the under-replicated and the wrongly led partitions. `None` means
-    /// unknown. An empty list proves nothing while the metadata still counts on an unreachable broker.
+    /// Returns the names of three kinds of partitions: the offline ones, the under-replicated ones, and those
+    /// that another replica than the preferred one leads. `None` means that the list is unknown.
     fn unhealthy(&self, snapshot: &Snapshot<'_>) -> [Option<Vec<String>>; 3] {
         let has_lost_leader = !self.led_by_unreachable(snapshot).is_empty();
         let unreachable = self.unreachable();
-        let has_lost_replica =
-            snapshot.select(|it| it.isr.iter().any(|id| unreachable.contains(id))).next().is_some();
+        let has_lost_replica = snapshot
+            .select(|partition| partition.isr.iter().any(|id| unreachable.contains(id)))
+            .next()
+            .is_some();
+
+        // An empty list proves nothing while the metadata still counts on an unreachable broker. For example,
+        // the partitions that such a broker leads may be offline, although the metadata shows a leader.
         [
-            (snapshot.names(&|it| it.is_offline()), has_lost_leader),
-            (snapshot.names(&|it| it.is_under_replicated()), has_lost_replica),
-            (snapshot.names(&|it| it.has_other_leader()), false),
+            (snapshot.names(&|partition| partition.is_offline()), has_lost_leader),
+            (snapshot.names(&|partition| partition.is_under_replicated()), has_lost_replica),
+            (snapshot.names(&|partition| partition.has_other_leader()), false),
         ]
-        .map(|(names, is_in_doubt)| self.if_current(names).filter(|it| !(is_in_doubt && it.is_empty())))
+        .map(
+            |(names, is_in_doubt)| {
+                if is_in_doubt && names.is_empty() { None } else { self.if_current(names) }
+            },
+        )
     }
 
     fn print(&self, snapshot: &Snapshot<'_>, findings: &[Finding]) -> std::io::Result<()> {
         let mut out = terminal::stdout();
         writeln!(out, "cluster {}", self.cluster_id)?;
+
         if let Ok(quorum) = &self.quorum {
             let leader = quorum.leader.map_or_else(|| "none".to_owned(), |leader| leader.to_string());
             writeln!(
@@ -227,8 +247,11 @@ impl Status {
         if let Some(reason) = &self.staleness {
             writeln!(out, "the metadata may be out of date: {reason}")?;
         }
+
         writeln!(out)?;
-        let shown = |count: usize| self.if_current(count).map_or_else(|| "?".to_owned(), |it| it.to_string());
+
+        let shown =
+            |count: usize| self.if_current(count).map_or_else(|| "?".to_owned(), |count| count.to_string());
         let loads = loads(&self.topics);
         let mut table =
             table(&["BROKER", "ADDRESS", "RACK", "STATE", "LEADERS", "REPLICAS", "BEHIND", "SIZE"]);
@@ -247,16 +270,18 @@ impl Status {
         }
         align_right(&mut table, &[0, 4, 5, 6, 7]);
         print_table(&table)?;
+
         writeln!(out)?;
         let labels = ["offline", "under-replicated", "not led by the preferred replica"];
         for (label, partitions) in labels.iter().zip(self.unhealthy(snapshot)) {
-            let list = partitions.map_or_else(|| "unknown".to_owned(), |it| list_partitions(&it));
+            let list = partitions.map_or_else(|| "unknown".to_owned(), |names| list_partitions(&names));
             writeln!(out, "partitions {label}: {list}")?;
         }
         let stranded = self.led_by_unreachable(snapshot);
         if !stranded.is_empty() {
             writeln!(out, "partitions last led by an unreachable broker: {}", list_partitions(&stranded))?;
         }
+
         if !self.adding.is_empty() {
             writeln!(
                 out,
@@ -264,17 +289,19 @@ impl Status {
                 self.adding.len()
             )?;
         }
+
         if let Some(report) = &self.balancer {
             writeln!(out, "balancer: {}", report.summary())?;
-            for it in report.moves.iter().take(MOVES_MAX) {
-                let [from, to] =
-                    [&it.from, &it.to].map(|list| ids(&Vec::from_iter(list.iter().copied().map(BrokerId))));
-                let from = if it.from.is_empty() { String::new() } else { format!(" from {from}") };
-                let copied = bytes(it.copied_bytes);
-                let size = bytes(it.size_bytes);
-                writeln!(out, "  {}-{}{from} to {to}: {copied} of {size}", it.topic, it.partition)?;
+            for step in report.moves.iter().take(MOVES_MAX) {
+                let [from, to] = [&step.from, &step.to]
+                    .map(|list| ids(&Vec::from_iter(list.iter().copied().map(BrokerId))));
+                let from = if step.from.is_empty() { String::new() } else { format!(" from {from}") };
+                let copied = bytes(step.copied_bytes);
+                let size = bytes(step.size_bytes);
+                writeln!(out, "  {}-{}{from} to {to}: {copied} of {size}", step.topic, step.partition)?;
             }
         }
+
         writeln!(out)?;
         diagnose::write_findings(&mut out, findings)
     }
@@ -289,6 +316,7 @@ impl Status {
             json["replicas_behind"] = self.if_current(load.out_of_sync).into();
             json
         };
+
         let quorum = self.quorum.as_ref().ok().map(|quorum| {
             json!({
                 "leader": quorum.leader.map(|leader| leader.0),
@@ -300,6 +328,7 @@ impl Status {
                 "observers": raw_ids(&nodes(&quorum.observers)),
             })
         });
+
         let [offline, under_replicated, not_preferred] = self.unhealthy(snapshot);
         json!({
             "cluster_id": self.cluster_id,

@@ -40,6 +40,8 @@ pub async fn of_cluster(admin: &Admin) -> anyhow::Result<Vec<Move>> {
     }
 }
 
+/// Reads all partitions once. The reassignments are listed both before and after the topics, so that one
+/// which starts or ends between the requests is still seen.
 async fn read(admin: &Admin) -> Result<Vec<Move>, Error> {
     let before = admin.list_reassignments().await?;
     let topics = admin.list_topics().await?;
@@ -52,7 +54,7 @@ async fn read(admin: &Admin) -> Result<Vec<Move>, Error> {
 }
 
 fn apply_targets(partitions: &mut [Move], ongoing: &[Reassignment]) {
-    let ongoing: BTreeMap<_, _> = ongoing.iter().map(|it| (&it.partition, it)).collect_map();
+    let ongoing: BTreeMap<_, _> = ongoing.iter().map(|moving| (&moving.partition, moving)).collect_map();
     for step in partitions {
         let Some(moving) = ongoing.get(&step.partition) else { continue };
         step.from = moving.replicas.iter().copied().filter(|id| !moving.removing.contains(id)).collect();

@@ -4,6 +4,7 @@ use anyhow::bail;
 use ottla_client::{QuorumDescription, QuorumReplica};
 use ottla_protocol::types::BrokerId;
 use ottla_reports::health::{FETCH_TIMEOUT, Quorum, ReplicaState, TARGET_VOTER_COUNT};
+
 /// The error for a change of the voters of a static quorum.
 pub const STATIC_QUORUM: &str = "the quorum is static (controller.quorum.voters)\n  \
     Run `ottla cluster upgrade --feature kraft.version=1` to make it dynamic.";
@@ -51,6 +52,7 @@ fn check_others(quorum: &QuorumDescription, node: BrokerId, needed: usize) -> an
     if voter.directory_id.is_none() {
         bail!(STATIC_QUORUM);
     }
+
     let others = quorum
         .voters
         .iter()
