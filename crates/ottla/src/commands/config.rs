@@ -18,8 +18,10 @@ const SETTING_WIDTH_MAX: usize = 60;
 /// Runs `ottla config`.
 pub fn run(args: ConfigArgs) -> anyhow::Result<ExitCode> {
     let ConfigCommand::Check(options) = args.command;
+
     // Loading the credentials reports some problems only through the log.
     logging::init(Some("warn"), LogFormat::Text)?;
+
     let log_format = options.serve.log_format(&options.serve.environment());
     let loaded = log_format.and_then(|_| load_configuration(&options.serve.into_options()));
     let (values, warnings, result) = match loaded {
@@ -29,6 +31,7 @@ pub fn run(args: ConfigArgs) -> anyhow::Result<ExitCode> {
         }
         Err(error) => (Vec::new(), Vec::new(), Err(error)),
     };
+
     let printed = if options.output.json {
         let error = result.as_ref().err().map(|error| format!("{error:#}"));
         print_json(&json!({
@@ -39,12 +42,16 @@ pub fn run(args: ConfigArgs) -> anyhow::Result<ExitCode> {
         }))
     } else {
         let printed = print_values(&values);
-        warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+        for warning in &warnings {
+            eprintln!("warning: {warning}");
+        }
         match result {
             Ok(()) => printed.and_then(|()| writeln!(terminal::stdout(), "# The configuration is valid.")),
             Err(_) => printed,
         }
     };
+
+    // An invalid configuration takes precedence over a failure to print, such as a closed pipe.
     result?;
     or_broken_pipe(printed.map(|()| ExitCode::SUCCESS).map_err(Into::into))
 }
@@ -56,6 +63,7 @@ fn print_values(values: &[EffectiveValue]) -> std::io::Result<()> {
     };
     let widths = values.iter().map(|value| setting(value).len());
     let width = widths.filter(|width| *width <= SETTING_WIDTH_MAX).max().unwrap_or(0);
+
     let mut out = terminal::stdout();
     for value in values {
         let note = value.why_ignored.map(|reason| format!(" (no effect: {reason})")).unwrap_or_default();

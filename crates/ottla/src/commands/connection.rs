@@ -43,12 +43,14 @@ pub async fn connect_with_hint(
     let (settings, profile) = settings::resolve(options)?;
     let api_timeout = options.timeout.0;
     ensure!(!api_timeout.is_zero(), "--timeout must be greater than 0");
+
     let client = ClientOptions {
         api_timeout,
         unknown_topic_wait: unknown_topic_wait.min(api_timeout / 2),
         on_slow_call: Some(print_slow_call),
         ..ClientOptions::default()
     };
+
     connect_with(settings, client, no_broker_hint).await.map_err(|error| match profile {
         Some(name) => {
             anyhow!("{error:#}\n  The profile `{name}` is in use; see `ottla profile show {name}`.")
@@ -98,12 +100,15 @@ async fn connect_with(
     let list = list.as_deref().unwrap_or(settings::DEFAULT_BOOTSTRAP);
     let list = BootstrapList::parse(list, BootstrapList::DEFAULT_PORT)?;
     settings.tls |= list.requires_tls;
+
     let connection = &mut client.connection;
     let api_timeout = client.api_timeout;
     connection.connect_timeout = api_timeout;
     connection.request_timeout = api_timeout;
     configure(connection, &settings, properties)?;
     let probe_options = connection.clone();
+
+    // Connect, and print a notice if that takes long.
     let mut connecting = pin!(Client::builder(list.to_string()).options(client).connect());
     let result = match timeout(ClientOptions::SLOW_CALL, &mut connecting).await {
         Ok(result) => result,
@@ -116,6 +121,9 @@ async fn connect_with(
         Ok(client) => return Ok(client),
         Err(error) => error,
     };
+
+    // A node that waits for its seeds closes the connections of clients, which looks like a failed handshake.
+    // A probe tells the two apart.
     if let Error::Connect(ConnectError { address, failure: ConnectFailure::Handshake(_) }) =
         last_cause(&error)
         && timeout(api_timeout.min(JOIN_PROBE_TIMEOUT), is_joining(address, probe_options)).await == Ok(true)
@@ -125,6 +133,7 @@ async fn connect_with(
              A new cluster needs all of its seeds. `ottla health` and the node's log show what is missing."
         );
     }
+
     Err(explain_failure(&error, no_broker_hint))
 }
 
@@ -144,6 +153,7 @@ fn configure(
     let file = settings.command_config.as_deref();
     let client_id = properties.choose(settings.client_id.as_deref(), "client.id");
     connection.client_id = client_id.unwrap_or_else(|| "ottla-cli".to_owned());
+
     let sasl = sasl_of_flags(settings, &properties)?;
     properties.apply_flags(settings, sasl.is_some())?;
     connection.configure_security(&properties).map_err(|error| match file {
@@ -151,15 +161,20 @@ fn configure(
         None => error.into(),
     })?;
     connection.sasl = sasl.or(connection.sasl.take());
+
+    // The Kerberos library reads its settings from the environment. If some are missing there, the process
+    // restarts with them.
     match connection.sasl.as_ref().map_or(Ok(()), Sasl::check_environment) {
         Err(EnvironmentError::Missing(missing)) => return Err(missing.restart_process().into()),
         checked => checked?,
     }
+
     for key in properties.unused_keys() {
         // A file is often shared with other programs, so its other keys are no error.
-        match file.filter(|_| settings.properties.iter().all(|property| property.key != key)) {
-            Some(path) => eprintln!("warning: {key} in {} has no effect", path.display()),
-            None => bail!(
+        let is_from_option = settings.properties.iter().any(|property| property.key == key);
+        match file {
+            Some(path) if !is_from_option => eprintln!("warning: {key} in {} has no effect", path.display()),
+            _ => bail!(
                 "-X cannot set {key}: it takes bootstrap.servers, client.id, security.protocol, and the \
                  ssl.* and sasl.* keys of that protocol\n  --help lists the options for other settings."
             ),
@@ -221,16 +236,19 @@ fn sasl_of_flags(options: &ConnectionSettings, properties: &Properties) -> anyho
     if let Some(path) = &options.sasl_token_file {
         return Ok(Some(Sasl::bearer_token_file(path)));
     }
+
     let Some(user) = &options.sasl_user else {
         ensure!(options.sasl_password_file.is_none(), "--sasl-password-file needs --sasl-user");
         return Ok(None);
     };
+
     let mechanism = properties.choose(options.sasl_mechanism.as_deref(), "sasl.mechanism");
     let mechanism = mechanism.as_deref().unwrap_or("SCRAM-SHA-512").to_uppercase();
     let password = || match &options.sasl_password {
         Some(saved) => Ok(saved.clone()),
         None => password::for_login(user, options.sasl_password_file.as_deref()),
     };
+
     match ScramMechanism::from_name(&mechanism) {
         Some(scram) => Ok(Some(Sasl::scram(scram, user, password()?))),
         None if mechanism == "PLAIN" => Ok(Some(Sasl::plain(user, password()?))),

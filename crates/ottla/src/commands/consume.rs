@@ -47,6 +47,7 @@ pub async fn run(mut options: ConsumeOptions) -> anyhow::Result<ExitCode> {
     options.apply_properties()?;
     // This is rpk's spelling of `--json`.
     options.output.json |= options.format.take_if(|format| format.eq_ignore_ascii_case("json")).is_some();
+
     plan::check_range(&options)?;
     ensure!(
         options.group.is_none() || matches!(options.from, None | Some(Start::Beginning | Start::End)),
@@ -57,6 +58,7 @@ pub async fn run(mut options: ConsumeOptions) -> anyhow::Result<ExitCode> {
     if options.share_group.is_some() {
         share::check_options(&options)?;
     }
+
     let client = super::connect(&options.cluster, super::BRIEF_WAIT).await?;
     let result = match &options.share_group {
         Some(group) => share::consume(&client, group, &options, &format).await,
@@ -66,6 +68,7 @@ pub async fn run(mut options: ConsumeOptions) -> anyhow::Result<ExitCode> {
         Err(error) => Err(explain_group_type(&client, &options, &error).await.unwrap_or(error)),
         result => result,
     };
+
     super::close(&client).await;
     result
 }
@@ -77,9 +80,13 @@ async fn explain_group_type(
     error: &anyhow::Error,
 ) -> Option<anyhow::Error> {
     let codes = [ErrorCode::INCONSISTENT_GROUP_PROTOCOL, ErrorCode::GROUP_ID_NOT_FOUND];
-    cluster_error(error)?.code().filter(|code| codes.contains(code))?;
+    if !codes.contains(&cluster_error(error)?.code()?) {
+        return None;
+    }
+
     let id = options.group.as_ref().or(options.share_group.as_ref())?;
     let group = client.admin().describe_group(id).await.ok()?;
+
     let (kind, remedy) = match (group.group_type.as_str(), options.share_group.is_some()) {
         ("share", false) => ("share", "Join it with --share-group instead of --group, or use another name."),
         ("classic" | "consumer", true) => {
@@ -98,6 +105,7 @@ async fn consume(client: &Client, options: &ConsumeOptions, format: &Format) -> 
     } else {
         Plan::make(client, options, partitions).await?
     };
+
     let is_from_end = options.group.is_some() && options.from == Some(Start::End);
     let mut consumer = Consumer::builder(client)
         .isolation_level(options.isolation_level())
@@ -114,16 +122,19 @@ async fn consume(client: &Client, options: &ConsumeOptions, format: &Format) -> 
             GroupOptions { auto_commit: None, session_timeout: SESSION_TIMEOUT, ..GroupOptions::new(group) };
         consumer.subscribe(group, options.topics.clone()).await;
     }
+
     let watchdog = watchdog(client, options);
     let idle_timeout = options.idle_timeout.map(|seconds| seconds.0);
+
     // A member that does not leave delays the next rebalance, so it also handles SIGTERM.
-    let mut signals = options.group.as_ref().map(|_| Signals::install()).transpose()?;
+    let mut signals = if options.group.is_some() { Some(Signals::install()?) } else { None };
     let interrupted = async {
         match &mut signals {
             Some(signals) => signals.receive().await,
             None => drop(tokio::signal::ctrl_c().await),
         }
     };
+
     let result = tokio::select! {
         // After the output was blocked, progress must be recorded before the watchdog checks the time.
         biased;
@@ -132,6 +143,7 @@ async fn consume(client: &Client, options: &ConsumeOptions, format: &Format) -> 
         result = watchdog.idle(idle_timeout) => result.map(|()| ExitCode::SUCCESS),
         () = interrupted => Ok(ExitCode::SUCCESS),
     };
+
     let _ = tokio::time::timeout(leave_timeout(options, result.is_ok()).min(LEAVE_TIMEOUT), consumer.close())
         .await;
     result
@@ -153,6 +165,7 @@ fn leave_timeout(options: &ConsumeOptions, is_success: bool) -> Duration {
     if is_success { options.cluster.timeout.0 } else { LEAVE_AFTER_FAILURE }
 }
 
+/// Prints records until `--count` is reached or `plan` is done. A member of a group commits after each poll.
 async fn print(
     client: &Client,
     consumer: &mut Consumer,
@@ -164,32 +177,47 @@ async fn print(
     let mut decoding = Decoding::new(client, options)?;
     let mut selection = Selection::new(client, options)?;
     let mut out = terminal::for_records(BufWriter::with_capacity(256 << 10, io::stdout().lock()));
+
     // The reader of a pipe may be waiting for single records too, so open-ended output is flushed after every
     // poll.
     let is_eager = plan.is_waiting || io::stdout().is_terminal();
+
     let mut left = options.count.unwrap_or(u64::MAX);
-    let mut progress = None;
+    let mut idle_positions: Option<Vec<Offset>> = None;
     let mut has_fetched = false;
     while left > 0 && !plan.is_done(consumer) {
-        let mut last = BTreeMap::new();
         let records = match consumer.poll(POLL_WAIT).await {
             // The consumer retries, and the watchdog decides for how long.
             Err(ConsumeError::Cluster(error)) if error.is_transient() => Vec::new(),
             records => records?,
         };
-        // Positions also advance without records, over aborted transactions.
-        let positions = || consumer.assignment().filter_map(|it| consumer.position(it)).collect::<Vec<_>>();
-        let previous = std::mem::replace(&mut progress, records.is_empty().then(positions));
-        let has_advanced = progress.is_none() || previous != progress;
+
+        // Positions also advance without records, over aborted transactions. So an empty poll counts as
+        // progress, unless the previous poll was empty too and left the same positions.
+        let has_advanced = if records.is_empty() {
+            let positions: Vec<_> =
+                consumer.assignment().filter_map(|partition| consumer.position(partition)).collect();
+            let has_moved = idle_positions.as_ref() != Some(&positions);
+            idle_positions = Some(positions);
+            has_moved
+        } else {
+            idle_positions = None;
+            true
+        };
+
+        let mut last = BTreeMap::new();
         for (index, record) in records.iter().enumerate() {
             if left == 0 {
                 break;
             }
+
             if index % Decoder::AHEAD_COUNT == 0 {
-                // A filter decodes every record, and then few may be printed.
+                // A filter decodes every record, while perhaps few are printed. So only the filter's decoder
+                // works ahead, if there is one.
                 let first = selection.as_mut().map_or(&mut decoding, |selection| &mut selection.decoding);
                 first.decode_ahead(&records[index..]).await;
             }
+
             if plan.is_beyond(record) {
                 // All records of a poll belong to one partition.
                 consumer.pause(&TopicPartition::new(Arc::clone(&record.topic), record.partition))?;
@@ -203,32 +231,44 @@ async fn print(
             {
                 continue;
             }
+
             format.write(record, &decoding.decode(record).await?, &mut out).context("cannot print")?;
             left -= 1;
             last.insert((Arc::clone(&record.topic), record.partition), record.offset);
         }
+
         plan.maybe_resolve_time(client, options).await?;
         if is_eager {
             out.flush().context("cannot print")?;
         }
+
+        // The output of a group member is always eager, so these records have been flushed.
         if options.group.is_some() && !last.is_empty() {
             watchdog.record_progress(Some("the group coordinator to store the offsets"));
             commit(consumer, last).await?;
         }
+
         let is_joining = options.group.is_some() && consumer.group_metadata().is_none();
+
         // Before the first response for each partition, the topic is not known to be idle.
-        has_fetched =
-            has_fetched || !is_joining && consumer.assignment().all(|it| consumer.end_offset(it).is_some());
+        if !has_fetched && !is_joining {
+            has_fetched = consumer.assignment().all(|partition| consumer.end_offset(partition).is_some());
+        }
+
+        // Tell the watchdog what the command waits for. `None` means that it only waits for new records.
         let fetch_error = consumer.last_error();
         let expected = if is_joining {
             Some("the group to finish its rebalance")
+        } else if !plan.is_waiting || !has_fetched || fetch_error.is_some() {
+            Some("the leaders to return the records")
         } else {
-            (!plan.is_waiting || !has_fetched || fetch_error.is_some())
-                .then_some("the leaders to return the records")
+            None
         };
+
         watchdog.set_fetch_error(fetch_error);
         if has_advanced { watchdog.record_progress(expected) } else { watchdog.expect(expected) }
     }
+
     out.flush().context("cannot print")?;
     Ok(ExitCode::SUCCESS)
 }

@@ -38,7 +38,7 @@ impl Properties {
     /// Returns the configs of `file`, overridden by `overrides`.
     pub fn new(file: Option<&Path>, overrides: &[KeyValue]) -> anyhow::Result<Self> {
         let mut properties = file.map(Self::read).transpose()?.unwrap_or_default();
-        properties.values.extend(overrides.iter().map(|it| (it.key.clone(), it.value.clone())));
+        properties.values.extend(overrides.iter().map(|config| (config.key.clone(), config.value.clone())));
         Ok(properties)
     }
 
@@ -46,6 +46,7 @@ impl Properties {
         let context = || format!("cannot read --command-config {}", path.display());
         let text = std::fs::read(path).map(properties_text).with_context(context)?;
         let values = parse_properties(&text).with_context(context)?.into_iter().collect_map();
+
         // An unresolved placeholder would be sent as the password.
         ensure!(
             !values.contains_key("config.providers"),
@@ -93,11 +94,13 @@ impl Properties {
         let read = |path: &Path| {
             std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
         };
+
         if let Some(path) = &options.tls_ca {
             self.remove("ssl.truststore.");
             self.set("ssl.truststore.type", "PEM");
             self.set("ssl.truststore.location", &path.to_string_lossy());
         }
+
         ensure!(options.tls_key.is_none() || options.tls_cert.is_some(), "--tls-key needs --tls-cert");
         if let Some(path) = &options.tls_cert {
             self.remove("ssl.key");
@@ -109,10 +112,14 @@ impl Properties {
                 self.set("ssl.keystore.location", &path.to_string_lossy());
             }
         }
-        let mut protocol = self.choose(None, PROTOCOL).map_or("PLAINTEXT".to_owned(), |it| it.to_uppercase());
+
+        let mut protocol =
+            self.choose(None, PROTOCOL).map_or("PLAINTEXT".to_owned(), |name| name.to_uppercase());
         if options.tls || options.tls_ca.is_some() || options.tls_cert.is_some() {
             protocol = protocol.replace("PLAINTEXT", "SSL");
         }
+
+        // The caller sets the login of the options itself, so these configs only select the transport.
         if has_own_login {
             self.remove("sasl.");
             protocol = protocol.replace("SASL_", "");
@@ -120,6 +127,7 @@ impl Properties {
             ensure!(protocol.starts_with("SASL_"), "--sasl-mechanism needs --sasl-user");
             self.set("sasl.mechanism", &mechanism.to_uppercase());
         }
+
         self.set(PROTOCOL, &protocol);
         Ok(())
     }
@@ -130,6 +138,7 @@ impl Properties {
         self.values.insert(key.to_owned(), value.to_owned());
     }
 
+    /// Removes all configs whose keys start with `prefix`.
     fn remove(&mut self, prefix: &str) {
         self.values.retain(|key, _| !key.starts_with(prefix));
     }
@@ -140,6 +149,7 @@ impl Properties {
         let is_key = |key: &str| {
             key.contains('.') && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._".contains(&byte))
         };
+
         let used = self.used.borrow();
         let unused = self.values.keys().filter(|key| !used.contains(*key));
         unused.map(|key| if is_key(key) { key.as_str() } else { "a line without a valid key" }).collect()

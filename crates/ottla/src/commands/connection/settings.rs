@@ -19,15 +19,19 @@ pub fn resolve(options: &ClusterOptions) -> anyhow::Result<(ConnectionSettings, 
     if named == Some(NONE) {
         return Ok((own, None));
     }
+
     let profiles = Profiles::load()?;
     let Some(name) = named.or(profiles.current.as_deref()) else { return Ok((own, None)) };
     let mut profile = profiles.get(name)?.clone();
+
+    // If the options name brokers, compare them with those of the profile.
     let properties = Properties::of(&own)?;
     if let Some(list) = bootstrap(&own, &properties) {
         let saved = match &profile.bootstrap_server {
             Some(saved) => Some(saved.clone()),
             None => Properties::of(&profile).ok().and_then(|properties| bootstrap(&profile, &properties)),
         };
+
         let parse = |list| BootstrapList::parse(list, BootstrapList::DEFAULT_PORT);
         let given = parse(&list)?;
         let saved = parse(saved.as_deref().unwrap_or(DEFAULT_BOOTSTRAP))?;
@@ -39,10 +43,13 @@ pub fn resolve(options: &ClusterOptions) -> anyhow::Result<(ConnectionSettings, 
                 eprintln!("warning: OTTLA_BOOTSTRAP overrides the brokers of profile `{name}`");
             }
         }
+
+        // The given list replaces the profile's, but must not drop the TLS that an `SSL://` there requires.
         profile.tls |= saved.requires_tls;
         profile.bootstrap_server = None;
     }
-    // Options override properties, so those of the profile would override the user's own properties.
+    // Options take precedence over properties, so an option of the profile would override a property that the
+    // user has given. Remove each such option from the profile, but keep the TLS that it implies.
     if properties.has("client.id") {
         profile.client_id = None;
     }
@@ -63,6 +70,7 @@ pub fn resolve(options: &ClusterOptions) -> anyhow::Result<(ConnectionSettings, 
         profile.sasl_password = None;
         profile.sasl_password_file = None;
     }
+
     profile.properties.retain(|property| !properties.has(&property.key));
     Ok((own.or(profile), Some(name.to_owned())))
 }
@@ -86,6 +94,11 @@ impl ConnectionSettings {
             lower.sasl_password_file = None;
             lower.sasl_token_file = None;
         }
+
+        if self.tls_cert.is_some() {
+            lower.tls_key = None;
+        }
+
         Self {
             bootstrap_server: self.bootstrap_server.or(lower.bootstrap_server),
             client_id: self.client_id.or(lower.client_id),
@@ -93,7 +106,7 @@ impl ConnectionSettings {
             properties: [lower.properties, self.properties].concat(),
             tls: self.tls || lower.tls,
             tls_ca: self.tls_ca.or(lower.tls_ca),
-            tls_key: self.tls_key.or(lower.tls_key.filter(|_| self.tls_cert.is_none())),
+            tls_key: self.tls_key.or(lower.tls_key),
             tls_cert: self.tls_cert.or(lower.tls_cert),
             sasl_user: self.sasl_user.or(lower.sasl_user),
             sasl_password: self.sasl_password.or(lower.sasl_password),

@@ -19,8 +19,10 @@ pub type Readable = [Option<Decoded>; 2];
 pub struct Decoding {
     /// `None` with `--raw`.
     decoder: Option<Decoder>,
-    /// The words for the consequence of a failure, and for the way to avoid it.
-    consequence: (&'static str, &'static str),
+    /// What the command does with bytes that it cannot decode, for the warning: "printing" or "filtering".
+    action: &'static str,
+    /// The options that turn the decoding off, for the messages about a failure.
+    raw_options: &'static str,
     has_warned: bool,
 }
 
@@ -36,14 +38,22 @@ impl Selection {
     pub fn new(client: &Client, options: &ConsumeOptions) -> anyhow::Result<Option<Self>> {
         let Some(filter) = options.filter.clone() else { return Ok(None) };
         let decoder = Some(decoder(client, options, Guessing::On)?);
-        let consequence = ("filtering", "--raw without --filter");
-        Ok(Some(Self { filter, decoding: Decoding { decoder, consequence, has_warned: false } }))
+        let decoding = Decoding {
+            decoder,
+            action: "filtering",
+            raw_options: "--raw without --filter",
+            has_warned: false,
+        };
+        Ok(Some(Self { filter, decoding }))
     }
 
+    /// Returns `true` if `record` passes the filter. A key or value that is not decoded is matched as bytes.
+    ///
     /// Errors: the registry has failed.
     pub async fn matches(&mut self, record: &ConsumerRecord) -> anyhow::Result<bool> {
         let decoded = self.decoding.decode(record).await?;
-        let [key, value] = decoded.each_ref().map(|it| it.as_ref().map(|it| it.text.as_bytes()));
+        let [key, value] =
+            decoded.each_ref().map(|part| part.as_ref().map(|decoded| decoded.text.as_bytes()));
         let header = |name: &str| record.headers.last_value(name);
         Ok(self.filter.matches(&Fields {
             partition: record.partition,
@@ -65,8 +75,10 @@ impl Decoding {
         // A wrong guess would corrupt binary data in a pipe. JSON output also has the bytes.
         let is_guessing = options.guess || (io::stdout().is_terminal() && !options.output.json);
         let guessing = if is_guessing { Guessing::On } else { Guessing::Off };
-        let decoder = Some(decoder(client, options, guessing)?).filter(|_| !options.raw);
-        Ok(Self { decoder, consequence: ("printing", "--raw"), has_warned: false })
+
+        let decoder = decoder(client, options, guessing)?;
+        let decoder = if options.raw { None } else { Some(decoder) };
+        Ok(Self { decoder, action: "printing", raw_options: "--raw", has_warned: false })
     }
 
     /// Decodes the first of `records` together, which makes [`Self::decode`] much faster for them.
@@ -76,12 +88,15 @@ impl Decoding {
         decoder.decode_ahead(&fields).await;
     }
 
+    /// Decodes the key and the value of `record`. Only the first one that cannot be decoded causes a warning.
+    ///
     /// Errors: the registry has failed. Printing the bytes instead would lose the record for a reader of
     /// JSON.
     pub async fn decode(&mut self, record: &ConsumerRecord) -> anyhow::Result<Readable> {
         let mut readable = Readable::default();
-        let (action, raw) = self.consequence;
+        let Self { action, raw_options, .. } = *self;
         let Some(decoder) = &mut self.decoder else { return Ok(readable) };
+
         for (slot, (part, fields)) in readable.iter_mut().zip(fields_of(record)) {
             let field = || {
                 format!(
@@ -95,14 +110,14 @@ impl Decoding {
             match decoder.decode(part, fields).await {
                 Ok(decoded) => *slot = decoded,
                 Err(reason) if decoder.outage().is_some() => {
-                    bail!("cannot decode {}: {reason}\n  {raw} prints the bytes.", field())
+                    bail!("cannot decode {}: {reason}\n  {raw_options} prints the bytes.", field())
                 }
                 Err(_) if self.has_warned => {}
                 Err(reason) => {
                     self.has_warned = true;
                     eprintln!(
                         "warning: {action} {} as bytes: {reason}\n  \
-                         --registry names another registry; {raw} decodes nothing.",
+                         --registry names another registry; {raw_options} decodes nothing.",
                         field()
                     );
                 }

@@ -69,6 +69,7 @@ impl Format {
         if options.output.json {
             return Ok(Self::Json);
         }
+
         let parts = match &options.format {
             Some(template) if options.property.is_empty() => {
                 parse_with_fields(template).with_context(|| format!("--format `{template}`"))?
@@ -89,6 +90,7 @@ impl Format {
         if *self != Self::Json {
             return self.write(&acquired.record, readable, out);
         }
+
         let mut json = to_json(&acquired.record);
         json["delivery_count"] = acquired.delivery_count.into();
         write_json(&json, readable, out)
@@ -105,9 +107,8 @@ impl Format {
             Self::Json => write_json(&to_json(record), readable, out),
             Self::Template { parts, null } => parts.iter().try_for_each(|part| match (part, readable) {
                 (Part::Text(text), _) => out.write_all(text),
-                (Part::Field(Item::Key), [Some(it), _]) | (Part::Field(Item::Value), [_, Some(it)]) => {
-                    out.write_all(it.text.as_bytes())
-                }
+                (Part::Field(Item::Key), [Some(decoded), _])
+                | (Part::Field(Item::Value), [_, Some(decoded)]) => out.write_all(decoded.text.as_bytes()),
                 (Part::Field(item), _) => write_item(*item, record, null, out),
             }),
         }
@@ -117,6 +118,7 @@ impl Format {
 /// Prints the object `record` with its decoded fields. Their text is copied, which keeps its order and
 /// digits.
 fn write_json(record: &serde_json::Value, readable: &Readable, out: &mut impl Write) -> io::Result<()> {
+    // Omit the closing brace, so that the decoded fields can follow.
     let text = serde_json::to_vec(record)?;
     out.write_all(&text[..text.len() - 1])?;
     for (name, decoded) in ["key", "value"].into_iter().zip(readable) {
@@ -157,10 +159,12 @@ fn parse_with_fields(template: &str) -> anyhow::Result<Vec<Part>> {
         ("%S", "{value_size}"),
         ("%V", "{value_size}"),
     ];
+
     let parts = parse(template);
     if parts.as_ref().is_ok_and(|parts| parts.iter().any(|part| matches!(part, Part::Field(_)))) {
         return parts;
     }
+
     if FOREIGN.iter().any(|(placeholder, _)| template.contains(placeholder)) {
         let own =
             FOREIGN.iter().fold(template.replace('{', "\\{"), |text, (from, to)| text.replace(from, to));
@@ -169,6 +173,7 @@ fn parse_with_fields(template: &str) -> anyhow::Result<Vec<Part>> {
              `ottla consume --help` lists the fields."
         );
     }
+
     parts?;
     bail!("it has no field\n  Use --format json, or a template such as '{{key}} {{value}}\\n'.")
 }
@@ -178,6 +183,7 @@ fn parse(template: &str) -> anyhow::Result<Vec<Part>> {
     let mut parts = Vec::new();
     let mut text = Vec::new();
     let mut rest = template;
+
     while let Some(c) = rest.chars().next() {
         rest = &rest[c.len_utf8()..];
         match c {
@@ -187,6 +193,7 @@ fn parse(template: &str) -> anyhow::Result<Vec<Part>> {
                     let known = Item::NAMES.map(|(name, _)| name).join(", ");
                     bail!("unknown field {name}; the fields are {known}");
                 };
+
                 if !text.is_empty() {
                     parts.push(Part::Text(std::mem::take(&mut text)));
                 }
@@ -209,6 +216,7 @@ fn parse(template: &str) -> anyhow::Result<Vec<Part>> {
             c => text.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
         }
     }
+
     if !text.is_empty() {
         parts.push(Part::Text(text));
     }

@@ -17,6 +17,7 @@ const NO_END: Offset = Offset(i64::MAX);
 
 /// The range of offsets to print from each partition.
 pub struct Plan {
+    /// The position at which the consumer starts in each partition. A member of a group has none.
     pub starts: Vec<(TopicPartition, StartOffset)>,
     /// `true` if the range includes records that do not exist yet.
     pub is_waiting: bool,
@@ -63,6 +64,8 @@ impl Plan {
         let from = start(options);
         let is_waiting =
             (options.follow || options.idle_timeout.is_some()) && options.until.is_none_or(is_ahead);
+
+        // The end offsets are needed only if the range stops at them, or if the start depends on them.
         let mut latest = BTreeMap::new();
         if !is_waiting || matches!(from, Start::Last(_) | Start::Offset(_)) {
             latest = lookup(client, options, &partitions, OffsetSpec::Latest).await?;
@@ -70,19 +73,24 @@ impl Plan {
         let before_end = |partition: &TopicPartition, count: i64| {
             Offset(latest.get(partition).map_or(0, |end| end.0 - count).max(0))
         };
+
         let mut times = BTreeMap::new();
         if let Start::Time(time) = from {
             times = lookup(client, options, &partitions, OffsetSpec::AtTimestamp(Timestamp(time))).await?;
         }
+
         let start_of = |partition: &TopicPartition| match from {
             Start::Beginning => StartOffset::Earliest,
             Start::End => StartOffset::Latest,
-            // Beyond the end, the consumer would reset to the log start offset.
+            // Limit the offset to the end. Beyond it, the consumer would reset to the log start offset.
             Start::Offset(offset) => StartOffset::At(Offset(offset).min(before_end(partition, 0))),
             // The consumer resets to the log start offset if that is higher.
             Start::Last(count) => StartOffset::At(before_end(partition, count)),
-            Start::Time(_) => times.get(partition).map_or(StartOffset::Latest, |it| StartOffset::At(*it)),
+            Start::Time(_) => {
+                times.get(partition).map_or(StartOffset::Latest, |offset| StartOffset::At(*offset))
+            }
         };
+
         let end_of = |partition: &TopicPartition| {
             let end = if is_waiting { NO_END } else { before_end(partition, 0) };
             match options.until {
@@ -91,13 +99,16 @@ impl Plan {
                 _ => end,
             }
         };
+
         let mut plan = Self {
-            starts: partitions.iter().map(|it| (it.clone(), start_of(it))).collect(),
+            starts: partitions.iter().map(|partition| (partition.clone(), start_of(partition))).collect(),
             is_waiting,
             first_offset: if let Start::Offset(offset) = from { Offset(offset) } else { Offset::ZERO },
-            ends: partitions.iter().map(|it| (it.clone(), end_of(it))).collect_map(),
+            ends: partitions.iter().map(|partition| (partition.clone(), end_of(partition))).collect_map(),
             pending_time: None,
         };
+
+        // A time in the future has no offsets yet. `maybe_resolve_time` looks them up once it has come.
         match options.until {
             Some(Start::Time(time)) if is_waiting => plan.pending_time = Some(time),
             Some(Start::Time(time)) => {
@@ -135,6 +146,7 @@ impl Plan {
         !self.ends.is_empty() && self.ends.iter().all(is_reached)
     }
 
+    /// Lowers the end of each partition to the offset that `spec` selects in it, if there is one.
     async fn limit_ends(
         &mut self,
         client: &Client,

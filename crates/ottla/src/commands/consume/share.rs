@@ -73,7 +73,9 @@ pub async fn consume(
         decoding: Decoding::new(client, options)?,
         idle_timeout: options.idle_timeout.map(|seconds| seconds.0),
     };
+
     let result = member.run(options.count.unwrap_or(u64::MAX), format).await;
+
     let leave_timeout = super::leave_timeout(options, result.is_ok());
     let closed = tokio::select! {
         closed = timeout(leave_timeout, member.consumer.close()) => closed.ok(),
@@ -82,6 +84,7 @@ pub async fn consume(
     if closed.is_none() {
         eprintln!("warning: timed out leaving the group; printed records may be delivered again");
     }
+
     let closed = closed.map_or(Ok(()), warn_if_not_acknowledged);
     result?;
     closed?;
@@ -97,6 +100,7 @@ async fn prepare_start(client: &Client, group: &str, options: &ConsumeOptions) -
         Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => Default::default(),
         result => result?,
     };
+
     let started = partitions.iter().find(|partition| known.contains_key(partition));
     let spec = match (options.from, started) {
         (None, Some(_)) => return Ok(()),
@@ -109,12 +113,14 @@ async fn prepare_start(client: &Client, group: &str, options: &ConsumeOptions) -
         (Some(Start::Beginning), None) => OffsetSpec::Earliest,
         (Some(_), None) => OffsetSpec::Latest,
     };
+
     let mut offsets = Vec::new();
     for (partition, listed) in super::offsets(client, options, &partitions, spec).await? {
         let offset =
             listed.offset.with_context(|| format!("the broker returned no offset for {partition}"))?;
         offsets.push((partition, offset));
     }
+
     match admin.alter_share_group_offsets(group, &offsets).await {
         Err(error) if error.code() == Some(ErrorCode::NON_EMPTY_GROUP) => bail!(
             "--from applies only to a new share group, and `{group}` already has members\n  \
@@ -146,6 +152,7 @@ struct Member {
 }
 
 impl Member {
+    /// Prints records until `left` of them are printed, a signal arrives or the idle timeout expires.
     async fn run(&mut self, mut left: u64, format: &Format) -> anyhow::Result<()> {
         let mut batch_records = 1;
         while left > 0 && !self.signals.has_received {
@@ -158,6 +165,7 @@ impl Member {
                 idle = self.watchdog.idle(self.idle_timeout) => return idle,
             };
             let records = warn_if_not_acknowledged(polled)?;
+
             let count = records.len();
             let started = Instant::now();
             left -= count as u64;
@@ -165,6 +173,9 @@ impl Member {
             if count > 0 {
                 self.watchdog.record_progress(None);
             }
+
+            // Acquire few records until the output has proved to keep up: double the batch after each full
+            // one that was printed quickly, and go back to one record after a slow one.
             if started.elapsed() >= BLOCKED_AFTER {
                 batch_records = 1;
             } else if count == batch_records {
@@ -181,6 +192,7 @@ impl Member {
         for (record, text) in records.iter().zip(&mut texts) {
             format.write_acquired(record, &self.decoding.decode(&record.record).await?, text)?;
         }
+
         // The number of records that are flushed and not yet acknowledged.
         let flushed = Arc::new(AtomicUsize::new(0));
         let counter = Arc::clone(&flushed);
@@ -194,15 +206,18 @@ impl Member {
             }
             Ok(())
         });
+
         let mut records = VecDeque::from(records);
         loop {
             let written = timeout(BLOCKED_AFTER, &mut writer).await;
             for record in records.drain(..flushed.swap(0, Ordering::Relaxed)) {
                 self.consumer.acknowledge(record, self.acknowledge_type);
             }
+
             if let Ok(written) = written {
                 return written?.context("cannot print");
             }
+
             // The locks of the printed records must not expire while the output is blocked.
             tokio::select! {
                 biased;
