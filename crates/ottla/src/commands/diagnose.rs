@@ -24,6 +24,7 @@ pub async fn run(options: DiagnoseOptions) -> anyhow::Result<ExitCode> {
     let cluster = Cluster::new(client.clone());
     let (result, tiered) = tokio::join!(diagnose(&cluster), tiered_topics(&cluster));
     super::close(&client).await;
+
     let diagnosis = match result {
         Err(QueryError::Unsupported) => bail!(
             "the cluster runs Apache Kafka, whose nodes do not report findings\n  \
@@ -31,6 +32,7 @@ pub async fn run(options: DiagnoseOptions) -> anyhow::Result<ExitCode> {
         ),
         result => result?,
     };
+
     let printed = if options.output.json {
         let mut json = serde_json::to_value(&diagnosis)?;
         if !tiered.is_empty() {
@@ -40,6 +42,7 @@ pub async fn run(options: DiagnoseOptions) -> anyhow::Result<ExitCode> {
     } else {
         print_tiered(&tiered).and_then(|()| write_text(&mut terminal::stdout(), &diagnosis))
     };
+
     match printed {
         // The exit code reports the diagnosis, also if a reader such as `head` has closed the pipe.
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),
@@ -53,14 +56,17 @@ fn print_tiered(topics: &BTreeMap<String, TieringReport>) -> io::Result<()> {
     if topics.is_empty() {
         return Ok(());
     }
+
     let mut topics = Vec::from_iter(topics);
-    topics.sort_by_key(|(_, it)| std::cmp::Reverse((it.upload_lag_bytes, it.remote_bytes)));
+    topics.sort_by_key(|(_, report)| std::cmp::Reverse((report.upload_lag_bytes, report.remote_bytes)));
+
     let mut table = table(&[&["TIERED-TOPIC"][..], &tiering::HEADER[..]].concat());
     for (name, report) in topics.iter().take(TIERED_TOPICS_MAX) {
         table.add_row([name.to_string()].into_iter().chain(tiering::cells(Some(report))));
     }
     align_right(&mut table, &[1, 2, 3]);
     print_table(&table)?;
+
     if topics.len() > TIERED_TOPICS_MAX {
         let rest = counted(topics.len() - TIERED_TOPICS_MAX, "more tiered topic");
         writeln!(terminal::stdout(), "and {rest}; `--json` lists all")?;

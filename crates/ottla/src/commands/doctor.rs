@@ -26,17 +26,23 @@ pub fn run(options: &DoctorOptions) -> anyhow::Result<ExitCode> {
     let disk: Arc<dyn Disk> = PosixDisk::shared();
     let mut diagnosis = diagnose(options);
     let mut repaired = Vec::new();
-    // The report of a dry run is that of a check, which states what each option would do.
+
+    // A dry run repairs nothing. It prints the same report as a check, which states what each option would
+    // do.
     if (options.repair || options.remove_strays) && !options.confirmation.mode.is_dry_run {
         let locks = lock(&disk, &diagnosis)?;
-        let strays =
-            diagnosis.findings.iter().filter(|it| it.repair.as_ref().is_some_and(|it| it.loses_records()));
+
+        let strays = diagnosis
+            .findings
+            .iter()
+            .filter(|finding| finding.repair.as_ref().is_some_and(|repair| repair.loses_records()));
         let strays: Vec<_> = strays.map(|finding| format!("{}\n", finding.path.display())).collect();
         if options.remove_strays && !strays.is_empty() {
             options
                 .confirmation
                 .confirm(&format!("{}Delete these with their records, forever?", strays.concat()))?;
         }
+
         for finding in &diagnosis.findings {
             let Some(repair) = &finding.repair else { continue };
             let is_wanted = if repair.loses_records() { options.remove_strays } else { options.repair };
@@ -46,12 +52,14 @@ pub fn run(options: &DoctorOptions) -> anyhow::Result<ExitCode> {
                 repaired.push(format!("{}: {repair}", finding.path.display()));
             }
         }
+
         // The next diagnosis would take these locks for those of a broker.
         drop(locks);
         if !repaired.is_empty() {
             diagnosis = diagnose(options);
         }
     }
+
     if options.output.json {
         print_json(&to_json(&diagnosis, &repaired))?;
     } else {
@@ -70,6 +78,7 @@ fn diagnose(options: &DoctorOptions) -> Diagnosis {
         environment: Environment::of_process(),
         ..Options::default()
     };
+
     let thoroughness = if options.quick { ScanDepth::Quick } else { ScanDepth::Thorough };
     let mut errors = std::io::stderr();
     let shows_progress = errors.is_terminal() && !options.output.json;
@@ -79,6 +88,7 @@ fn diagnose(options: &DoctorOptions) -> Diagnosis {
             let _ = write!(errors, "\r\x1b[Kreading {}", path.display());
         }
     };
+
     let diagnosis = diagnose_directories(&node, &options.paths, thoroughness, &mut progress);
     if shows_progress {
         eprint!("\r\x1b[K");
@@ -100,6 +110,7 @@ fn lock(disk: &Arc<dyn Disk>, diagnosis: &Diagnosis) -> anyhow::Result<Vec<Box<d
 
 fn to_text(diagnosis: &Diagnosis, repaired: &[String]) -> String {
     let mut text = String::new();
+
     for directory in &diagnosis.directories {
         text.push_str(&format_directory(directory));
     }
@@ -112,6 +123,7 @@ fn to_text(diagnosis: &Diagnosis, repaired: &[String]) -> String {
     for finding in &diagnosis.findings {
         text.push_str(&format_finding(finding));
     }
+
     text.push_str(&summarize(diagnosis));
     text
 }
@@ -127,6 +139,7 @@ fn format_directory(directory: &DirectoryReport) -> String {
     if let Some(id) = directory.directory_id {
         let _ = write!(text, ", directory {id}");
     }
+
     let segments: usize = directory.replicas.iter().map(|replica| replica.segment_count).sum();
     let _ = write!(
         text,
@@ -138,6 +151,7 @@ fn format_directory(directory: &DirectoryReport) -> String {
     if let Some((total, usable)) = directory.space {
         let _ = write!(text, "; {} of {} are free", bytes(usable), bytes(total));
     }
+
     text.push_str(if directory.is_in_use {
         "\n  In use: this report may already be out of date.\n"
     } else if directory.was_clean {
@@ -159,6 +173,7 @@ fn format_finding(finding: &Finding) -> String {
     if let Some(position) = finding.position {
         let _ = write!(text, ", byte {position}");
     }
+
     let _ = write!(text, "\n  {}.", capitalized(&finding.description));
     if let Some(start) = &finding.at_start {
         let _ = write!(text, "\n  At the next startup: {start}.");
@@ -212,6 +227,7 @@ fn to_json(diagnosis: &Diagnosis, repaired: &[String]) -> serde_json::Value {
             "log_end_offset": replica.offsets.map(|(_, end)| end),
         })
     };
+
     let directory = |directory: &DirectoryReport| {
         json!({
             "path": directory.path,
@@ -223,6 +239,7 @@ fn to_json(diagnosis: &Diagnosis, repaired: &[String]) -> serde_json::Value {
             "partitions": directory.replicas.iter().map(replica).collect::<Vec<_>>(),
         })
     };
+
     let finding = |finding: &Finding| {
         json!({
             "problem": finding.severity == Severity::Problem,
@@ -234,6 +251,7 @@ fn to_json(diagnosis: &Diagnosis, repaired: &[String]) -> serde_json::Value {
             "repair": finding.repair.as_ref().map(ToString::to_string),
         })
     };
+
     json!({
         "directories": diagnosis.directories.iter().map(directory).collect::<Vec<_>>(),
         "topics": diagnosis.topic_count,

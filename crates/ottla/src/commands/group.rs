@@ -64,15 +64,21 @@ impl Groups {
         {
             check_dead_letter_topic(self.admin.client(), config.value.trim()).await?;
         }
+
         let resource = ConfigResource::Group(group.to_owned());
         lookup::config_keys(self.admin.client(), &resource, &delete).await?;
+
         let sets = |key: &str| set.iter().any(|config| config.key == key);
         if sets("share.release.backoff.ms") && !sets(BACKOFF_MODE) {
             let configs = self.admin.describe_configs(&resource).await.unwrap_or_default();
-            if configs.iter().any(|it| it.name == BACKOFF_MODE && it.value.as_deref() == Some("off")) {
+            if configs
+                .iter()
+                .any(|config| config.name == BACKOFF_MODE && config.value.as_deref() == Some("off"))
+            {
                 eprintln!("note: a backoff also needs --set {BACKOFF_MODE}=fixed, or exponential");
             }
         }
+
         let mut changes: Vec<ConfigChange> =
             set.into_iter().map(|config| ConfigChange::set(config.key, config.value)).collect();
         changes.extend(delete.into_iter().map(ConfigChange::delete));
@@ -85,6 +91,7 @@ impl Groups {
             self.admin.alter_configs(&resource, &changes).await
         };
         altered.map_err(|error| super::explain_timeout(error.into()))?;
+
         if self.is_json {
             print_json(&json!({ "group": group, "configs_changed": changes.len() }))?;
         } else {
@@ -99,12 +106,15 @@ impl Groups {
         let mode = confirmation.mode;
         let names: Vec<&str> = groups.iter().map(String::as_str).collect();
         let mut results = Vec::new();
-        // A wrong name may be a misplaced word, and then the other names are in doubt too.
+
+        // Check the groups first, so that none is deleted if one name is wrong. That name may be a misplaced
+        // word of the command line, and then the other names are in doubt too.
         if mode.is_dry_run || groups.len() > 1 || confirmation.is_needed() {
             for group in groups {
                 results.push((group.clone(), self.check_deletable(group).await));
             }
         }
+
         if results.iter().any(|(_, result)| result.is_err()) {
             results.retain(|(_, result)| result.is_err());
             eprintln!("no group was deleted");
@@ -112,6 +122,7 @@ impl Groups {
             confirmation.confirm(&format!("Delete {} with all committed offsets?", names.join(", ")))?;
             results = self.admin.delete_groups(&names).await?;
         }
+
         let done = mode.select("deleted", "would delete");
         let describe = |group: &String| (format!("{done} group {group}"), json!({ "group": group }));
         self.report(mode, results, describe).await
@@ -146,6 +157,7 @@ impl Groups {
         if committed.is_empty() {
             self.check_exists(group).await?;
         }
+
         let mut partitions = Vec::new();
         for TopicPartitions { topic, partitions: indexes } in topics {
             let known = committed.keys().filter(|partition| *partition.topic == **topic);
@@ -153,7 +165,10 @@ impl Groups {
                 lookup::topic(self.admin.client(), topic).await?;
                 anyhow::ensure!(!indexes.is_empty(), "group {group} has no committed offsets for {topic}");
             }
-            partitions.extend(known.filter(|_| indexes.is_empty()).cloned());
+
+            if indexes.is_empty() {
+                partitions.extend(known.cloned());
+            }
             for &index in indexes {
                 let partition = TopicPartition::new(topic.as_str(), index);
                 if !committed.contains_key(&partition) {
@@ -162,6 +177,7 @@ impl Groups {
                 partitions.push(partition);
             }
         }
+
         let results = if mode.is_dry_run {
             partitions.into_iter().map(|partition| (partition, Ok(()))).collect()
         } else {
@@ -171,6 +187,7 @@ impl Groups {
             ))?;
             self.admin.delete_group_offsets(group, &partitions).await?
         };
+
         let done = mode.select("deleted", "would delete");
         self.report(mode, results, |partition| {
             let json =
@@ -203,6 +220,7 @@ impl Groups {
             }
             list.push(json);
         }
+
         if self.is_json {
             print_json(&list.into())?;
         }

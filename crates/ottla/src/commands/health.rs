@@ -32,10 +32,14 @@ pub fn run(options: &HealthOptions) -> anyhow::Result<ExitCode> {
         _ => ("readyz", "ready"),
     };
     let (url, endpoint) = endpoint(options, path)?;
-    let ignored = ["OTTLA_BOOTSTRAP", "OTTLA_PROFILE"].into_iter().find(|it| std::env::var_os(it).is_some());
-    if let Some(name) = ignored.filter(|_| options.url == format!("localhost:{DEFAULT_PORT}")) {
+
+    let ignored =
+        ["OTTLA_BOOTSTRAP", "OTTLA_PROFILE"].into_iter().find(|name| std::env::var_os(name).is_some());
+    let is_default_url = options.url == format!("localhost:{DEFAULT_PORT}");
+    if is_default_url && let Some(name) = ignored {
         eprintln!("note: checking {url}; {name} does not select the node, --url does");
     }
+
     let started = Instant::now();
     let wait = options.wait.map_or(Duration::ZERO, |seconds| seconds.0);
     let mut health = probe(&url, &endpoint);
@@ -43,6 +47,7 @@ pub fn run(options: &HealthOptions) -> anyhow::Result<ExitCode> {
         std::thread::sleep(RETRY_BACKOFF);
         health = probe(&url, &endpoint);
     }
+
     let printed = if options.output.json {
         output::print_json(&serde_json::to_value(&health)?)
     } else {
@@ -53,14 +58,16 @@ pub fn run(options: &HealthOptions) -> anyhow::Result<ExitCode> {
             (true, true) => state.to_owned(),
         };
         let reasons = health.reasons.iter().chain(&health.warnings);
-        let reasons: String = reasons.map(|it| format!("\n  {}", it.message)).collect();
+        let reasons: String = reasons.map(|reason| format!("\n  {}", reason.message)).collect();
         output::print(&format_args!("{verdict}{reasons}\n"))
     };
+
     // The exit code is the result, also if the output is closed.
     drop(printed);
     Ok(if health.is_ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
+/// Returns the URL of the probe `path`, and an HTTP endpoint for it.
 fn endpoint(options: &HealthOptions, path: &str) -> anyhow::Result<(String, Endpoint)> {
     let has_tls_option = options.insecure || options.tls_ca.is_some();
     let default_scheme = if has_tls_option { "https" } else { "http" };
@@ -68,9 +75,13 @@ fn endpoint(options: &HealthOptions, path: &str) -> anyhow::Result<(String, Endp
         Some((scheme, address)) => (scheme.to_lowercase(), address.to_owned()),
         None => {
             let address = Address::parse_with_default_port(&options.url, DEFAULT_PORT);
-            (default_scheme.to_owned(), address.map_or_else(|_| options.url.clone(), |it| it.to_string()))
+            (
+                default_scheme.to_owned(),
+                address.map_or_else(|_| options.url.clone(), |address| address.to_string()),
+            )
         }
     };
+
     let tls = match scheme.as_str() {
         "http" if has_tls_option => bail!("--tls-ca and --insecure need a URL that starts with https://"),
         "http" => None,
@@ -85,6 +96,7 @@ fn endpoint(options: &HealthOptions, path: &str) -> anyhow::Result<(String, Endp
         }
         _ => bail!("invalid --url `{}`: it must start with http:// or https://", options.url),
     };
+
     let url = format!("{scheme}://{}/{path}", address.trim_end_matches('/'));
     let endpoint = Endpoint::with_tls(&url, tls.as_ref());
     Ok((url, endpoint))
@@ -110,6 +122,9 @@ fn probe(url: &str, endpoint: &Endpoint) -> Health {
 /// Returns `true` if the host of `url` accepts a TCP connection.
 fn is_accepting(url: &str) -> bool {
     let port = if url.starts_with("https:") { 443 } else { 80 };
-    let address = url.split('/').nth(2).and_then(|it| Address::parse_with_default_port(it, port).ok());
-    address.is_some_and(|it| super::block_on(async { Ok(accepts_connections(&it).await) }).unwrap_or(false))
+    let address =
+        url.split('/').nth(2).and_then(|authority| Address::parse_with_default_port(authority, port).ok());
+    address.is_some_and(|address| {
+        super::block_on(async { Ok(accepts_connections(&address).await) }).unwrap_or(false)
+    })
 }

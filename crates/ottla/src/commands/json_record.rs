@@ -52,6 +52,7 @@ fn bytes_to_json(bytes: Option<&[u8]>) -> Value {
 pub fn from_json(line: &[u8], topic: &Arc<str>) -> anyhow::Result<Record> {
     let object = json::parse_unbounded(line).context("not a JSON object")?;
     let Value::Object(fields) = object else { bail!("not a JSON object") };
+
     let mut record = Record::new(Arc::clone(topic));
     record.key = bytes_from_json(fields.get("key")).context("key")?.map(Into::into);
     record.value = bytes_from_json(fields.get("value")).context("value")?.map(Into::into);
@@ -59,6 +60,7 @@ pub fn from_json(line: &[u8], topic: &Arc<str>) -> anyhow::Result<Record> {
         None | Some(Value::Null) => None,
         Some(time) => Some(Timestamp(time.as_i64().context("timestamp is not an integer")?)),
     };
+
     if let Some(headers) = fields.get("headers").filter(|headers| !headers.is_null()) {
         for header in headers.as_array().context("headers is not a list")? {
             let Some([Value::String(name), value]) = header.as_array().map(Vec::as_slice) else {

@@ -51,8 +51,8 @@ pub fn report_unavailable(items: &str, unavailable: &[Unavailable]) -> ExitCode 
     if unavailable.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Returns the maximum time to wait for a detail that a list can do without, such as a size: five seconds
-/// within `--timeout`, or a sixth of a longer one.
+/// Returns the maximum time to wait for a detail that a list can do without, such as a size. It is five
+/// seconds, but at least a sixth of `--timeout` and at most all of it.
 pub fn detail_timeout(client: &Client) -> Duration {
     let timeout = client.options().api_timeout;
     Duration::from_secs(5).clamp(timeout / 6, timeout)
@@ -94,22 +94,28 @@ async fn check_coordinators(
 ) -> anyhow::Result<Option<anyhow::Error>> {
     let cluster = client.refresh(&[topic], AutoCreate::Forbidden).await?;
     let Some(found) = cluster.topics.get(topic) else { return Ok(None) };
-    let offline = found.partitions.iter().filter(|it| cluster.leader(topic, it.index).is_none());
+
+    let offline =
+        found.partitions.iter().filter(|partition| cluster.leader(topic, partition.index).is_none());
     let mut brokers: Vec<_> = offline.clone().flat_map(|partition| &partition.replicas).collect();
     brokers.sort();
     brokers.dedup();
+    if brokers.is_empty() {
+        return Ok(None);
+    }
+
     let brokers: Vec<_> = brokers.iter().map(|id| format!("broker {id}")).collect();
-    Ok((!brokers.is_empty()).then(|| {
-        anyhow!(
-            "some {items} may be missing: {} of {} partitions of `{topic}` have no leader\n  \
-             Their replicas are on {}. Check `ottla cluster`.",
-            offline.count(),
-            found.partitions.len(),
-            brokers.join(", ")
-        )
-    }))
+    Ok(Some(anyhow!(
+        "some {items} may be missing: {} of {} partitions of `{topic}` have no leader\n  \
+         Their replicas are on {}. Check `ottla cluster`.",
+        offline.count(),
+        found.partitions.len(),
+        brokers.join(", ")
+    )))
 }
 
+/// Calls `list` for all brokers concurrently. `items` names the listed things in errors, and `topic` is the
+/// internal topic of their coordinators.
 async fn collect<T: Send + 'static, F: Future<Output = Result<Vec<T>, Error>> + Send + 'static>(
     client: &Client,
     items: &str,
@@ -118,6 +124,7 @@ async fn collect<T: Send + 'static, F: Future<Output = Result<Vec<T>, Error>> + 
 ) -> anyhow::Result<Listing<T>> {
     let missing = check_coordinators(client, items, topic).await?.into_iter().collect();
     let mut listing = Listing { items: Vec::new(), missing };
+
     let requests: JoinSet<_> = client.cluster().brokers.keys().map(|&id| list(client.admin(), id)).collect();
     for result in requests.join_all().await {
         match result {

@@ -44,6 +44,7 @@ fn files(paths: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
             files.push(path.clone());
             continue;
         }
+
         let entries = path.read_dir().with_context(|| format!("cannot read {}", path.display()))?;
         let mut of_dir = Vec::new();
         for entry in entries {
@@ -52,6 +53,7 @@ fn files(paths: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
                 of_dir.push(file);
             }
         }
+
         if of_dir.is_empty() {
             bail!("{} contains no log files: expected a partition directory", path.display());
         }
@@ -73,6 +75,7 @@ fn dump_file(path: &Path, options: &DumpOptions, out: &mut impl Write) -> anyhow
         max_bytes: options.max_bytes,
         verify_only: options.verify_only,
     };
+
     let mut printed = Ok(());
     if !options.output.json && !options.verify_only {
         writeln!(out, "Dumping {}", path.display()).context("cannot print")?;
@@ -81,6 +84,7 @@ fn dump_file(path: &Path, options: &DumpOptions, out: &mut impl Write) -> anyhow
         printed = print(item, path, options.output.json, out);
         if printed.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
+
     printed.context("cannot print")?;
     problems.with_context(|| format!("cannot dump {}", path.display()))
 }

@@ -28,6 +28,7 @@ pub async fn partitions(client: &Client, name: &str, indexes: &[i32]) -> anyhow:
     if let Some(missing) = indexes.iter().find(|&&index| topic.partition(index).is_none()) {
         bail!("topic `{name}` has no partition {missing}, only 0 to {}", topic.partition_count() - 1);
     }
+
     let all = topic.partitions.iter().map(|partition| partition.index);
     let wanted = all.filter(|index| indexes.is_empty() || indexes.contains(index));
     Ok(wanted.map(|index| TopicPartition::new(Arc::clone(&topic.name), index)).collect())
@@ -38,7 +39,8 @@ pub async fn config_keys(client: &Client, resource: &ConfigResource, keys: &[Str
     if keys.is_empty() {
         return Ok(());
     }
-    // The right to alter configs does not depend on this request.
+
+    // A user may have the right to alter configs without that to describe them, so a failure skips the check.
     let Ok(configs) = client.admin().describe_configs(resource).await else { return Ok(()) };
     let names = || configs.iter().map(|config| &config.name);
     match keys.iter().find(|&key| !names().any(|name| name == key)) {
@@ -60,6 +62,7 @@ pub async fn group_error(client: &Client, id: &str, error: Error) -> anyhow::Err
     if error.code() != Some(ErrorCode::GROUP_ID_NOT_FOUND) {
         return error.into();
     }
+
     let groups = listed(client.admin().list_groups()).await;
     // Brokers also return this code for a group of another type.
     if groups.iter().any(|group| group.id == id) {
@@ -74,7 +77,7 @@ pub async fn transaction_error(client: &Client, id: &str, error: Error) -> anyho
         return error.into();
     }
     let transactions = listed(client.admin().list_transactions(&TransactionFilter::default())).await;
-    unknown("transactional ID", id, transactions.iter().map(|it| &it.transactional_id))
+    unknown("transactional ID", id, transactions.iter().map(|transaction| &transaction.transactional_id))
 }
 
 /// Returns the names of the topics, or none if they cannot be listed.
@@ -96,6 +99,8 @@ pub fn suggestion(name: &str, names: impl IntoIterator<Item = impl AsRef<str>>) 
     if let Some(key) = in_milliseconds(name).filter(|key| names.iter().any(|other| other.as_ref() == key)) {
         return Some(format!("Did you mean `{}`? Its value is in milliseconds.", key.escape_debug()));
     }
+
+    // A candidate differs in at most a third of the characters, or starts with `name`. Case is ignored.
     let lowercase = name.to_lowercase();
     let distance_max = name.len().div_ceil(3);
     let distances = names.into_iter().filter(|other| other.as_ref() != name).filter_map(|other| {
@@ -104,6 +109,7 @@ pub fn suggestion(name: &str, names: impl IntoIterator<Item = impl AsRef<str>>) 
         let is_prefix = name.len() >= 3 && other_lowercase.starts_with(&lowercase);
         (distance <= distance_max || is_prefix).then_some((distance, other))
     });
+
     let (_, nearest) = distances.min_by_key(|(distance, _)| *distance)?;
     // Clients choose the ids of groups, and must not be able to control the terminal.
     Some(format!("Did you mean `{}`?", nearest.as_ref().escape_debug()))

@@ -36,7 +36,7 @@ pub fn write_man_pages(ManOptions { dir }: &ManOptions) -> anyhow::Result<ExitCo
 
 fn write_pages(command: &Command, parent: Option<&Command>, dir: &Path) -> io::Result<()> {
     fs::write(dir.join(format!("{}.1", page_name(command))), page(command, parent)?)?;
-    let mut visible = command.get_subcommands().filter(|it| !it.is_hide_set());
+    let mut visible = command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set());
     visible.try_for_each(|subcommand| write_pages(subcommand, Some(command), dir))
 }
 
@@ -48,8 +48,10 @@ fn page(command: &Command, parent: Option<&Command>) -> io::Result<Vec<u8>> {
     let version = env!("CARGO_PKG_VERSION");
     // The generator omits an empty date, which would shift the later fields of the title line.
     let man = Man::new(command.clone()).date(version).source("Ottla").manual("Ottla Manual");
+
     let mut page = Vec::new();
     man.render_title(&mut page)?;
+
     // Hyphenation would split the names of options and configs.
     Roff::new().control("nh", []).control("ad", ["l"]).to_writer(&mut page)?;
     man.render_name_section(&mut page)?;
@@ -59,6 +61,7 @@ fn page(command: &Command, parent: Option<&Command>) -> io::Result<Vec<u8>> {
     if command.has_subcommands() {
         man.render_subcommands_section(&mut page)?;
     }
+
     let mut end = Roff::new();
     if let Some(text) = command.get_after_long_help().or(command.get_after_help()) {
         add_closing_text(&mut end, &text.to_string());
@@ -78,6 +81,7 @@ fn add_closing_text(roff: &mut Roff, text: &str) {
         if body.trim().is_empty() {
             continue;
         }
+
         roff.control("SH", [heading]);
         for paragraph in body.trim_end().split("\n\n") {
             let is_preformatted = paragraph.lines().any(|line| line.starts_with(' '));

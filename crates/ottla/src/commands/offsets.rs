@@ -51,17 +51,21 @@ impl OffsetReader {
             let queries: Vec<_> = partitions.into_iter().map(|partition| (partition, spec)).collect();
             requests.spawn(async move {
                 let listed = admin.list_offsets(&queries, IsolationLevel::ReadUncommitted);
-                let missing =
-                    |_| queries.iter().map(|(it, _)| (it.clone(), Err(Error::NoResponse))).collect();
+                let missing = |_| {
+                    queries.iter().map(|(partition, _)| (partition.clone(), Err(Error::NoResponse))).collect()
+                };
                 (leader, tokio::time::timeout(timeout, listed).await.unwrap_or_else(missing))
             });
         }
+
         let mut offsets = BTreeMap::new();
         for (leader, results) in requests.join_all().await {
             for (partition, result) in results {
                 match result {
                     Ok(listed) => offsets.extend(listed.offset.map(|offset| (partition, offset))),
                     Err(error) => {
+                        // An error without a code is no response of the broker, so later reads do not wait
+                        // for it again.
                         if error.is_transient() && error.code().is_none() {
                             self.unavailable.insert(leader, error.clone());
                         }
@@ -82,6 +86,7 @@ impl OffsetReader {
         ExitCode::FAILURE
     }
 
+    /// Groups `partitions` by leader. One whose leader is unknown or unavailable is recorded as a failure.
     async fn by_leader(
         &mut self,
         partitions: Vec<TopicPartition>,
@@ -91,6 +96,7 @@ impl OffsetReader {
         if !names.iter().all(|&name| self.client.cluster().topics.contains_key(name)) {
             cluster = self.client.refresh(&Vec::from_iter(names), AutoCreate::Forbidden).await;
         }
+
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for key in partitions {
             let leader = match &cluster {
@@ -102,10 +108,10 @@ impl OffsetReader {
                 }),
                 Err(error) => Err(error.clone()),
             };
-            match leader
-                .and_then(|leader| self.unavailable.get(&leader.id).cloned().map_or(Ok(leader.id), Err))
-            {
-                Ok(leader) => groups.entry(leader).or_default().push(key),
+
+            match leader.map(|leader| (leader.id, self.unavailable.get(&leader.id))) {
+                Ok((id, None)) => groups.entry(id).or_default().push(key),
+                Ok((_, Some(error))) => drop(self.failures.insert(key, error.clone())),
                 Err(error) => drop(self.failures.insert(key, error)),
             }
         }

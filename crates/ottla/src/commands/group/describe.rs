@@ -45,6 +45,7 @@ impl Described {
         if self.configs.is_empty() {
             return Ok(());
         }
+
         let mut table = table(&["CONFIG", "VALUE"]);
         for (name, value) in &self.configs {
             table.add_row([name, &config_value(name, value.as_deref().unwrap_or("-"))]);
@@ -66,6 +67,7 @@ impl Groups {
         } else {
             (groups, ExitCode::SUCCESS)
         };
+
         let mut offsets = OffsetReader::new(client);
         let mut list = Vec::new();
         for (index, id) in groups.iter().enumerate() {
@@ -84,6 +86,7 @@ impl Groups {
                 }
             }
         }
+
         let exit = offsets.report(exit);
         if self.is_json {
             print_json(&list.into())?;
@@ -143,6 +146,7 @@ fn describe_json(group: &GroupDescription, lags: &BTreeMap<TopicPartition, Lag>)
             })
         })
         .collect();
+
     let members: Vec<_> = group.members.iter().map(|member| Member::new(member, usize::MAX)).collect();
     json!({
         "group": group.id,
@@ -170,11 +174,14 @@ fn describe_text(group: &GroupDescription, lags: &BTreeMap<TopicPartition, Lag>)
     let details =
         [Some(group.group_type.as_str()), assignor].into_iter().flatten().collect::<Vec<_>>().join(", ");
     let details = terminal::printable(&details);
+
+    // The total is unknown only if the lag of every partition is.
     let records = lags.values().filter_map(Lag::records).reduce(|a, b| a + b);
     let records = if lags.is_empty() { Some(0) } else { records };
     let records = records.map_or("an unknown number of records".to_owned(), |count| counted(count, "record"));
     let time_lag =
         max_time_lag(lags).map(|time_lag| format!(", {}", format_duration(time_lag))).unwrap_or_default();
+
     writeln!(
         terminal::stdout(),
         "{} ({}, {details}, {members}, coordinator {}), {records}{time_lag} behind",
@@ -182,6 +189,7 @@ fn describe_text(group: &GroupDescription, lags: &BTreeMap<TopicPartition, Lag>)
         group.state,
         group.coordinator
     )?;
+
     if !lags.is_empty() {
         let owners = owners(group);
         let is_share_group = group.group_type == "share";
@@ -201,6 +209,8 @@ fn describe_text(group: &GroupDescription, lags: &BTreeMap<TopicPartition, Lag>)
         }
         align_right(&mut table, &[1, 2, 3, 4, 5]);
         print_table(&table)?;
+
+        // A share group finishes records out of order, so its lag can be less than END minus START.
         let has_finished_records = |lag: &Lag| {
             lag.committed
                 .zip(lag.end)
@@ -213,6 +223,7 @@ fn describe_text(group: &GroupDescription, lags: &BTreeMap<TopicPartition, Lag>)
             );
         }
     }
+
     if count > 0 {
         let mut table = table(&["MEMBER", "CLIENT", "HOST", "INSTANCE", "PARTITIONS"]);
         for member in &group.members {

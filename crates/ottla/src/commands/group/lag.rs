@@ -70,10 +70,12 @@ pub async fn find(
     let mut lags: BTreeMap<TopicPartition, Lag> =
         assigned.map(|partition| (partition.clone(), Lag::default())).collect_map();
     lags.extend(positions(admin, &group.id, &group.group_type).await?);
+
     let ends = offset_reader.read(lags.keys().cloned().collect(), OffsetSpec::Latest).await;
     for (partition, lag) in &mut lags {
         lag.end = ends.get(partition).copied();
     }
+
     if with_time_lag {
         let starts = next_offsets(admin, group, &lags).await;
         read_time_lags(admin, &mut lags, starts).await;
@@ -99,7 +101,7 @@ pub async fn positions(
 /// Returns the offset of the next record in each partition with lag.
 ///
 /// A share group's start offset can precede completed records. Only the monitor of an Ottla coordinator
-/// reports the first incomplete one, and its sample applies if it agrees with the current lag.
+/// reports the first incomplete one, and that sample may be out of date.
 async fn next_offsets(
     admin: &Admin,
     group: &GroupDescription,
@@ -111,11 +113,16 @@ async fn next_offsets(
     if group.group_type != "share" || offsets.is_empty() {
         return offsets;
     }
+
     let cluster = Cluster::new(admin.client().clone());
     let query = GroupQuery { id: group.id.clone() };
     let report = cluster.query(group.coordinator, &query).await.ok().flatten().unwrap_or_default();
+
     for sampled in report.partitions {
         let partition = TopicPartition::new(sampled.topic, sampled.partition);
+
+        // Use the sample only if it leaves room for the current lag. For example, with the end 100 and a lag
+        // of 10, the first incomplete record is at offset 90 at the latest.
         let offset_max = lags.get(&partition).and_then(|lag| Some(lag.end?.0 - lag.share_lag?));
         if let (Some(offset), Some(next)) = (offsets.get_mut(&partition), sampled.offset)
             && Some(next) <= offset_max
@@ -126,6 +133,7 @@ async fn next_offsets(
     offsets
 }
 
+/// Sets the time lag of each partition in `starts`, by fetching the first record from that offset on.
 async fn read_time_lags(
     admin: &Admin,
     lags: &mut BTreeMap<TopicPartition, Lag>,
@@ -137,6 +145,8 @@ async fn read_time_lags(
         .fetch_partition_bytes_max(PARTITION_BYTES_MAX)
         .poll_records_max(1)
         .build();
+
+    // `ends` holds the partitions that are still being read.
     let mut ends: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
     for (partition, start) in starts {
         if let Some(end) = lags.get(&partition).and_then(|lag| lag.end) {
@@ -144,6 +154,7 @@ async fn read_time_lags(
             ends.insert(partition, end);
         }
     }
+
     let deadline = tokio::time::Instant::now() + READ_TIMEOUT.min(admin.client().options().api_timeout);
     while !ends.is_empty() && tokio::time::Instant::now() < deadline {
         // Fetch errors are not reported: the time lag of such a partition stays unknown.
@@ -159,16 +170,21 @@ async fn read_time_lags(
             }
             consumer.unassign(&partition);
         }
+
         // The remaining offsets may contain only transaction markers, for which no record is returned.
         let read = |partition: &TopicPartition, end: Offset| {
             consumer.position(partition).is_some_and(|position| position >= end)
         };
-        let empty: Vec<TopicPartition> =
-            ends.iter().filter(|(partition, end)| read(partition, **end)).map(|(p, _)| p.clone()).collect();
+        let empty: Vec<TopicPartition> = ends
+            .iter()
+            .filter(|(partition, end)| read(partition, **end))
+            .map(|(partition, _)| partition.clone())
+            .collect();
         for partition in empty {
             ends.remove(&partition);
             consumer.unassign(&partition);
         }
     }
+
     let _ = tokio::time::timeout(CLOSE_TIMEOUT, consumer.close()).await;
 }

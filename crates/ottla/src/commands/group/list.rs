@@ -39,19 +39,24 @@ impl Groups {
             wanted.is_empty() || wanted.iter().any(|wanted| wanted.eq_ignore_ascii_case(value))
         };
         let (mut groups, exit) = listing::groups(self.admin.client()).await?.report();
-        groups.retain(|it| {
-            options.is_selected(&it.id) && is_one_of(states, &it.state) && is_one_of(types, &it.group_type)
+        groups.retain(|group| {
+            options.is_selected(&group.id)
+                && is_one_of(states, &group.state)
+                && is_one_of(types, &group.group_type)
         });
+
         let mut rows: Vec<_> = groups.into_iter().map(|group| Row { group, lag: Ok(None) }).collect();
         if !options.names_only || order == GroupOrder::Lag {
             self.read_lags(&mut rows).await;
         }
+
         match order {
             GroupOrder::Name => {}
             GroupOrder::Lag => rows.sort_by_key(|row| Reverse(row.records())),
             GroupOrder::State => rows.sort_by(|a, b| a.group.state.cmp(&b.group.state)),
             GroupOrder::Type => rows.sort_by(|a, b| a.group.group_type.cmp(&b.group.group_type)),
         }
+
         if self.is_json {
             print_json(&rows.iter().map(Row::to_json).collect())?;
             return Ok(exit);
@@ -61,6 +66,7 @@ impl Groups {
         } else {
             print_rows(&rows)?;
         }
+
         let failures: Vec<_> = rows.iter().filter_map(|row| row.lag.as_ref().err()).collect();
         if let Some(first) = failures.first() {
             eprintln!("note: the lag of {} is unknown: {first}", counted(failures.len(), "group"));
@@ -80,18 +86,24 @@ impl Groups {
             timeout_at(deadline, positions).await.unwrap_or(Err(Error::NoResponse))
         });
         let positions: Vec<_> = stream::iter(requests).buffered(IN_FLIGHT_MAX).collect().await;
-        let partitions = positions.iter().flatten().flatten().map(|(it, _)| it).collect_set();
+
+        let partitions = positions.iter().flatten().flatten().map(|(partition, _)| partition).collect_set();
         let mut reader = OffsetReader::with_timeout(self.admin.client(), wait);
         let ends = reader.read(partitions.into_iter().cloned().collect(), OffsetSpec::Latest).await;
+
         for (row, positions) in rows.iter_mut().zip(positions) {
             row.lag = positions.and_then(|positions| {
-                positions.into_iter().try_fold(None::<i64>, |sum, (partition, lag)| {
-                    match (Lag { end: ends.get(&partition).copied(), ..lag }).records() {
-                        Some(records) => Ok(Some(records.saturating_add(sum.unwrap_or(0)))),
+                let mut sum = None;
+                for (partition, position) in positions {
+                    let lag = Lag { end: ends.get(&partition).copied(), ..position };
+                    match (lag.records(), reader.failure(&partition)) {
+                        (Some(records), _) => sum = Some(records.saturating_add(sum.unwrap_or(0))),
+                        (None, Some(error)) => return Err(error.clone()),
                         // Without a failure, the offset is that of a deleted topic.
-                        None => reader.failure(&partition).cloned().map_or(Ok(sum), Err),
+                        (None, None) => {}
                     }
-                })
+                }
+                Ok(sum)
             });
         }
     }

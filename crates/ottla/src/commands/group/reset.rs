@@ -21,10 +21,12 @@ use crate::commands::{lookup, terminal};
 impl Groups {
     pub(super) async fn reset(&self, options: &ResetOptions) -> anyhow::Result<ExitCode> {
         ensure!(!(options.export && self.is_json), "--export prints CSV; for JSON use --dry-run --json");
+
         let reset = self.begin_reset(options).await?;
         for TopicPartitions { topic, partitions } in &options.scope.topic {
             lookup::partitions(self.admin.client(), topic, partitions).await?;
         }
+
         // A reset creates a group, so that its first consumer starts at these offsets.
         if reset.committed_partitions().is_empty()
             && let Err(error) = self.check_exists(&options.group).await
@@ -34,12 +36,14 @@ impl Groups {
             }
             eprintln!("note: {error:#}\n  The reset creates it.");
         }
+
         let plan = reset.plan(&targets(self.admin.client(), &reset, options).await?).await?;
         for PlannedOffset { partition, requested, new, .. } in &plan {
             if new != requested {
                 eprintln!("warning: offset {requested} of {partition} is out of range: using {new}");
             }
         }
+
         if options.export {
             let mut out = terminal::stdout();
             for PlannedOffset { partition, new, .. } in &plan {
@@ -47,6 +51,7 @@ impl Groups {
             }
             return Ok(ExitCode::SUCCESS);
         }
+
         let offsets: Vec<_> = plan.iter().map(|planned| (planned.partition.clone(), planned.new)).collect();
         let confirmation = options.confirmation;
         let mode = options.confirmation.mode;
@@ -54,6 +59,7 @@ impl Groups {
             eprintln!("{}", offsets_table(&plan));
             confirmation.confirm(&format!("Reset these offsets of group {}?", options.group))?;
         }
+
         let results = if mode.is_dry_run { Vec::new() } else { reset.commit(&offsets).await? };
         let exit = self.show(options, &plan, &results)?;
         mode.finish();
@@ -75,6 +81,7 @@ impl Groups {
                 "{error}\n  `ottla group describe` shows their hosts. A consumer that was killed remains a member \
                  until its session times out; --wait waits for that."
             );
+
             if !std::mem::replace(&mut has_waited, true) {
                 eprintln!("waiting: group {} has members; stop its consumers", terminal::printable(group));
             }
@@ -82,6 +89,7 @@ impl Groups {
         }
     }
 
+    /// Prints the new offsets of `plan`, and an error for each partition whose commit has failed.
     fn show(
         &self,
         options: &ResetOptions,
@@ -112,6 +120,7 @@ impl Groups {
             }
             list.push(json);
         }
+
         if self.is_json {
             print_json(&list.into())?;
             return Ok(exit);
@@ -146,6 +155,7 @@ async fn targets(
         let offsets = offsets.into_iter();
         return Ok(offsets.map(|(partition, offset)| (partition, ResetTo::Offset(offset))).collect_map());
     }
+
     let mut partitions = Vec::new();
     if scope.all_topics {
         partitions = reset.committed_partitions();
@@ -154,6 +164,7 @@ async fn targets(
     for TopicPartitions { topic, partitions: indexes } in &scope.topic {
         partitions.extend(reset.partitions_of(topic, indexes).await?);
     }
+
     let to = position(target)?;
     Ok(partitions.into_iter().map(|partition| (partition, to)).collect_map())
 }
