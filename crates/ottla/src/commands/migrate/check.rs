@@ -47,9 +47,12 @@ pub fn run(options: CheckOptions) -> anyhow::Result<ExitCode> {
     let CheckOptions { output, serve, cluster } = options;
     ensure!(!serve.ephemeral, "--ephemeral has no cluster to check");
     ensure!(!cluster.timeout.0.is_zero(), "--timeout must be greater than 0");
+
     let node_options = node_options(&serve);
     let local = preflight::inspect(&serve.into_options());
     let node = local.as_ref().and_then(|local| local.node.as_ref());
+
+    // Brokers that the options name come first. Otherwise connect as the local node itself would.
     let live = block_on(async {
         let connected = match node {
             _ if names_brokers(&cluster)? || local.is_none() => Some(connect(&cluster).await),
@@ -62,9 +65,11 @@ pub fn run(options: CheckOptions) -> anyhow::Result<ExitCode> {
             None => None,
         })
     })?;
+
     let connection_options =
-        connection_options(&cluster, node, live.as_ref().and_then(|it| it.as_ref().ok()));
+        connection_options(&cluster, node, live.as_ref().and_then(|live| live.as_ref().ok()));
     let report = assessment::assess(&Facts { local, live, node_options, connection_options });
+
     let printed = if output.json { print_json(&serde_json::to_value(&report)?) } else { print(&report) };
     // A closed pipe must not turn a blocker into a success.
     or_broken_pipe(printed.map(|()| ExitCode::SUCCESS).map_err(Into::into))?;
@@ -84,8 +89,10 @@ pub async fn check_roll(
 ) -> anyhow::Result<()> {
     let mut inventory = Inventory::collect(client, surveyor, survey, &client.options().connection).await;
     inventory.nodes.retain(|id, _| is_rolled(*id));
+
     let mut problems = settings::problems(survey, &inventory, settings::Known::default());
     problems.extend(health::reassignments(&inventory).into_iter().chain(inventory.failures));
+
     let blockers = problems.iter().filter(|problem| problem.is_blocker());
     let lines: Vec<_> = blockers.map(Problem::to_string).collect();
     ensure!(
@@ -104,13 +111,19 @@ async fn connect_as(node: &LocalNode, options: &ClusterOptions) -> Option<anyhow
         Some(state) if matches!(state.progress, Progress::Claimed | Progress::RollingBack) => Vec::new(),
         _ => Vec::from_iter(node.inter_broker.clone()),
     };
-    addresses.first()?;
+    if addresses.is_empty() {
+        return None;
+    }
+
     let list = addresses.iter().map(Address::to_string).collect::<Vec<_>>().join(",");
+
     if has_credentials(options) {
         let mut options = options.clone();
         options.settings.bootstrap_server = Some(list);
         return Some(connect(&options).await);
     }
+
+    // Without credentials in the options, use those of the node's inter-broker listener.
     let connect = async {
         let connection = node.broker_connection.clone();
         let mut connection =
@@ -134,6 +147,7 @@ async fn examine(client: &Client, node: Option<&LocalNode>) -> LiveCluster {
     let inventory = Inventory::collect(client, &surveyor, &survey, controller_options).await;
     let schema_warnings = schemas::warnings(client, &survey).await;
     close(client).await;
+
     let is_secured = own.tls.is_some() || own.sasl.is_some();
     LiveCluster {
         cluster_id: client.cluster().cluster_id.clone(),
@@ -160,6 +174,8 @@ fn node_options(options: &ServeOptions) -> NodeOptions {
         ("--http-listen", options.http_listen.clone()),
         ("--cluster-id", options.cluster_id.clone()),
     ];
+
+    // The report must contain no secret, so a placeholder replaces the value of a sensitive or unknown key.
     let set = options.set.iter().filter_map(|item| {
         let key = item.split_once('=')?.0;
         let is_public = broker_def(key.trim()).is_some_and(|def| !def.is_sensitive());
@@ -168,6 +184,7 @@ fn node_options(options: &ServeOptions) -> NodeOptions {
             Some(if is_public { hide_passwords(item).into_owned() } else { format!("{key}=VALUE") }),
         ))
     });
+
     let format = |(flag, value): (&str, Option<String>)| Some(format!(" {flag} {}", quoted(&value?)));
     let rollback: String = identity.into_iter().chain(set).filter_map(format).collect();
     let others: String = others.into_iter().filter_map(format).collect();
@@ -183,9 +200,10 @@ fn connection_options(
     let listed = live.map(|live| live.survey.bootstrap_servers()).filter(|list| !list.is_empty());
     let own = || Some(node?.inter_broker.as_ref()?.to_string());
     let bootstrap = listed.or_else(|| options.settings.bootstrap_server.clone()).or_else(own);
+
     let is_node_secured = || {
         let connection = node.and_then(|node| node.broker_connection.as_ref());
-        connection.is_some_and(|it| it.tls.is_some() || it.sasl.is_some())
+        connection.is_some_and(|connection| connection.tls.is_some() || connection.sasl.is_some())
     };
     let credentials = match (&options.settings.command_config, &options.profile) {
         (Some(path), _) => format!(" --command-config {}", quoted(&path.to_string_lossy())),

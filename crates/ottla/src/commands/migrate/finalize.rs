@@ -68,19 +68,23 @@ async fn finalize(cluster: &ClusterAdmin, options: &FinalizeOptions) -> anyhow::
         release >= current,
         "metadata.version is at {current}, which is newer than {release}\n  Omit --release-version."
     );
+
     let upgrade = FeatureOptions {
         release_version: Some(release),
         feature: Vec::new(),
         confirmation: Confirmation { mode, is_confirmed: true },
     };
     let changes = changes(&features, &upgrade, UpgradeType::Upgrade)?;
+
     let defaults = admin.describe_configs(&ConfigResource::BrokerDefault).await?;
     let can_roll_back = defaults.iter().any(|entry| entry.name == ZOOKEEPER_ROLLBACK_ENABLE);
     let oldest = release.release();
 
     if can_roll_back || !changes.is_empty() {
+        // Check everything before the first change, because a finalization cannot be undone.
         for &(name, level) in &changes {
-            let is_supported = features.iter().any(|it| it.name == name && it.supported.contains(&level));
+            let is_supported =
+                features.iter().any(|feature| feature.name == name && feature.supported.contains(&level));
             ensure!(
                 is_supported,
                 "the cluster does not support {name} {}\n  Upgrade every node first, or select an older \
@@ -88,6 +92,7 @@ async fn finalize(cluster: &ClusterAdmin, options: &FinalizeOptions) -> anyhow::
                 level_name(name, level)
             );
         }
+
         let behind = nodes_behind(admin).await?;
         if !behind.is_empty() {
             bail!(
@@ -96,12 +101,14 @@ async fn finalize(cluster: &ClusterAdmin, options: &FinalizeOptions) -> anyhow::
                 ids(&behind)
             );
         }
+
         let lost = if can_roll_back { "ZooKeeper".to_owned() } else { format!("Kafka before {oldest}") };
         options
             .confirmation
             .confirm(&format!("Finalize the migration? There is then no way back to {lost}."))?;
     }
 
+    // The rollback is given up first, because the controller rejects new levels while one is possible.
     if can_roll_back {
         if !mode.is_dry_run {
             give_up_rollback(admin).await?;
@@ -109,6 +116,7 @@ async fn finalize(cluster: &ClusterAdmin, options: &FinalizeOptions) -> anyhow::
         let done = mode.select("gave up", "would give up");
         cluster.print_message(&format!("{done} the rollback to ZooKeeper"))?;
     }
+
     if !changes.is_empty() {
         let result = match (mode.is_dry_run, can_roll_back) {
             (false, _) => admin.update_features(&changes, UpgradeType::Upgrade).await,
@@ -118,6 +126,7 @@ async fn finalize(cluster: &ClusterAdmin, options: &FinalizeOptions) -> anyhow::
         };
         result.map_err(|error| add_remedy(error, UpgradeType::Upgrade))?;
     }
+
     let mut rows = Vec::new();
     for &(name, level) in &changes {
         let before = level_of(&features, name);
@@ -127,16 +136,19 @@ async fn finalize(cluster: &ClusterAdmin, options: &FinalizeOptions) -> anyhow::
         rows.push(json!({ "name": name, "from": before, "to": level }));
     }
 
-    let state = match can_roll_back || !changes.is_empty() {
-        true => mode.select("the migration is final", "the migration would be final"),
-        false => "nothing to do: the migration is final",
+    let state = if can_roll_back || !changes.is_empty() {
+        mode.select("the migration is final", "the migration would be final")
+    } else {
+        "nothing to do: the migration is final"
     };
-    let zookeeper = match can_roll_back {
-        true => "ZooKeeper can be shut down",
-        false => "if the cluster came from ZooKeeper, ZooKeeper can be shut down",
+    let zookeeper = if can_roll_back {
+        "ZooKeeper can be shut down"
+    } else {
+        "if the cluster came from ZooKeeper, ZooKeeper can be shut down"
     };
     cluster
         .print_message(&format!("{state}: Kafka before {oldest} can no longer return, and {zookeeper}"))?;
+
     if cluster.is_json {
         print_json(&json!({
             "gave_up_rollback": can_roll_back,
@@ -172,6 +184,7 @@ async fn nodes_behind(admin: &Admin) -> anyhow::Result<Vec<BrokerId>> {
     for topic in admin.list_topics().await? {
         nodes.extend(topic.partitions.iter().flat_map(|partition| partition.replicas.iter().copied()));
     }
+
     let started = Instant::now();
     loop {
         // Only a fetch after the start of this check shows that a node is running.
@@ -180,6 +193,7 @@ async fn nodes_behind(admin: &Admin) -> anyhow::Result<Vec<BrokerId>> {
         let has_committed = |replica: &&QuorumReplica| {
             replica.log_end_offset >= Some(committed) && replica.since_fetch.is_some_and(|age| age < age_max)
         };
+
         for replica in quorum.voters.iter().chain(&quorum.observers).filter(has_committed) {
             nodes.remove(&replica.id);
         }

@@ -41,8 +41,11 @@ pub async fn run(options: RollOptions) -> anyhow::Result<ExitCode> {
     let mut surveyor = Surveyor::new(&client);
     let (survey, limits) = prepare(&options, &plan, &client, &mut surveyor).await?;
     let baseline = Baseline::new(&plan, &survey);
+
     if options.mode.is_dry_run {
         print_dry_run(&options, &plan, &survey)?;
+
+        // Only the first node can be checked now. The obstacles of the others depend on the earlier steps.
         let first = plan.remaining(&survey).first().copied().filter(|node| node.is_running());
         if let Some(obstacle) = first.and_then(|node| baseline.obstacle(&plan, &survey, &limits, node.id)) {
             eprintln!("the roll would wait first: {obstacle}");
@@ -50,6 +53,7 @@ pub async fn run(options: RollOptions) -> anyhow::Result<ExitCode> {
         options.mode.finish();
         return Ok(ExitCode::SUCCESS);
     }
+
     let mut operator = CommandLine { options: &options, signals: Signals::install()? };
     let started = Instant::now();
     let mut roll = Roll {
@@ -64,6 +68,7 @@ pub async fn run(options: RollOptions) -> anyhow::Result<ExitCode> {
     };
     let result = roll.run().await;
     let Roll { survey, plan, .. } = roll;
+
     if options.output.json {
         let printed = print_json(&json!({
             "to": plan.target.name(),
@@ -78,7 +83,9 @@ pub async fn run(options: RollOptions) -> anyhow::Result<ExitCode> {
             printed?;
         }
     }
+
     result.map_err(|error| anyhow!("{error:#}\n\n{}", way_out(&plan, &survey)))?;
+
     let nodes = if plan.selected.is_empty() { "every node" } else { "every selected node" };
     let summary = match plan.rolled.len() {
         0 => "nothing to do".to_owned(),
@@ -107,11 +114,14 @@ async fn prepare(
         let limits = Limits::fetch(surveyor, &survey).await;
         match limits.and_then(|limits| plan.check_start(&survey, &limits).map(|()| limits)) {
             Ok(limits) => break (survey, limits),
+
+            // No waiting helps a cluster with ZooKeeper. `check_cluster` rejects it below.
             Err(_) if survey.is_zookeeper_mode => break (survey, Limits::default()),
             Err(error) if started.elapsed() > START_WAIT => return Err(error),
             Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     };
+
     let way_back = match plan.target {
         Target::Kafka => WayBack::fetch(surveyor, &survey).await?,
         Target::Ottla => WayBack::default(),
@@ -122,24 +132,32 @@ async fn prepare(
         "there is no terminal to prompt on\n  Pass the commands that stop and start a node with --stop and \
          --start."
     );
+
     if plan.target == Target::Ottla {
         super::check::check_roll(client, surveyor, &survey, |id| plan.includes(id)).await?;
     }
     plan.check_downtime(&survey, &limits)?;
+
     let remaining = plan.remaining(&survey);
+
+    // Expand the commands of all nodes now, so that none fails for that reason in the middle of the roll.
     for node in &remaining {
         commands_of(options, node)?;
     }
+
     if survey.active_controller.is_some() {
         // An election of no partition shows whether the user may restore the preferred leaders.
         let election = client.admin().elect_leaders(ElectionType::Preferred, &[]).await;
         election.map_err(|error| add_remedy(error.into()))?;
     }
+
     for warning in way_back.warnings.iter().chain(&plan.downtime(&survey, &limits)) {
         eprintln!("warning: {warning}");
     }
-    let release = oldest_release(&survey.features).filter(|_| plan.target == Target::Kafka);
-    if let Some(release) = release.filter(|_| !remaining.is_empty()) {
+    if plan.target == Target::Kafka
+        && !remaining.is_empty()
+        && let Some(release) = oldest_release(&survey.features)
+    {
         report(options, &format!("the feature levels need Apache Kafka {release} or newer"));
     }
     Ok((survey, limits))
@@ -147,8 +165,14 @@ async fn prepare(
 
 /// Returns the operator's commands that `node` needs. Errors: one cannot be expanded.
 fn commands_of(options: &RollOptions, node: &Node) -> anyhow::Result<Vec<String>> {
-    let templates = options.stop.iter().filter(|_| node.is_running()).chain(&options.start);
-    templates.map(|template| operator::expand(template, node).map(|it| hide_passwords(&it).into())).collect()
+    let stop = if node.is_running() { options.stop.as_ref() } else { None };
+
+    let mut commands = Vec::new();
+    for template in stop.into_iter().chain(&options.start) {
+        let command = operator::expand(template, node)?;
+        commands.push(hide_passwords(&command).into_owned());
+    }
+    Ok(commands)
 }
 
 fn print_dry_run(options: &RollOptions, plan: &Plan, survey: &Survey) -> anyhow::Result<()> {
@@ -162,12 +186,16 @@ fn print_dry_run(options: &RollOptions, plan: &Plan, survey: &Survey) -> anyhow:
             options,
             &format!("{position}/{} {}: would {action} {target}", remaining.len(), describe(node)),
         );
+
         let mut json = node_json(survey, node);
         let commands = commands_of(options, node)?;
-        commands.iter().for_each(|command| report(options, &format!("  {command}")));
+        for command in &commands {
+            report(options, &format!("  {command}"));
+        }
         json["commands"] = commands.into();
         list.push(json);
     }
+
     if remaining.is_empty() {
         report(options, &format!("nothing to do: the nodes run {}", plan.target.title()));
     }
@@ -181,6 +209,7 @@ fn print_dry_run(options: &RollOptions, plan: &Plan, survey: &Survey) -> anyhow:
 fn way_out(plan: &Plan, survey: &Survey) -> String {
     let mut lines: Vec<String> = nodes_table(survey).lines().collect();
     lines.push(String::new());
+
     let down = survey.ids(|node| !node.is_running());
     let has_broker = survey.nodes.values().any(|node| node.is_serving);
     match down.len() {
@@ -189,16 +218,16 @@ fn way_out(plan: &Plan, survey: &Survey) -> String {
         1 => lines.push(format!("Down: {}.", ids(&down))),
         _ => lines.push(format!("Down: {}. The next run starts at most one node that is down.", ids(&down))),
     }
-    lines.push(match has_broker {
-        true => format!(
+
+    lines.push(if has_broker {
+        format!(
             "To continue, run this command again, with `-b {}` if its bootstrap server is down.",
             survey.bootstrap_servers().escape_debug()
-        ),
-        false => {
-            "To continue, start a broker by hand, with Kafka's configuration file, because this command \
-                  needs one. Then run it again."
-                .to_owned()
-        }
+        )
+    } else {
+        "To continue, start a broker by hand, with Kafka's configuration file, because this command needs \
+         one. Then run it again."
+            .to_owned()
     });
     let opposite = plan.target.opposite().name();
     lines.push(format!("To go back, run it with `--to {opposite}` and the commands for that direction."));
@@ -208,9 +237,10 @@ fn way_out(plan: &Plan, survey: &Survey) -> String {
 /// Prints a line of progress: to standard error if standard output carries JSON. A closed output is ignored,
 /// because it must not end a roll while a node is stopped.
 fn report(options: &RollOptions, line: &str) {
-    match options.output.json {
-        true => eprintln!("{line}"),
-        false => drop(crate::commands::output::print(&format!("{line}\n"))),
+    if options.output.json {
+        eprintln!("{line}");
+    } else {
+        drop(crate::commands::output::print(&format!("{line}\n")));
     }
 }
 

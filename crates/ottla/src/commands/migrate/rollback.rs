@@ -28,14 +28,18 @@ pub async fn run(options: RollbackOptions) -> anyhow::Result<ExitCode> {
         kafka_version: options.kafka_version,
     };
     let mut rollback = Rollback::new(Ensemble::connect(&ensemble).await?, nodes, choices);
+
     let mut report = rollback.preview().await?;
     let (blockers, warnings): (Vec<_>, Vec<_>) =
-        report.problems.iter().cloned().partition(|it| it.is_blocker());
-    warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+        report.problems.iter().cloned().partition(|problem| problem.is_blocker());
+    for warning in &warnings {
+        eprintln!("warning: {warning}");
+    }
     if !blockers.is_empty() {
         let lines: Vec<String> = blockers.iter().map(|blocker| format!("\n  {blocker}")).collect();
         bail!("the rollback is refused, and nothing was changed{}", lines.concat());
     }
+
     if !mode.is_dry_run && report.kafka_version.is_some() {
         let question =
             format!("Return {names} to Kafka? Ottla can then start only after all nodes have returned.");
@@ -52,7 +56,9 @@ pub async fn run(options: RollbackOptions) -> anyhow::Result<ExitCode> {
         let mut value = serde_json::to_value(&report)?;
         value["is_complete"] = report.remaining_nodes.is_empty().into();
         print_json(&value)?;
-        lines.iter().for_each(|line| eprintln!("{line}"));
+        for line in &lines {
+            eprintln!("{line}");
+        }
     } else {
         lines.iter().try_for_each(|line| writeln!(terminal::stdout(), "{line}"))?;
     }
@@ -67,6 +73,7 @@ fn read_nodes(options: &RollbackOptions) -> anyhow::Result<(EnsembleConfig, Vec<
     if files.is_empty() {
         files.push(None);
     }
+
     let mut ensemble = None;
     let mut nodes = Vec::<LocalNode>::new();
     let mut metadata_dirs = Vec::new();
@@ -86,6 +93,7 @@ fn read_nodes(options: &RollbackOptions) -> anyhow::Result<(EnsembleConfig, Vec<
             environment: Environment::of_process(),
             ..Options::default()
         })?;
+
         let zookeeper = ensemble_of(&configuration)?.with_context(|| {
             format!(
                 "{mistake}\n  Pass the --config with which Kafka will run: it sets zookeeper.connect, and \
@@ -93,10 +101,12 @@ fn read_nodes(options: &RollbackOptions) -> anyhow::Result<(EnsembleConfig, Vec<
             )
         })?;
         ensemble.get_or_insert(zookeeper);
+
         let resolved = configuration.resolve()?;
         let metadata_dir = PathBuf::from(&resolved.node.metadata_log_dir);
         ensure!(!metadata_dirs.contains(&metadata_dir), "two configurations name {}", metadata_dir.display());
         metadata_dirs.push(metadata_dir.clone());
+
         let settings = NodeConfig {
             id: configuration.is_node_id_known().then_some(resolved.node.id),
             metadata_dir,
@@ -131,6 +141,7 @@ fn describe(node: &NodeReport, report: &Report, mode: Mode) -> Vec<String> {
         (true, Some(version)) => format!("its metadata, for Kafka {version}"),
         _ => "it has no newer metadata".to_owned(),
     };
+
     let mut lines = vec![
         format!("node {node_id}: {} {changes} to ZooKeeper ({source})", mode.select("wrote", "would write")),
         format!("node {node_id}: {} {replicas} to Kafka", mode.select("returned", "would return")),
@@ -147,6 +158,7 @@ fn next_step(report: &Report, mode: Mode) -> String {
         let state = mode.select("is complete", "would be complete");
         return format!("the rollback {state}: start Kafka on all nodes");
     }
+
     let again = match &*report.repeated_nodes {
         [] => String::new(),
         ids => format!(" (again on {}, for topics that have changed since)", list_nodes(ids)),

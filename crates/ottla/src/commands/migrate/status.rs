@@ -23,6 +23,7 @@ pub async fn run(options: StatusOptions) -> anyhow::Result<ExitCode> {
     let mut surveyor = Surveyor::new(&client);
     let mut survey = surveyor.survey().await;
     check_response(&survey)?;
+
     let way_back = WayBack::fetch(&surveyor, &survey).await?;
     survey.features.retain(|_, level| *level > 0);
     if options.output.json {
@@ -104,23 +105,29 @@ fn summary(survey: &Survey, way_back: &WayBack) -> Vec<String> {
         lines.push(format!("the program of node {} is unknown: {reason}", node.id));
     }
     lines.extend(survey.quorum_error.iter().map(|error| format!("no active controller: {error}")));
+
     if survey.is_zookeeper_mode {
         lines.push("mode: ZooKeeper".to_owned());
     } else {
         let levels =
             survey.features.iter().map(|(name, level)| format!("{name}={}", level_name(name, *level)));
         lines.push(format!("feature levels: {}", levels.collect::<Vec<_>>().join(", ")));
-        let release = oldest_release(&survey.features)
-            .map_or_else(|| "a release with these feature levels".to_owned(), |it| format!("{it} or newer"));
-        let (zookeeper, kraft) = match way_back.is_zookeeper_rollback_enabled {
-            true => ("possible, with `ottla migrate rollback`", "only after `ottla migrate finalize`".into()),
-            false => ("not possible", format!("possible, to {release}")),
+
+        let release = oldest_release(&survey.features).map_or_else(
+            || "a release with these feature levels".to_owned(),
+            |release| format!("{release} or newer"),
+        );
+        let (zookeeper, kraft) = if way_back.is_zookeeper_rollback_enabled {
+            ("possible, with `ottla migrate rollback`", "only after `ottla migrate finalize`".into())
+        } else {
+            ("not possible", format!("possible, to {release}"))
         };
         let kraft = way_back.obstacle().map_or(kraft, |reason| format!("blocked: {reason}"));
         lines.push(format!("back to Kafka with ZooKeeper: {zookeeper}"));
         lines.push(format!("back to Kafka with KRaft: {kraft}"));
         lines.extend(way_back.warnings.iter().map(|warning| format!("  {warning}")));
     }
+
     lines.push(format!("next step: {}", next_step(survey, way_back)));
     lines
 }
@@ -131,45 +138,42 @@ fn not_started(survey: &Survey, way_back: &WayBack) -> Vec<BrokerId> {
 }
 
 fn next_step(survey: &Survey, way_back: &WayBack) -> String {
-    let with =
-        |is_ottla| survey.ids(|node| node.program.as_ref().is_some_and(|it| it.is_ottla() == is_ottla));
+    let with = |is_ottla| {
+        survey.ids(|node| node.program.as_ref().is_some_and(|program| program.is_ottla() == is_ottla))
+    };
     let ottla = with(true);
     let kafka = with(false);
     let not_started = not_started(survey, way_back);
     let down = survey.ids(|node| !node.is_running());
     let unknown = survey.ids(|node| node.program.is_none());
-    match () {
-        () if survey.is_zookeeper_mode => {
-            "run `ottla migrate check --config FILE` on every broker".to_owned()
-        }
-        () if !not_started.is_empty() => {
-            format!("start Ottla on the imported brokers that have not started yet: {}", ids(&not_started))
-        }
-        () if !down.is_empty() && way_back.is_zookeeper_rollback_enabled => format!(
+
+    if survey.is_zookeeper_mode {
+        "run `ottla migrate check --config FILE` on every broker".to_owned()
+    } else if !not_started.is_empty() {
+        format!("start Ottla on the imported brokers that have not started yet: {}", ids(&not_started))
+    } else if !down.is_empty() && way_back.is_zookeeper_rollback_enabled {
+        format!(
             "start the nodes that are down ({}); if a rollback has begun, complete it on every node instead",
             ids(&down)
-        ),
-        () if !down.is_empty() => format!(
+        )
+    } else if !down.is_empty() {
+        format!(
             "start the nodes that are down ({}); if a roll was interrupted, run it again instead",
             ids(&down)
-        ),
-        () if way_back.is_zookeeper_rollback_enabled => {
-            "run `ottla migrate finalize` when ZooKeeper-mode Kafka is no longer needed".to_owned()
-        }
-        () if ottla.is_empty() => {
-            "run `ottla migrate check --config FILE` on every node, then `ottla migrate roll --to ottla`"
-                .into()
-        }
-        () if !kafka.is_empty() => {
-            "continue with `ottla migrate roll --to ottla`, or go back with `--to kafka`".to_owned()
-        }
-        () if !unknown.is_empty() => {
-            format!("run this command where the nodes {} are reachable, to see their program", ids(&unknown))
-        }
-        () if raises_levels(&survey.features) => {
-            "run `ottla migrate finalize` to raise the feature levels, which limits the way back".to_owned()
-        }
-        () => "none: every node runs Ottla, and the migration is final".to_owned(),
+        )
+    } else if way_back.is_zookeeper_rollback_enabled {
+        "run `ottla migrate finalize` when ZooKeeper-mode Kafka is no longer needed".to_owned()
+    } else if ottla.is_empty() {
+        "run `ottla migrate check --config FILE` on every node, then `ottla migrate roll --to ottla`"
+            .to_owned()
+    } else if !kafka.is_empty() {
+        "continue with `ottla migrate roll --to ottla`, or go back with `--to kafka`".to_owned()
+    } else if !unknown.is_empty() {
+        format!("run this command where the nodes {} are reachable, to see their program", ids(&unknown))
+    } else if raises_levels(&survey.features) {
+        "run `ottla migrate finalize` to raise the feature levels, which limits the way back".to_owned()
+    } else {
+        "none: every node runs Ottla, and the migration is final".to_owned()
     }
 }
 

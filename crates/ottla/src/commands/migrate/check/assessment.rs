@@ -49,33 +49,62 @@ pub struct LiveCluster {
     pub is_secured: bool,
 }
 
+/// The parts of the cluster that the check could not examine.
+#[derive(Default)]
+struct Gaps {
+    /// One sentence for each part.
+    not_checked: Vec<String>,
+    /// `true` if more is missing than the machines of the other nodes, which no single run can examine.
+    is_partial: bool,
+}
+
 /// Returns the report.
 pub fn assess(facts: &Facts) -> Report {
     let node = facts.node();
     let zookeeper = facts.zookeeper();
     let live = facts.cluster();
     let stage = facts.stage();
-    let downtime =
-        live.filter(|_| stage == Stage::Kraft).map(|it| health::downtime(&it.survey, &it.inventory));
-    let has_downtime = downtime.as_ref().is_some_and(|problems| !problems.is_empty());
+
+    let downtime = match live {
+        Some(live) if stage == Stage::Kraft => health::downtime(&live.survey, &live.inventory),
+        _ => Vec::new(),
+    };
+    let has_downtime = !downtime.is_empty();
+
+    // The set sorts the problems and removes duplicates. A reason may quote a config, and so a password.
     let mut problems = BTreeSet::new();
-    for problem in facts.problems(stage).into_iter().chain(downtime.into_iter().flatten()) {
+    for problem in facts.problems(stage).into_iter().chain(downtime) {
         problems.insert(Problem { reason: hide_passwords(&problem.reason).into_owned(), ..problem });
     }
     let (blockers, warnings): (Vec<_>, Vec<_>) = problems.into_iter().partition(Problem::is_blocker);
+
     let nodes = facts.node_rows();
     let others: Vec<_> =
-        nodes.iter().map(|it| it.id).filter(|id| node.is_none_or(|it| it.id.0 != *id)).collect();
-    let (not_checked, is_partial) =
-        if stage.is_complete() { (Vec::new(), false) } else { facts.gaps(&others) };
+        nodes.iter().map(|row| row.id).filter(|id| node.is_none_or(|local| local.id.0 != *id)).collect();
+    let Gaps { not_checked, is_partial } =
+        if stage.is_complete() { Gaps::default() } else { facts.gaps(&others) };
+
     let has_zookeeper = stage.has_zookeeper();
-    let connect =
-        || live?.inventory.nodes.values().find_map(|it| it.value("zookeeper.connect")).map(str::to_owned);
+    let reported_connect = || {
+        live?
+            .inventory
+            .nodes
+            .values()
+            .find_map(|configs| configs.value("zookeeper.connect"))
+            .map(str::to_owned)
+    };
+    let connect = if has_zookeeper {
+        zookeeper.map(|state| state.connect.clone()).or_else(reported_connect)
+    } else {
+        None
+    };
     let is_dynamic =
         |live: &LiveCluster| live.survey.features.get("kraft.version").is_some_and(|level| *level > 0);
+
     // The plan must not start Ottla with a file that is not of this cluster.
     let is_member = node.is_some_and(|node| live.is_none_or(|live| identity::mismatch(node, live).is_none()));
-    let quorum = live.filter(|it| !it.survey.is_zookeeper_mode);
+    let quorum = live.filter(|live| !live.survey.is_zookeeper_mode);
+
     Report {
         verdict: match (blockers.is_empty(), is_partial) {
             (false, _) => Verdict::Unsafe,
@@ -83,15 +112,15 @@ pub fn assess(facts: &Facts) -> Report {
             (true, false) => Verdict::Safe,
         },
         kind: (stage != Stage::Unknown).then_some(if has_zookeeper { "zookeeper" } else { "kraft" }),
-        cluster_id: live.and_then(|it| it.cluster_id.clone()).or_else(|| node?.cluster_id.clone()),
+        cluster_id: live.and_then(|live| live.cluster_id.clone()).or_else(|| node?.cluster_id.clone()),
         state: stage.description(),
-        zookeeper: zookeeper.map(|it| it.connect.clone()).or_else(connect).filter(|_| has_zookeeper),
+        zookeeper: connect,
         quorum: quorum.map(|live| if is_dynamic(live) { "dynamic" } else { "static" }),
-        features: quorum.map(|it| it.survey.features.clone()).unwrap_or_default(),
+        features: quorum.map(|live| live.survey.features.clone()).unwrap_or_default(),
         local_node: node.map(|node| node.id.0),
         added_controller_listener: zookeeper
-            .filter(|it| it.progress != Progress::Complete)
-            .and_then(|it| Some(it.controller.as_ref()?.to_string())),
+            .filter(|state| state.progress != Progress::Complete)
+            .and_then(|state| Some(state.controller.as_ref()?.to_string())),
         nodes,
         import: facts.summary().cloned(),
         notes: match stage {
@@ -107,7 +136,7 @@ pub fn assess(facts: &Facts) -> Report {
             has_blockers: !blockers.is_empty(),
             has_other_nodes: !others.is_empty() || live.is_none() && facts.summary().is_none(),
             has_downtime,
-            has_old_levels: live.is_some_and(|it| raises_levels(&it.survey.features)),
+            has_old_levels: live.is_some_and(|live| raises_levels(&live.survey.features)),
         }),
         blockers,
         warnings,
@@ -131,8 +160,11 @@ impl Facts {
         self.live.as_ref()?.as_ref().ok()
     }
 
+    /// Returns the stage. A state in ZooKeeper from before the end of a takeover, or from a rollback, takes
+    /// precedence over what the running cluster shows.
     fn stage(&self) -> Stage {
-        match (self.zookeeper().map(|it| (it.progress, it.kafka_brokers.is_empty())), self.cluster()) {
+        match (self.zookeeper().map(|state| (state.progress, state.kafka_brokers.is_empty())), self.cluster())
+        {
             (Some((Progress::Unclaimed, true)), _) => Stage::ZooKeeperStopped,
             (Some((Progress::Unclaimed, false)), _) | (Some((Progress::Unknown, _)), None) => {
                 Stage::ZooKeeperRunning
@@ -141,11 +173,13 @@ impl Facts {
             (Some((Progress::RollingBack, _)), _) => Stage::RollingBack,
             (Some((Progress::Complete, _)), None) => Stage::TakenOver,
             (_, Some(LiveCluster { survey, inventory, .. })) => {
-                let mut defaults = inventory.nodes.values().map(|it| &it.cluster_default);
+                let mut defaults = inventory.nodes.values().map(|configs| &configs.cluster_default);
                 let is_ottla = |node: &Node| node.program.as_ref().is_some_and(Program::is_ottla);
                 match survey.nodes.values().all(is_ottla) {
                     _ if survey.is_zookeeper_mode => Stage::ZooKeeperRunning,
-                    _ if defaults.any(|it| it.contains_key(ZOOKEEPER_ROLLBACK_ENABLE)) => Stage::TakenOver,
+                    _ if defaults.any(|configs| configs.contains_key(ZOOKEEPER_ROLLBACK_ENABLE)) => {
+                        Stage::TakenOver
+                    }
                     true => Stage::Done,
                     false => Stage::Kraft,
                 }
@@ -165,10 +199,12 @@ impl Facts {
                 problems.extend(live.schema_warnings.iter().cloned());
                 problems
                     .extend(health::blockers(survey).into_iter().chain(inventory.failures.iter().cloned()));
+
                 // The import reports the reassignments in ZooKeeper.
-                problems.extend(
-                    health::reassignments(inventory).filter(|_| !known.has_znodes && !stage.is_complete()),
-                );
+                if !known.has_znodes && !stage.is_complete() {
+                    problems.extend(health::reassignments(inventory));
+                }
+
                 if let Some(node) = self.node() {
                     match identity::mismatch(node, live) {
                         Some(blocker) => problems.push(blocker),
@@ -186,43 +222,50 @@ impl Facts {
 
     fn node_rows(&self) -> Vec<NodeRow> {
         let Some(LiveCluster { survey, inventory, .. }) = self.cluster() else {
+            // Only a stopped cluster is listed from ZooKeeper, and not one to which the connection has
+            // failed.
             let stopped = self.summary().filter(|_| self.live.is_none()).into_iter();
             let ids = stopped.flat_map(|summary| summary.brokers.keys());
             return ids
                 .map(|&id| node_row(&Node { is_broker: true, ..Node::new(BrokerId(id)) }, None))
                 .collect();
         };
+
         let row = |node: &Node| {
             let configs = inventory.nodes.get(&node.id).filter(|_| survey.is_zookeeper_mode);
-            node_row(node, configs.and_then(|it| it.value("inter.broker.protocol.version")))
+            node_row(node, configs.and_then(|configs| configs.value("inter.broker.protocol.version")))
         };
         survey.nodes.values().map(row).collect()
     }
 
-    /// Returns what was not checked, and `true` if that is more than the machines of the `others`.
-    fn gaps(&self, others: &[i32]) -> (Vec<String>, bool) {
+    /// Returns what was not checked. `others` are the ids of all nodes except the local one.
+    fn gaps(&self, others: &[i32]) -> Gaps {
         let mut gaps = Vec::new();
         let live = self.cluster();
         let is_stopped = self.live.is_none() && self.summary().is_some();
+
         if live.is_none() && !is_stopped {
             gaps.push(
                 "The other nodes, the partitions and the dynamic configs: no broker was reached.".to_owned(),
             );
         }
-        if live.is_some_and(|it| it.survey.is_zookeeper_mode) && self.summary().is_none() {
+        if live.is_some_and(|live| live.survey.is_zookeeper_mode) && self.summary().is_none() {
             gaps.push("The znodes, and so the import of ACLs, users, quotas and passwords.".to_owned());
         }
-        let has_configs = |id: i32| live.is_some_and(|it| it.inventory.nodes.contains_key(&BrokerId(id)));
+
+        let has_configs = |id: i32| live.is_some_and(|live| live.inventory.nodes.contains_key(&BrokerId(id)));
         let unread: Vec<_> = others.iter().filter(|id| !has_configs(**id)).collect();
         if !unread.is_empty() {
             gaps.push(format!("The static configs of {}.", nodes(&unread)));
         }
+
         let is_partial = !gaps.is_empty() || self.node().is_none();
+
         if !others.is_empty() {
             let parts = "directories, key stores, JAAS files, config providers, Java agents and free ports";
             gaps.push(format!("The {parts} of {}.", nodes(others)));
         }
-        (gaps, is_partial)
+        Gaps { not_checked: gaps, is_partial }
     }
 }
 

@@ -19,10 +19,11 @@ pub fn blockers(survey: &Survey) -> Vec<Problem> {
     if let Some(error) = &survey.quorum_error {
         problems.push(Problem::blocker("quorum", format!("no active controller is known: {error}")));
     }
+
     let cluster = survey.snapshot(&|_| 1);
-    let offline = cluster.names(&|it| it.is_offline());
+    let offline = cluster.names(&|partition| partition.is_offline());
     problems.extend(of_partitions(&offline, "offline partition", "start a broker that is in their ISR"));
-    let lagging = cluster.names(&|it| it.is_under_replicated());
+    let lagging = cluster.names(&|partition| partition.is_under_replicated());
     problems.extend(of_partitions(
         &lagging,
         "under-replicated partition",
@@ -48,8 +49,11 @@ pub fn downtime(survey: &Survey, inventory: &Inventory) -> Vec<Problem> {
         );
         problems.push(Problem::warning("quorum", reason));
     }
-    let single = cluster.select(|it| it.has_single_replica()).map(|(topic, _)| topic.name).collect_set();
-    let at_min_isr = cluster.select(|it| it.needs_all_replicas()).map(|(topic, _)| topic.name).collect_set();
+
+    let single =
+        cluster.select(|partition| partition.has_single_replica()).map(|(topic, _)| topic.name).collect_set();
+    let at_min_isr =
+        cluster.select(|partition| partition.needs_all_replicas()).map(|(topic, _)| topic.name).collect_set();
     for (topics, subject, effect) in [
         (single, "one replica", "are offline while their broker restarts"),
         (at_min_isr, "min.insync.replicas", "need all replicas, and reject acks=all while a broker restarts"),
@@ -63,10 +67,10 @@ pub fn downtime(survey: &Survey, inventory: &Inventory) -> Vec<Problem> {
 }
 
 fn of_partitions(partitions: &[String], noun: &str, remedy: &str) -> Option<Problem> {
-    let problem = || {
-        Problem::blocker(counted(partitions.len(), noun), format!("{}: {remedy}", abbreviated(partitions)))
-    };
-    (!partitions.is_empty()).then(problem)
+    if partitions.is_empty() {
+        return None;
+    }
+    Some(Problem::blocker(counted(partitions.len(), noun), format!("{}: {remedy}", abbreviated(partitions))))
 }
 
 #[cfg(test)]

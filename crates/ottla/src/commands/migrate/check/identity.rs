@@ -16,12 +16,13 @@ pub fn mismatch(node: &LocalNode, live: &LiveCluster) -> Option<Problem> {
     let zookeeper = node.zookeeper.as_ref();
     let stored = node.cluster_id.as_ref().map(|id| ("meta.properties", id));
     let own = stored.or_else(|| Some(("ZooKeeper", zookeeper?.cluster_id.as_ref()?)));
+
     let reason = match (own, &live.cluster_id) {
         (Some((place, own)), Some(running)) if own != running => {
             format!("{place} has the cluster id {own}, but the running cluster has {running}")
         }
         // During a takeover, a broker without replicas is listed only once it runs Ottla.
-        _ if zookeeper.is_some_and(|it| it.progress == Progress::Claimed) => return None,
+        _ if zookeeper.is_some_and(|state| state.progress == Progress::Claimed) => return None,
         _ if !is_member => format!(
             "the cluster does not list this node, only {}: start it, or pass the file of one of those",
             abbreviated(live.survey.nodes.keys())
@@ -38,21 +39,27 @@ pub fn mismatch(node: &LocalNode, live: &LiveCluster) -> Option<Problem> {
 /// Returns a warning if the node's Kafka has registered an address that Ottla would not advertise. For a
 /// listener without a host, each program looks up the name of the machine in its own way.
 pub fn changed_addresses(node: &LocalNode, survey: &Survey) -> Option<Problem> {
-    let listed =
-        survey.nodes.get(&node.id).filter(|it| !it.program.as_ref().is_some_and(Program::is_ottla))?;
+    let listed = survey
+        .nodes
+        .get(&node.id)
+        .filter(|listed| !listed.program.as_ref().is_some_and(Program::is_ottla))?;
+
     let is_advertised = |old: &&Address| {
         node.advertised.iter().any(|new| new.host.eq_ignore_ascii_case(&old.host) && new.port == old.port)
     };
+
     // Metadata has only the listener of the connection. A znode has all of them.
-    let registered = listed.address.iter().chain(node.zookeeper.iter().flat_map(|it| &it.registered));
+    let registered = listed.address.iter().chain(node.zookeeper.iter().flat_map(|state| &state.registered));
     let lost = registered.filter(|address| !is_advertised(address)).collect_set();
-    (!lost.is_empty()).then(|| {
-        let reason = format!(
-            "Kafka has registered {}, but Ottla would advertise {}: set the key to keep the address that \
-             clients and certificates know",
-            abbreviated(lost),
-            abbreviated(&node.advertised)
-        );
-        Problem::warning("advertised.listeners", reason)
-    })
+    if lost.is_empty() {
+        return None;
+    }
+
+    let reason = format!(
+        "Kafka has registered {}, but Ottla would advertise {}: set the key to keep the address that \
+         clients and certificates know",
+        abbreviated(lost),
+        abbreviated(&node.advertised)
+    );
+    Some(Problem::warning("advertised.listeners", reason))
 }

@@ -77,17 +77,21 @@ impl Inventory {
         controller_options: &ConnectionOptions,
     ) -> Self {
         let mut inventory = Self::default();
-        let mut topics = survey.partitions.keys().map(|it| it.topic.to_string()).collect_set();
+        let mut topics = survey.partitions.keys().map(|partition| partition.topic.to_string()).collect_set();
         for node in survey.nodes.values() {
             let resources = vec![resource(BROKER_RESOURCE, &node.id.to_string())];
             let request = DescribeConfigsRequest { resources, include_synonyms: true, ..Default::default() };
             if node.is_serving {
-                let added =
-                    surveyor.send(node, &request).await.and_then(|it| inventory.add_node(node.id, it));
+                let added = surveyor
+                    .send(node, &request)
+                    .await
+                    .and_then(|response| inventory.add_node(node.id, response));
                 inventory.record(format!("the configs of broker {}", node.id), added);
+
                 // Metadata omits the topics that the user may not describe, but their replicas are listed.
                 let response = surveyor.send(node, &DescribeLogDirsRequest { topics: None }).await;
-                let added = response.and_then(|it| inventory.add_log_dirs(node.id, it, &mut topics));
+                let added =
+                    response.and_then(|response| inventory.add_log_dirs(node.id, response, &mut topics));
                 inventory.record(format!("the log directories of broker {}", node.id), added);
             } else if let Some(connection) = connect_to_controller(node, controller_options).await
                 && let Ok(response) = connection.send(&request).await
@@ -96,35 +100,41 @@ impl Inventory {
                 let _ = inventory.add_node(node.id, response);
             }
         }
+
         if let Some(broker) = survey.nodes.values().find(|node| node.is_serving) {
             let added = inventory.add_topics(surveyor, broker, &Vec::from_iter(topics)).await;
             inventory.record("the configs of the topics", added);
+
             // With ZooKeeper, the import checks the ACLs.
             if !survey.is_zookeeper_mode && survey.nodes.values().any(lacks_cidr_acls) {
                 let added = inventory.add_acls(client).await;
                 inventory.record("the ACLs", added);
             }
+
             // With ZooKeeper, only the broker that is the controller lists the reassignments.
-            let controller = client.cluster().controller.filter(|_| survey.is_zookeeper_mode);
+            let controller = if survey.is_zookeeper_mode { client.cluster().controller } else { None };
             let broker = controller.and_then(|id| survey.nodes.get(&id)).unwrap_or(broker);
             if survey.quorum_error.is_none() {
                 let response = surveyor.send(broker, &ListPartitionReassignmentsRequest::default()).await;
-                let added = response.and_then(|it| inventory.add_reassignments(it));
+                let added = response.and_then(|response| inventory.add_reassignments(response));
                 inventory.record("the reassignments", added);
             }
         }
         inventory
     }
 
+    /// Adds a blocker about `subject` if `result` is an error.
     fn record(&mut self, subject: impl std::fmt::Display, result: anyhow::Result<()>) {
         let Err(error) = result else { return };
+
         let is_denied = error.downcast_ref::<ApiError>().is_some_and(|error| {
             [ErrorCode::CLUSTER_AUTHORIZATION_FAILED, ErrorCode::TOPIC_AUTHORIZATION_FAILED]
                 .contains(&error.code)
         });
-        let remedy = match is_denied {
-            true => ". The user needs DESCRIBE and DESCRIBE_CONFIGS on the cluster and on all topics",
-            false => "",
+        let remedy = if is_denied {
+            ". The user needs DESCRIBE and DESCRIBE_CONFIGS on the cluster and on all topics"
+        } else {
+            ""
         };
         self.failures.push(Problem::blocker(subject, format!("cannot be checked: {error:#}{remedy}")));
     }
@@ -148,6 +158,7 @@ impl Inventory {
             !response.results.is_empty(),
             ApiError { code: ErrorCode::CLUSTER_AUTHORIZATION_FAILED, message: None }
         );
+
         for dir in response.results {
             topics.extend(dir.topics.into_iter().map(|topic| topic.name));
             if let Err(error) = ApiError::check(dir.error_code, None) {
@@ -176,6 +187,7 @@ impl Inventory {
                 .await?
                 .results;
             ensure!(results.len() == names.len(), "the response is incomplete");
+
             for result in results {
                 match ApiError::check(result.error_code, None) {
                     Ok(()) => drop(
@@ -187,6 +199,8 @@ impl Inventory {
                 }
             }
         }
+
+        // One error stands for all, with the names of all topics that have failed.
         let names = abbreviated(failed.iter().map(|(name, _)| name));
         failed.pop().map_or(Ok(()), |(_, error)| Err(anyhow!(error).context(names)))
     }
@@ -196,6 +210,7 @@ impl Inventory {
             Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => Vec::new(),
             result => result?,
         };
+
         let with_slash = acls.iter().filter(|acl| acl.host.contains('/'));
         let name = |acl: &Acl| format!("{} at {}", acl.principal.escape_debug(), acl.host.escape_debug());
         self.network_acls = with_slash.map(name).collect_set();
@@ -222,14 +237,19 @@ impl NodeConfigs {
     fn from_entries(entries: Vec<DescribeConfigsResourceResult>) -> Self {
         let mut configs = Self::default();
         for entry in entries {
-            let mut values: Vec<_> =
-                entry.synonyms.into_iter().map(|it| (it.source, it.name, it.value)).collect();
+            let mut values: Vec<_> = entry
+                .synonyms
+                .into_iter()
+                .map(|synonym| (synonym.source, synonym.name, synonym.value))
+                .collect();
             if values.is_empty() {
                 values.push((entry.config_source, entry.name.clone(), entry.value.clone()));
             }
+
             if ConfigSource::from(entry.config_source) == ConfigSource::Default {
                 configs.defaults.extend(entry.value.map(|value| (entry.name, value)));
             }
+
             for (source, key, value) in values {
                 let layer = match ConfigSource::from(source) {
                     ConfigSource::StaticBroker => &mut configs.file,
@@ -237,7 +257,8 @@ impl NodeConfigs {
                     ConfigSource::DynamicBrokerDefault => &mut configs.cluster_default,
                     _ => continue,
                 };
-                // The entry of an unknown key hides even the values of its known synonyms.
+                // A key can be a synonym in several entries, and the entry of an unknown key hides even the
+                // values of its known synonyms. So keep the first value that is not hidden.
                 let known = layer.entry(key).or_default();
                 *known = known.take().or(value);
             }
@@ -269,7 +290,11 @@ fn lacks_cidr_acls(node: &Node) -> bool {
 
 async fn connect_to_controller(node: &Node, options: &ConnectionOptions) -> Option<Connection> {
     // A controller that the survey has not reached would only delay the report.
-    let address = node.controller_address.as_ref().filter(|_| !node.is_broker && node.program.is_some())?;
+    if node.is_broker || node.program.is_none() {
+        return None;
+    }
+
+    let address = node.controller_address.as_ref()?;
     Connection::connect(address, options.clone()).await.ok()
 }
 

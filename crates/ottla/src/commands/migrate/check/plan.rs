@@ -91,11 +91,13 @@ pub fn steps(situation: &Situation) -> Vec<Step> {
     let Situation { stage, connection_options: cluster, .. } = situation;
     let own = situation.node_options.as_ref();
     let example = " --config server.properties";
-    let node = own.map_or(example, |it| &it.serve);
+    let node = own.map_or(example, |options| &options.serve);
+
     let mut steps = Vec::new();
     let mut add = |action, command: &str| {
         steps.push(Step { action, command: (!command.is_empty()).then(|| command.to_owned()) });
     };
+
     if situation.has_blockers {
         add("Remove the blockers, and repeat this check.", "");
     }
@@ -111,11 +113,13 @@ pub fn steps(situation: &Situation) -> Vec<Step> {
             "kafka-server-stop.sh",
         );
     }
+
     let serve = format!("ottla serve{node}");
     let status = format!("ottla migrate status{cluster}");
-    let rollback = format!("ottla migrate rollback{}", own.map_or(example, |it| &it.rollback));
+    let rollback = format!("ottla migrate rollback{}", own.map_or(example, |options| &options.rollback));
     let finalize = format!("ottla migrate finalize{cluster}");
     let raise = "Raise the feature levels. Older releases of Kafka can then no longer return.";
+
     match stage {
         Stage::Done if situation.has_old_levels => {
             add(raise, &finalize);
@@ -147,6 +151,8 @@ pub fn steps(situation: &Situation) -> Vec<Step> {
             return steps;
         }
     }
+
+    // Only the stages of a takeover from ZooKeeper get here.
     add("Confirm that every node runs Ottla, and test the applications.", &status);
     add("Only to go back: stop all nodes, run this on each, and start Kafka.", &rollback);
     add("Give up the way back. ZooKeeper can then be retired.", &finalize);

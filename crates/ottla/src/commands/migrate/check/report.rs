@@ -65,9 +65,9 @@ pub enum Verdict {
 /// One node of a report.
 #[derive(Debug, Serialize)]
 pub struct NodeRow {
-    /// `node.id`.
+    /// The node's `node.id`.
     pub id: i32,
-    /// `process.roles`.
+    /// The node's roles, separated by commas as in `process.roles`.
     pub roles: &'static str,
     /// `up`, `down`, `fenced` or `unreachable`.
     pub state: &'static str,
@@ -92,11 +92,13 @@ impl fmt::Display for Report {
         write_problems(f, "Warnings", &self.warnings)?;
         write_list(f, "Notes", &self.notes)?;
         write_list(f, "Not checked", &self.not_checked)?;
+
         let steps = self.plan.iter().zip(1..).map(|(Step { action, command }, number)| {
             let command = command.as_ref().map(|command| format!("\n       {command}"));
             format!("{number}. {action}{}", command.unwrap_or_default())
         });
         write_list(f, "Plan", steps)?;
+
         let warnings = counted(self.warnings.len(), "warning");
         match self.verdict {
             Verdict::Safe => writeln!(f, "\nThe move is safe: no blockers, {warnings}."),
@@ -115,6 +117,7 @@ impl Report {
             Some(address) => format!("{id}, which gets a controller listener at {address}"),
             None => id.to_string(),
         });
+
         let fields = [
             ("Cluster", self.cluster_id.clone()),
             ("State", Some(self.state.to_owned())),
@@ -123,6 +126,7 @@ impl Report {
             ("Features", Some(levels.collect::<Vec<_>>().join(", ")).filter(|text| !text.is_empty())),
             ("This node", local),
         ];
+
         let mut fields = fields.into_iter().filter_map(|(name, value)| Some((format!("{name}:"), value?)));
         fields.try_for_each(|(name, value)| writeln!(f, "{name:11}{value}"))
     }
@@ -131,10 +135,12 @@ impl Report {
         if self.nodes.is_empty() {
             return Ok(());
         }
+
         let has_protocol = self.nodes.iter().any(|node| node.inter_broker_protocol_version.is_some());
         let header = ["NODE", "ROLES", "STATE", "ADDRESS", "PROGRAM", "INTER-BROKER PROTOCOL"];
         let column_count = header.len() - usize::from(!has_protocol);
         let mut table = table(&header[..column_count]);
+
         let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
         for node in &self.nodes {
             let program = node.program.map(|name| {
@@ -153,6 +159,7 @@ impl Report {
                 &[id, roles, state, or_dash(address), or_dash(program), or_dash(protocol)][..column_count],
             );
         }
+
         writeln!(f)?;
         table.lines().try_for_each(|line| writeln!(f, "{line}"))
     }
@@ -180,7 +187,9 @@ fn import_lines(summary: &Summary) -> [String; 3] {
 }
 
 fn write_problems(f: &mut fmt::Formatter<'_>, title: &str, problems: &[Problem]) -> fmt::Result {
-    let entry = |it: &Problem| format!("* {}\n    {}", it.subject, it.reason.replace("\n  ", "\n    "));
+    let entry = |problem: &Problem| {
+        format!("* {}\n    {}", problem.subject, problem.reason.replace("\n  ", "\n    "))
+    };
     write_list(f, title, problems.iter().map(entry))
 }
 

@@ -41,6 +41,7 @@ pub fn problems(survey: &Survey, inventory: &Inventory, known: Known<'_>) -> Vec
         if program.is_some_and(Program::is_ottla) {
             continue;
         }
+
         let mut found = node_problems(id, configs, survey, known);
         if let Some(Program::Kafka(release)) = program {
             found.extend(release_problems(*release, configs, survey.is_zookeeper_mode));
@@ -49,10 +50,13 @@ pub fn problems(survey: &Survey, inventory: &Inventory, known: Known<'_>) -> Vec
             of_nodes.entry(problem).or_default().push(id);
         }
     }
+
     let mut of_topics: BTreeMap<Problem, Vec<&str>> = BTreeMap::new();
     let has_remote_storage =
         inventory.nodes.iter().all(|(&id, configs)| can_serve_tiered_topics(&file_of(id, configs, known)));
-    for (name, configs) in inventory.topics.iter().filter(|_| !known.has_znodes) {
+    // The import has checked the topic configs already, if it could read the znodes.
+    let unchecked_topics = if known.has_znodes { &BTreeMap::new() } else { &inventory.topics };
+    for (name, configs) in unchecked_topics {
         let review = |(key, value): (&String, &String)| {
             if review::is_tiering(key, value) && !has_remote_storage {
                 return Some(Problem::blocker(key, review::NO_REMOTE_STORAGE));
@@ -63,6 +67,7 @@ pub fn problems(survey: &Survey, inventory: &Inventory, known: Known<'_>) -> Vec
             of_topics.entry(problem).or_default().push(name);
         }
     }
+
     let mut problems = if survey.is_zookeeper_mode { Vec::new() } else { review::features(&survey.features) };
     problems.extend(of_nodes.into_iter().map(|(problem, ids)| located(problem, "node", &ids)));
     problems.extend(of_topics.into_iter().map(|(problem, names)| located(problem, "topic", &names)));
@@ -83,11 +88,14 @@ fn release_problems(
     const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
     let is_before = |other| release.is_some_and(|release| release < other);
     let mut problems = Vec::new();
+
     if is_zookeeper_mode {
-        let reason = "the release is older than 2.4: upgrade Kafka first";
-        problems.extend(release.is_none().then(|| Problem::blocker("Kafka", reason)));
+        if release.is_none() {
+            problems.push(Problem::blocker("Kafka", "the release is older than 2.4: upgrade Kafka first"));
+        }
         return problems;
     }
+
     if is_before(Release(3, 9)) {
         problems.push(Problem::warning(
             "Kafka",
@@ -95,7 +103,7 @@ fn release_problems(
         ));
     }
     if is_before(Release(4, 0))
-        && configs.value(PROTOCOLS).is_some_and(|it| it.to_lowercase().contains("consumer"))
+        && configs.value(PROTOCOLS).is_some_and(|protocols| protocols.to_lowercase().contains("consumer"))
     {
         let reason = "the preview of the consumer protocol is enabled, but Ottla serves that protocol only \
                       from group.version 1: move its clients to group.protocol=classic, and remove the key";
@@ -117,15 +125,18 @@ fn file_of(id: BrokerId, configs: &NodeConfigs, known: Known<'_>) -> ReportedVal
 fn can_serve_tiered_topics(file: &ReportedValues) -> bool {
     let value = |key: &str| file.get(key).and_then(Option::as_deref).map(str::trim);
     file.contains_key("ottla.remote.storage.url")
-        || value("remote.log.storage.system.enable").is_some_and(|it| it.eq_ignore_ascii_case("true"))
+        || value("remote.log.storage.system.enable").is_some_and(|text| text.eq_ignore_ascii_case("true"))
         || value("process.roles") == Some("controller")
 }
 
 fn node_problems(id: BrokerId, configs: &NodeConfigs, survey: &Survey, known: Known<'_>) -> Vec<Problem> {
     let is_zookeeper_mode = survey.is_zookeeper_mode;
     let file = file_of(id, configs, known);
+
+    // The local node's file was checked at its source, with its hidden values.
     let is_local = known.file.is_some_and(|(local, _)| local == id);
     let mut problems = if is_local { Vec::new() } else { preflight::review_file(&file) };
+
     if !known.has_znodes {
         for (values, is_per_broker) in [(&configs.cluster_default, false), (&configs.per_broker, true)] {
             problems.extend(preflight::review_dynamic(&file, values, is_per_broker, is_zookeeper_mode));
@@ -134,12 +145,15 @@ fn node_problems(id: BrokerId, configs: &NodeConfigs, survey: &Survey, known: Kn
     if !is_zookeeper_mode {
         problems.extend(preflight::missing_at_start(&file, configs.per_broker.keys().map(String::as_str)));
     }
-    // A configuration with ZooKeeper keeps the defaults of Kafka 3.9.
+
+    // Only a KRaft node can get other defaults, because a configuration with ZooKeeper keeps those of Kafka
+    // 3.9.
     if !is_zookeeper_mode {
         let unset =
             configs.defaults.iter().filter(|(key, _)| !file.contains_key(*key) && is_in_use(key, survey));
         problems.extend(unset.filter_map(|(key, value)| changed_default(key, value)));
     }
+
     problems.sort();
     problems.dedup();
     problems

@@ -20,7 +20,9 @@ const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The operator of `ottla migrate roll`.
 pub struct CommandLine<'a> {
+    /// The options of the command, with the templates of `--stop` and `--start`.
     pub options: &'a RollOptions,
+    /// The signals that interrupt the roll.
     pub signals: Signals,
 }
 
@@ -40,6 +42,7 @@ impl Operator for CommandLine<'_> {
                 return prompt(&format!("{verb} {program} on {} now", describe(node)), &mut self.signals)
                     .await;
             };
+
             let result = run(command, node, self.options.step_timeout.0, &mut self.signals).await;
             result.with_context(|| format!("the {name} command failed for node {}", node.id))?;
             ensure!(!self.signals.has_received, "interrupted after the {name} command for node {}", node.id);
@@ -68,6 +71,7 @@ pub fn expand(template: &str, node: &Node) -> anyhow::Result<String> {
     let id = node.id;
     let mut line = String::new();
     let mut rest = template;
+
     let host = || {
         let host = node.host().with_context(|| {
             format!(
@@ -81,15 +85,20 @@ pub fn expand(template: &str, node: &Node) -> anyhow::Result<String> {
         );
         Ok(host)
     };
+
+    // The command gets the host in a variable too. If it uses that variable, the host must be valid.
     if template.contains(HOST_VARIABLE) {
         host()?;
     }
+
     while let Some(character) = rest.chars().next() {
         let is_placeholder = |name: &str| rest.starts_with(name) && !line.ends_with('$');
-        let (value, length) = match () {
-            () if is_placeholder("{id}") => (id.to_string(), "{id}".len()),
-            () if is_placeholder("{host}") => (host()?.to_owned(), "{host}".len()),
-            () => (character.to_string(), character.len_utf8()),
+        let (value, length) = if is_placeholder("{id}") {
+            (id.to_string(), "{id}".len())
+        } else if is_placeholder("{host}") {
+            (host()?.to_owned(), "{host}".len())
+        } else {
+            (character.to_string(), character.len_utf8())
         };
         line += &value;
         rest = &rest[length..];
@@ -114,6 +123,7 @@ async fn run(template: &str, node: &Node, timeout: Duration, signals: &mut Signa
         .process_group(0)
         .spawn()
         .context("cannot run sh")?;
+
     let started = Instant::now();
     let reason = loop {
         if let Some(status) = child.try_wait()? {
@@ -123,15 +133,19 @@ async fn run(template: &str, node: &Node, timeout: Duration, signals: &mut Signa
         if started.elapsed() > timeout {
             break format!("it did not end within {timeout:?} (--step-timeout)");
         }
+
         let was_interrupted = signals.has_received;
         tokio::select! {
             () = sleep(EXIT_POLL_INTERVAL) => {}
-            () = signals.receive() => match was_interrupted {
-                true => break "it was interrupted".to_owned(),
-                false => eprintln!("interrupted: waiting for the command to end; interrupt again to kill it"),
-            },
+            () = signals.receive() => {
+                if was_interrupted {
+                    break "it was interrupted".to_owned();
+                }
+                eprintln!("interrupted: waiting for the command to end; interrupt again to kill it");
+            }
         }
     };
+
     // A process of another user, such as one under sudo, cannot be killed, so there is no wait for the exit.
     let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
     let _ = child.try_wait();
@@ -159,7 +173,7 @@ async fn prompt(instruction: &str, signals: &mut Signals) -> anyhow::Result<()> 
 
 /// Returns `true` if `host` has no meaning to a shell, and cannot be taken for an option.
 fn is_plain(host: &str) -> bool {
-    let is_allowed = |it: char| it.is_ascii_alphanumeric() || ".-_:".contains(it);
+    let is_allowed = |character: char| character.is_ascii_alphanumeric() || ".-_:".contains(character);
     !host.is_empty() && !host.starts_with('-') && host.chars().all(is_allowed)
 }
 
