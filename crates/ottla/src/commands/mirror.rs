@@ -25,6 +25,8 @@ pub async fn run(args: MirrorArgs) -> anyhow::Result<ExitCode> {
     let client = super::connect(&args.cluster, super::BRIEF_WAIT).await?;
     let is_json = args.output.json;
     let cluster = &Cluster::new(client.clone());
+
+    // Each subcommand returns `false` if it has printed a problem, which makes the exit code a failure.
     let running = async {
         match &args.command {
             MirrorCommand::Check { name, selection } => {
@@ -47,6 +49,7 @@ pub async fn run(args: MirrorArgs) -> anyhow::Result<ExitCode> {
             MirrorCommand::Promote(options) => promote::run(cluster, options, is_json).await,
         }
     };
+
     let result = running.await;
     super::close(&client).await;
     or_broken_pipe(result.map(|is_sound| if is_sound { ExitCode::SUCCESS } else { ExitCode::FAILURE }))
@@ -81,13 +84,16 @@ async fn set_state(
     let control = control(cluster, name)?;
     let mut topics = select(&mirror, topic.as_deref())?;
     topics.retain(|topic| topic.status != Status::Stopping);
+
     let done = match skips_gap {
         None => control.pause(&topics).await.map(|()| "paused")?,
         Some(skips_gap) => control.resume(&topics, skips_gap).await.map(|()| "resumed")?,
     };
-    match is_json {
-        true => print_json(&json!({ done: topics.iter().map(|topic| &topic.name).collect::<Vec<_>>() }))?,
-        false => print(&format!("{done} {} of the mirror {name}\n", counted(topics.len(), "topic")))?,
+
+    if is_json {
+        print_json(&json!({ done: topics.iter().map(|topic| &topic.name).collect::<Vec<_>>() }))?;
+    } else {
+        print(&format!("{done} {} of the mirror {name}\n", counted(topics.len(), "topic")))?;
     }
     Ok(true)
 }
@@ -105,6 +111,7 @@ async fn delete(
         (Some(_), count) => format!("{count} of the mirror {name}"),
         (None, count) => format!("the mirror {name} and its {count}"),
     };
+
     confirmation.confirm(&format!("Delete {subject}? Records that the source no longer has are lost."))?;
     if !confirmation.mode.is_dry_run {
         control(cluster, name)?.delete(&mirror, pattern).await?;
@@ -112,11 +119,11 @@ async fn delete(
             schemas::end_import(cluster, &mirror, Ending::Unchecked).await?;
         }
     }
-    match is_json {
-        true => print_json(&json!({ "deleted": names }))?,
-        false => print(&format!("{} {subject}\n", confirmation.mode.select("deleted", "would delete")))?,
-    }
-    if !is_json {
+
+    if is_json {
+        print_json(&json!({ "deleted": names }))?;
+    } else {
+        print(&format!("{} {subject}\n", confirmation.mode.select("deleted", "would delete")))?;
         print(
             &"note: any group configs, ACLs and imported schemas that have followed stay in this cluster\n",
         )?;

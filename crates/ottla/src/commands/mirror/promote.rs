@@ -24,6 +24,8 @@ const PROMOTION_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum number of topics whose loss is listed.
 const LISTED_MAX: usize = 50;
 
+/// Compares the copy with its source unless `--force` is given, and makes its topics writable. Returns
+/// `false` if the promotion has begun, but has met an error.
 pub(super) async fn run(cluster: &Cluster, options: &PromoteOptions, is_json: bool) -> anyhow::Result<bool> {
     let name = &*options.topics.name;
     let pattern = options.topics.topic.as_deref();
@@ -38,6 +40,8 @@ pub(super) async fn run(cluster: &Cluster, options: &PromoteOptions, is_json: bo
 
     // If all topics are stopping, an earlier command was interrupted, and only the wait is left.
     let has_begun = select(&mirror, pattern)?.iter().all(|topic| topic.status == Status::Stopping);
+
+    // The proof is a comparison with the source that has found no obstacle.
     let mut proof = None;
     if !options.force && !has_begun {
         proof = Some(await_readiness(&control, &mut mirror, options).await?);
@@ -61,7 +65,7 @@ pub(super) async fn run(cluster: &Cluster, options: &PromoteOptions, is_json: bo
     confirmation
         .confirm(&format!("Make {count} of the mirror {name} writable? That cannot be taken back."))?;
     if proof.is_some() && confirmation.is_needed() {
-        // The answer may have taken long.
+        // The prompt may have been open for a long time, so compare again.
         proof = Some(await_readiness(&control, &mut mirror, options).await?);
     }
 
@@ -71,13 +75,16 @@ pub(super) async fn run(cluster: &Cluster, options: &PromoteOptions, is_json: bo
     if !confirmation.mode.is_dry_run {
         let ending = if proof.is_some() { Ending::Complete } else { Ending::Unchecked };
         promote(&control, &mirror, pattern, ending, &mut errors).await?;
+
+        // The source may have received records between the comparison and the promotion.
         if let Some(proof) = &proof
             && let Err(error) = control.check_late_writes(&mirror, pattern, &proof.ranges).await
         {
             errors.push(format!("{error:#}"));
         }
 
-        // This is no error, because a group that still consumes from the source is no obstacle either.
+        // Late progress of a group is only a warning, because a group that still consumes from the source is
+        // no obstacle to a promotion either.
         if let Some(proof) = &mut proof
             && let Err(error) = control.check_late_progress(&mirror, &proof.ranges).await
         {
@@ -131,6 +138,7 @@ async fn await_readiness(
         )
     };
 
+    // Each comparison looks back over one quiet time, in which the source's offsets must not have changed.
     let started = Instant::now();
     let mut earlier = control.source_ranges(mirror, pattern).await.map_err(lost)?;
     loop {
@@ -144,6 +152,8 @@ async fn await_readiness(
         if obstacles.is_empty() {
             return Ok(comparison);
         }
+
+        // Give up if one more quiet time would exceed `--wait`.
         if started.elapsed() + options.quiet_time.duration() > options.wait.duration() {
             if comparison.ranges != earlier {
                 obstacles.extend(control.advice_on_delays(mirror).await);
@@ -194,6 +204,7 @@ fn possible_losses(mirror: &Mirror, topics: &[&Topic]) -> Vec<String> {
         });
         format!("{} may lack {}all that the source got {time}", topic.name, known.unwrap_or_default())
     };
+
     let mut worst = topics.to_vec();
     worst
         .sort_by_key(|topic| std::cmp::Reverse(topic.lag_seconds.map_or(u64::MAX, |seconds| seconds as u64)));
@@ -201,11 +212,14 @@ fn possible_losses(mirror: &Mirror, topics: &[&Topic]) -> Vec<String> {
     if topics.len() > LISTED_MAX {
         losses.push(format!("{} more topics are less far behind", topics.len() - LISTED_MAX));
     }
-    let open = topics.iter().flat_map(|topic| &topic.partitions).filter(|it| it.has_open_transaction);
-    let open: Vec<_> = open.map(|it| format!("{}-{}", it.topic, it.partition)).collect();
+
+    let open =
+        topics.iter().flat_map(|topic| &topic.partitions).filter(|partition| partition.has_open_transaction);
+    let open: Vec<_> = open.map(|partition| format!("{}-{}", partition.topic, partition.partition)).collect();
     if !open.is_empty() {
         losses.push(format!("open transactions are aborted in partitions: {}", list_partitions(&open)));
     }
+
     let synced_at = mirror.sync.as_ref().and_then(|sync| sync.synced_at);
     let age = synced_at.map_or("an unknown time".to_owned(), |at| {
         format::duration(((format::now() - at) / 1_000).max(1) as f64)
@@ -245,6 +259,8 @@ fn possible_losses(mirror: &Mirror, topics: &[&Topic]) -> Vec<String> {
     losses
 }
 
+/// Makes the selected topics writable, and removes the mirror if all of it is promoted. A problem that leaves
+/// the topics writable is added to `errors`.
 async fn promote(
     control: &Control<'_>,
     mirror: &Mirror,
@@ -268,6 +284,7 @@ async fn promote(
     if pattern.is_some() {
         return Ok(());
     }
+
     match left.filter(|left| !left.topics.is_empty()) {
         Some(left) => {
             let names: Vec<_> = left.topics.into_iter().map(|topic| topic.name).collect();

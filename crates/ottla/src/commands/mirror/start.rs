@@ -52,6 +52,7 @@ fn selection(mirror: Option<&Mirror>, options: &SelectionOptions) -> MirrorSelec
 
 /// Errors: some broker cannot reach the source.
 async fn examine(control: &Control<'_>, selection: MirrorSelection) -> anyhow::Result<SourceCheck> {
+    // Users often write a glob or a list, such as `orders*` or `a,b`, in place of a regular expression.
     let pattern = selection.topics.as_bytes();
     let is_glob = |at: usize| pattern[at] == b'*' && (at == 0 || !b".)]".contains(&pattern[at - 1]));
     if (0..pattern.len()).any(is_glob) || (pattern.contains(&b',') && !pattern.contains(&b'{')) {
@@ -59,14 +60,16 @@ async fn examine(control: &Control<'_>, selection: MirrorSelection) -> anyhow::R
             "note: --topic is a regular expression for whole names, such as '.*' or 'orders-.*|payments'"
         );
     }
+
     let brokers = control.cluster.brokers().await?;
     let results = join_all(brokers.iter().map(|node| control.ask(*node, SourceTask::Reach))).await;
     let errors = brokers
         .iter()
         .zip(results)
-        .filter_map(|(node, it)| Some(format!("\n  broker {node}: {:#}", it.err()?)));
+        .filter_map(|(node, result)| Some(format!("\n  broker {node}: {:#}", result.err()?)));
     let errors: String = errors.collect();
     ensure!(errors.is_empty(), "cannot use the source of the mirror {}{errors}", control.name);
+
     match control.ask(control.broker(None).await?, SourceTask::Check(selection)).await? {
         SourceReply::Checked(report) => Ok(report),
         reply => bail!("unexpected reply {reply:?}"),
@@ -76,6 +79,7 @@ async fn examine(control: &Control<'_>, selection: MirrorSelection) -> anyhow::R
 fn print_check(report: &SourceCheck) -> std::io::Result<()> {
     let SourceCheck { cluster_id, topics, .. } = report;
     print(&format!("reached the cluster {cluster_id}, with {}\n", counted(report.broker_count, "broker")))?;
+
     let mut rows = table(&["TOPIC", "PARTITIONS", "RECORDS", "SIZE", "CLEANUP"]);
     let unknown = || "?".to_owned();
     for topic in topics {
@@ -91,6 +95,7 @@ fn print_check(report: &SourceCheck) -> std::io::Result<()> {
     if !topics.is_empty() {
         print_table(&rows)?;
     }
+
     let size = topics.iter().try_fold(0u64, |sum, topic| Some(sum.saturating_add(topic.size_bytes?)));
     let size = size.map_or("sizes need the operation Describe on the source cluster".to_owned(), |size| {
         format!("{} for each replica", bytes(size))
@@ -116,10 +121,12 @@ pub(super) async fn start(
         options.selection.topic.as_ref().map_or(!is_new, |pattern| !pattern.is_empty()),
         "--topic must select the topics; --topic '.*' selects all\n  `ottla mirror check {name}` lists them."
     );
+
     let changes = changes(known.as_ref(), options)?;
     let group = ConfigResource::Group(keys::group_id(name));
     control.cluster.admin().validate_configs(&group, &changes).await.context("cannot start the mirror")?;
-    // The throttle of a mirror must be changeable while its source is unreachable.
+    // Examine the source only if the selection changes, because the throttle of a mirror must be changeable
+    // while its source is unreachable.
     let SelectionOptions { topic, exclude, group, acls } = &options.selection;
     let is_reselected = topic.is_some() || exclude.is_some() || group.is_some() || acls.is_some();
     let mut expected = Vec::new();
@@ -129,16 +136,25 @@ pub(super) async fn start(
             print_check(&report)?;
         }
         if !options.mode.is_dry_run {
-            report.notes.iter().for_each(|note| eprintln!("note: {}", printable(note)));
-            report.problems.iter().for_each(|problem| eprintln!("warning: {}", printable(problem)));
+            for note in &report.notes {
+                eprintln!("note: {}", printable(note));
+            }
+            for problem in &report.problems {
+                eprintln!("warning: {}", printable(problem));
+            }
         }
         expected = report.topics;
     }
+
     if options.mode.is_dry_run {
         options.mode.finish();
         return Ok(true);
     }
+
     control.configure(&changes).await?;
+
+    // Wait until the mirror has the expected topics or reports a problem, so that the printed status is
+    // useful.
     let deadline = Instant::now() + START_TIMEOUT;
     let mirror = loop {
         sleep(Duration::from_millis(200)).await;
@@ -146,7 +162,7 @@ pub(super) async fn start(
             let has_problem = mirror.sync.as_ref().is_some_and(|sync| !sync.problems.is_empty());
             let has_all = expected
                 .iter()
-                .all(|it| mirror.topics.binary_search_by(|own| own.name.cmp(&it.name)).is_ok());
+                .all(|topic| mirror.topics.binary_search_by(|own| own.name.cmp(&topic.name)).is_ok());
             let is_complete = !is_reselected || mirror.sync.as_ref().is_some_and(|sync| sync.is_complete);
             ((has_all && is_complete) || has_problem)
                 && mirror.topics.iter().all(|topic| topic.status != Status::Unknown)
@@ -157,25 +173,30 @@ pub(super) async fn start(
             _ => {}
         }
     };
+
     print_leftovers(&mirror, options);
-    match is_json {
-        true => print_json(&serde_json::to_value(&mirror)?)?,
-        false => status::print_mirror(&mirror, false)?,
+    if is_json {
+        print_json(&serde_json::to_value(&mirror)?)?;
+    } else {
+        status::print_mirror(&mirror, false)?;
     }
     Ok(true)
 }
 
 /// Names the changes that apply only to later topics.
 fn print_leftovers(mirror: &Mirror, options: &StartOptions) {
-    if let Some(pattern) = options.selection.exclude.as_deref().filter(|it| select(mirror, Some(it)).is_ok())
+    if let Some(pattern) =
+        options.selection.exclude.as_deref().filter(|pattern| select(mirror, Some(pattern)).is_ok())
     {
         let name = &mirror.name;
         eprintln!(
             "note: existing copies are still mirrored; `ottla mirror delete {name} --topic '{pattern}'` deletes them"
         );
     }
-    for config in
-        options.configs.iter().filter(|it| it.value.is_empty() && !keys::FOLLOWED_KEYS.contains(&&*it.key))
+    for config in options
+        .configs
+        .iter()
+        .filter(|config| config.value.is_empty() && !keys::FOLLOWED_KEYS.contains(&&*config.key))
     {
         eprintln!(
             "note: existing copies keep {0}; `ottla topic alter TOPIC --delete {0}` removes it",
@@ -190,6 +211,7 @@ fn changes(known: Option<&Mirror>, options: &StartOptions) -> anyhow::Result<Vec
         ensure!(!config.value.contains(';'), "the value of {} must not contain `;`", config.key);
         configs.insert(config.key.clone(), config.value.clone());
     }
+
     let configs =
         configs.iter().filter(|(_, value)| !value.is_empty()).map(|(key, value)| format!("{key}={value}"));
     let SelectionOptions { topic, exclude, group, acls } = &options.selection;

@@ -36,6 +36,7 @@ pub(super) async fn run(cluster: &Cluster, options: &MirrorTopics, is_json: bool
         })
     });
     let ranges = ranges.collect::<Vec<_>>();
+
     let done_count = Cell::new(0);
     let done_size = Cell::new(0);
     let verify = async |range: &VerifyRange| {
@@ -49,6 +50,7 @@ pub(super) async fn run(cluster: &Cluster, options: &MirrorTopics, is_json: bool
             ..Default::default()
         })
     };
+
     let concurrency = if mirror.bytes_per_second.is_some() { 1 } else { CONCURRENCY };
     let mut verifying =
         std::pin::pin!(stream::iter(&ranges).map(verify).buffered(concurrency).collect::<Vec<_>>());
@@ -62,10 +64,13 @@ pub(super) async fn run(cluster: &Cluster, options: &MirrorTopics, is_json: bool
     };
 
     // Only an audit can tell a missed tombstone from compaction, and its result is the partition's failure.
-    for (range, verified) in ranges.iter().zip(&mut results).filter(|(_, it)| it.compacted_count > 0) {
+    for (range, verified) in
+        ranges.iter().zip(&mut results).filter(|(_, verified)| verified.compacted_count > 0)
+    {
         let topic = topics.iter().find(|topic| topic.name == range.topic);
-        let partition =
-            topic.and_then(|topic| topic.partitions.iter().find(|it| it.partition == range.partition));
+        let partition = topic.and_then(|topic| {
+            topic.partitions.iter().find(|partition| partition.partition == range.partition)
+        });
         if let Some(failure) = partition.and_then(|partition| partition.failure.as_ref()) {
             verified
                 .difference
@@ -77,7 +82,7 @@ pub(super) async fn run(cluster: &Cluster, options: &MirrorTopics, is_json: bool
     if is_json {
         let rows = results
             .iter()
-            .map(|(range, it)| json!({ "topic": range.topic, "partition": range.partition, "result": it }));
+            .map(|(range, verified)| json!({ "topic": range.topic, "partition": range.partition, "result": verified }));
         print_json(&rows.collect())?;
     } else {
         print_results(&results)?;
@@ -85,6 +90,8 @@ pub(super) async fn run(cluster: &Cluster, options: &MirrorTopics, is_json: bool
     Ok(results.iter().all(|(_, verified)| verified.difference.is_none()))
 }
 
+/// Has the broker `node` compare one partition with the source, in as many steps as that takes, and returns
+/// the sum of the steps. Adds the equal bytes of each step to `done_size`.
 async fn verify_partition(
     control: &Control<'_>,
     node: BrokerId,
@@ -105,10 +112,12 @@ async fn verify_partition(
                 continue;
             }
         };
+
         done_size.set(done_size.get() + step.equal_bytes);
         range.offset = step.offset;
         range.end = Some(step.end);
         failure_count = 0;
+
         let before = sum.take().unwrap_or(Verified { start: step.start, ..Verified::default() });
         let total = Verified {
             start: before.start,
@@ -133,13 +142,15 @@ fn print_results(results: &[(&VerifyRange, &Verified)]) -> std::io::Result<()> {
         rows.add_row([
             of_topic[0].0.topic.clone(),
             if differs { "NOT EQUAL" } else { "equal" }.to_owned(),
-            format::count(sum(|it| it.equal_count)),
-            bytes(sum(|it| it.equal_bytes)),
-            format::count(sum(|it| it.compacted_count)),
+            format::count(sum(|verified| verified.equal_count)),
+            bytes(sum(|verified| verified.equal_bytes)),
+            format::count(sum(|verified| verified.compacted_count)),
         ]);
     }
+
     align_right(&mut rows, &[2, 3, 4]);
     print_table(&rows)?;
+
     let differences = results.iter().filter_map(|(range, verified)| {
         Some(format!("{}-{}: {}", range.topic, range.partition, verified.difference.as_ref()?))
     });
