@@ -12,6 +12,7 @@ pub fn start_purging() {
     // The first large allocation creates the arena for all of them. That arena returns memory at once only if
     // no background thread existed then. With a delay, a growing buffer would also keep its earlier copies.
     drop(std::hint::black_box(Vec::<u8>::with_capacity(OVERSIZE)));
+
     if let Err(error) = tikv_jemalloc_ctl::background_thread::write(true) {
         tracing::warn!(%error, "failed to start the allocator's thread; an idle node keeps freed memory");
     }

@@ -110,6 +110,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
 pub fn block_on<T>(future: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(future);
+
     // A blocking thread may still be reading standard input, and may never return.
     runtime.shutdown_background();
     result

@@ -38,6 +38,7 @@ pub fn run() -> ExitCode {
             command => commands::run(command),
         }
     });
+
     result.unwrap_or_else(|error| {
         eprintln!("error: {}", ottla_protocol::passwords::hide_passwords(&logging::error_message(&error)));
         ExitCode::FAILURE
@@ -50,8 +51,11 @@ fn serve(options: ServeOptions) -> anyhow::Result<ExitCode> {
         cli::LogFormat::Text => LogFormat::Text,
         cli::LogFormat::Json => LogFormat::Json,
     };
+
     logging::init(options.log_level(&environment).as_deref(), format)?;
     allocator::start_purging();
+
+    // With JSON logs, the final error is a JSON line too.
     match ottla_server::run(&options.into_options()) {
         Err(error) if format == LogFormat::Json => {
             logging::log_failure(&error);

@@ -89,8 +89,9 @@ impl std::fmt::Debug for ConnectionSettings {
     }
 }
 
+/// Writes the properties as a table of keys and values. Of two values of one key, the later one is kept.
 fn serialize_table<S: Serializer>(properties: &[KeyValue], serializer: S) -> Result<S::Ok, S::Error> {
-    properties.iter().map(|it| (&it.key, &it.value)).collect_map().serialize(serializer)
+    properties.iter().map(|property| (&property.key, &property.value)).collect_map().serialize(serializer)
 }
 
 fn deserialize_table<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<KeyValue>, D::Error> {

@@ -250,6 +250,7 @@ impl FromStr for TopicPartitions {
         let Some((topic, indexes)) = text.split_once(':') else {
             return Ok(Self { topic: text.to_owned(), partitions: Vec::new() });
         };
+
         let indexes: Result<Vec<i32>, _> = indexes.split(',').map(|index| index.trim().parse()).collect();
         let partitions = indexes.ok().filter(|indexes| indexes.iter().all(|&index| index >= 0));
         let partitions = partitions.ok_or_else(|| format!("`{text}` is not a topic such as orders:0,2"))?;
@@ -277,7 +278,7 @@ impl FromStr for Instant {
 pub struct Span(pub i64);
 
 impl Span {
-    /// Returns it as a duration.
+    /// Returns the span as a `Duration`.
     pub const fn duration(self) -> std::time::Duration {
         std::time::Duration::from_millis(self.0.unsigned_abs())
     }

@@ -143,6 +143,12 @@ pub struct PerfPingOptions {
     pub load: LoadOptions,
 }
 
+/// Parses the size of a record's value, which may be at most 1 GiB.
 fn record_size(text: &str) -> Result<u32, String> {
-    Some(size(text)?).filter(|&size| size <= 1 << 30).ok_or_else(|| format!("`{text}` is more than 1 GiB"))
+    let size: u32 = size(text)?;
+    if size > 1 << 30 {
+        return Err(format!("`{text}` is more than 1 GiB"));
+    }
+
+    Ok(size)
 }

@@ -142,7 +142,8 @@ Examples:
     },
 }
 
-/// Also accepts the levels as the API spells them.
+/// Returns a parser of the compatibility levels. It also accepts the underscores of the registry's API, as in
+/// `FULL_TRANSITIVE`.
 fn levels() -> PossibleValuesParser {
     let transitive = |name, alias| PossibleValue::new(name).alias(alias);
     PossibleValuesParser::new([

@@ -143,16 +143,23 @@ impl ServeOptions {
         }
     }
 
-    /// Returns the level of `--log-level`, or that of Kafka's images if `OTTLA_LOG` is not set either.
+    /// Returns the level of `--log-level`. If neither that nor `OTTLA_LOG` is set, returns the level of
+    /// `KAFKA_LOG4J_ROOT_LOGLEVEL`, the variable of Kafka's container images.
     pub fn log_level(&self, environment: &Environment) -> Option<String> {
-        let log4j = environment.get("KAFKA_LOG4J_ROOT_LOGLEVEL").map(str::to_lowercase);
-        let log4j = log4j.filter(|_| environment.get("OTTLA_LOG").is_none());
-        self.log_level.clone().or_else(|| match log4j?.as_str() {
+        if self.log_level.is_some() {
+            return self.log_level.clone();
+        }
+        if environment.get("OTTLA_LOG").is_some() {
+            return None;
+        }
+
+        let log4j = environment.get("KAFKA_LOG4J_ROOT_LOGLEVEL")?.to_lowercase();
+        match log4j.as_str() {
             "fatal" => Some("error".to_owned()),
             "all" => Some("trace".to_owned()),
             level @ ("off" | "error" | "warn" | "info" | "debug" | "trace") => Some(level.to_owned()),
             _ => None,
-        })
+        }
     }
 }
 

@@ -39,7 +39,8 @@ pub enum Replacement {
     Fixed(&'static str, &'static str),
     /// The option with this name. The value is a number of milliseconds.
     Milliseconds(&'static str),
-    /// The option without a value that is paired with the given value.
+    /// An option without a value, which the given value selects from these pairs. For example, with the pair
+    /// `("start", "to-earliest")`, `--to start` becomes `--to-earliest`.
     Choice(&'static [(&'static str, &'static str)]),
     /// The positional argument whose value name starts with this one.
     Positional(&'static str),

@@ -17,16 +17,20 @@ use super::spellings::{COMMANDS, OPTIONS, Replacement, TOPIC_COMMANDS};
 pub fn standard_form(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut root = Cli::command();
     root.build();
+
     let mut rest: VecDeque<_> = arguments.into_iter().collect();
     let mut line: Vec<_> = rest.pop_front().into_iter().collect();
+
+    // Kafka's tool resets no offsets without `--execute`, and its users rely on that. `ottla group reset`
+    // acts by default, so Kafka's spelling of the command implies `--dry-run`.
     let has = |option: &str| rest.iter().any(|word| word == option);
-    // Kafka's tool changes nothing without `--execute`, and its users rely on that.
     let is_dry_run = (has("--reset-offsets") || has("reset-offsets"))
         && !["--execute", "--dry-run", "--export"].into_iter().any(has);
     let command = take_command(&root, &mut rest, &mut line);
     if is_dry_run && command.get_name() == "reset" {
         line.push("--dry-run".into());
     }
+
     // `rpk group seek --to` applies to all topics of the group by default.
     let names = |name: &str| rest.iter().any(|word| long_name(&word.to_string_lossy()) == Some(name));
     let has_scope = ["topic", "topics", "all-topics"].into_iter().any(names)
@@ -34,11 +38,14 @@ pub fn standard_form(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsStr
     if command.get_name() == "reset" && names("to") && !has_scope {
         line.push("--all-topics".into());
     }
+
     take_options(command, rest, &mut line);
     line
 }
 
-/// Moves the command and its subcommands from `rest` to `line`, and returns the innermost one.
+/// Moves the command and its subcommands from `rest` to `line`, and returns the innermost one. Options that
+/// precede a subcommand are put back at the front of `rest`, unless they belong only to an outer command. For
+/// example, `-b host topic list` adds `topic list` to `line`, and leaves `-b host` in `rest`.
 fn take_command<'a>(
     root: &'a Command,
     rest: &mut VecDeque<OsString>,
@@ -50,13 +57,17 @@ fn take_command<'a>(
         && let Some(word) = rest.pop_front()
     {
         let text = word.to_string_lossy().into_owned();
+
+        // `topic consume` stands for `consume`, so `topic` is taken back.
         if command.get_name() == "topic" && TOPIC_COMMANDS.contains(&text.as_str()) {
             line.pop();
             command = root;
         }
+
+        // Kafka's tools select the action with an option, so `topic --list` stands for `topic list`.
         let own = find_option(command, &text);
-        // Kafka's tools select the action with an option, such as `--list`.
-        let action = text.strip_prefix("--").filter(|_| own.is_none() && !std::ptr::eq(command, root));
+        let may_be_action = own.is_none() && !std::ptr::eq(command, root);
+        let action = if may_be_action { text.strip_prefix("--") } else { None };
         if let Some(subcommand) = find_subcommand(command, action.unwrap_or(&text))
             // `--delete KEY` is also an option of `alter`, and must never delete the object instead.
             && (action.is_none() || subcommand.get_name() != "delete" || has_only_options(subcommand, rest))
@@ -65,19 +76,27 @@ fn take_command<'a>(
             command = subcommand;
             continue;
         }
+
+        // The word is no subcommand. If it is no known option either, the parser will report it.
         let option = own.or_else(|| find_inner_option(command, &text));
         let Some(has_value) = takes_next_word(option, &text) else {
             line.push(word);
             break;
         };
+
+        // An option that only this command has must stay before the subcommand, which would reject it.
         let stays = own.is_some_and(|option| !option.is_global_set());
         let target = if stays { &mut *line } else { &mut moved };
         target.push(word);
+
         // An option may have a value in only some subcommands, as in `--state --describe`.
         let has_value =
             has_value && rest.front().is_some_and(|next| !next.as_encoded_bytes().starts_with(b"--"));
-        target.extend(if has_value { rest.pop_front() } else { None });
+        if has_value {
+            target.extend(rest.pop_front());
+        }
     }
+
     *rest = moved.into_iter().chain(rest.drain(..)).collect();
     command
 }
@@ -104,7 +123,8 @@ fn takes_next_word(option: Option<&Arg>, word: &str) -> Option<bool> {
     }
 }
 
-/// Moves the options and the positional arguments of `command` from `rest` to `line`.
+/// Moves the options and the positional arguments of `command` from `rest` to `line`, and replaces each other
+/// spelling of an option. A word that has no replacement is kept, so that the parser handles or reports it.
 fn take_options(command: &Command, mut rest: VecDeque<OsString>, line: &mut Vec<OsString>) {
     let mut positionals = Vec::new();
     while let Some(word) = rest.pop_front() {
@@ -113,10 +133,14 @@ fn take_options(command: &Command, mut rest: VecDeque<OsString>, line: &mut Vec<
             positionals.extend(rest.drain(..));
         } else if let Some(option) = find_option(command, &text) {
             line.push(word);
-            line.extend(if has_separate_value(option, &text) { rest.pop_front() } else { None });
+            if has_separate_value(option, &text) {
+                line.extend(rest.pop_front());
+            }
         } else {
+            // The value is attached, as in `--num=5`, or else it is the next word.
             let attached = text.split_once('=').map(|(_, value)| value);
             let mut value = || attached.map(OsString::from).or_else(|| rest.pop_front());
+
             match replacements(&text).find(|&replacement| applies(replacement, command)) {
                 Some(Replacement::Option(name)) => {
                     line.push(format!("--{name}={}", value().unwrap_or_default().display()).into());
@@ -129,6 +153,8 @@ fn take_options(command: &Command, mut rest: VecDeque<OsString>, line: &mut Vec<
                     let chosen = choices.iter().find(|(choice, _)| value == *choice);
                     line.push(chosen.map_or(word, |(_, name)| format!("--{name}").into()));
                 }
+
+                // In `--topic --json`, the value is missing: `--json` must not become the name of a topic.
                 Some(Replacement::Positional(_)) => match value() {
                     Some(value) if attached.is_some() || !value.as_encoded_bytes().starts_with(b"-") => {
                         positionals.push(value);
@@ -143,12 +169,15 @@ fn take_options(command: &Command, mut rest: VecDeque<OsString>, line: &mut Vec<
             }
         }
     }
+
+    // After `--`, the parser reads a word as a positional argument even if it starts with a hyphen.
     if !positionals.is_empty() {
         line.push("--".into());
         line.append(&mut positionals);
     }
 }
 
+/// Returns the subcommand that `word` names: by its name, by another spelling, or by the plural of either.
 fn find_subcommand<'a>(command: &'a Command, word: &str) -> Option<&'a Command> {
     [word, word.strip_suffix('s').unwrap_or(word)].into_iter().find_map(|word| {
         let others = COMMANDS.iter().filter(|(spelling, _)| *spelling == word).flat_map(|(_, names)| *names);
@@ -164,12 +193,13 @@ fn find_option<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
             option.get_long() == Some(name) || option.get_all_aliases().is_some_and(|all| all.contains(&name))
         });
     }
+
     let short = word.strip_prefix('-')?.chars().next()?;
     options.find(|option| option.get_short() == Some(short))
 }
 
-/// Returns the option that `word` names in any subcommand of `command`. Other short options than the global
-/// ones have different meanings in different commands.
+/// Returns the option that `word` names in any subcommand of `command`. A short option counts only if it is
+/// global, because the others have different meanings in different commands.
 fn find_inner_option<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
     command.get_subcommands().find_map(|inner| {
         let option =
@@ -178,6 +208,7 @@ fn find_inner_option<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
     })
 }
 
+/// Returns the name of a long option: `topic` for both `--topic` and `--topic=orders`.
 fn long_name(word: &str) -> Option<&str> {
     word.strip_prefix("--")?.split('=').next()
 }
@@ -188,18 +219,20 @@ fn has_separate_value(option: &Arg, word: &str) -> bool {
     option.get_num_args().is_some_and(|count| count.min_values() > 0) && !is_attached
 }
 
+/// Returns the replacements of the option `word`, in order of preference.
 fn replacements(word: &str) -> impl Iterator<Item = Replacement> {
     let name = long_name(word);
     OPTIONS.iter().filter(move |(spelling, _)| Some(*spelling) == name).map(|(_, replacement)| *replacement)
 }
 
+/// Returns `true` if `command` has the option, the argument or the name that `replacement` refers to.
 fn applies(replacement: Replacement, command: &Command) -> bool {
     match replacement {
         Replacement::Option(name) | Replacement::Fixed(name, _) | Replacement::Milliseconds(name) => {
             command.get_arguments().any(|option| option.get_long() == Some(name))
         }
         Replacement::Positional(name) => command.get_positionals().any(|argument| {
-            argument.get_value_names().is_some_and(|names| names.iter().any(|it| it.starts_with(name)))
+            argument.get_value_names().is_some_and(|names| names.iter().any(|own| own.starts_with(name)))
         }),
         Replacement::Choice(choices) => {
             choices.iter().all(|(_, name)| applies(Replacement::Option(name), command))

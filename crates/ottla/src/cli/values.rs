@@ -29,23 +29,32 @@ impl FromStr for Start {
                  2026-11-24T08:00:00Z"
             )
         };
+
+        // A word or a plain number is a position in the log.
         match (text, text.parse::<i64>()) {
             ("beginning" | "earliest" | "start", _) => return Ok(Self::Beginning),
             ("end" | "latest", _) => return Ok(Self::End),
             (_, Ok(last)) if text.starts_with('-') => {
                 return last.checked_neg().map(Self::Last).ok_or_else(error);
             }
-            // kcat and rpk read `+10` as a relative offset.
+            // kcat and rpk read `+10` as a relative offset, so it must not be taken for the offset 10.
             (_, Ok(offset)) if !text.starts_with('+') => return Ok(Self::Offset(offset)),
             _ => {}
         }
+
+        // Anything else is a time.
         let time = text.strip_prefix('@').unwrap_or(text);
         let relative = || {
+            // `+10m` is in the future. `10m` and `-10m` are both in the past.
             let span = time.strip_prefix(['+', '-']).unwrap_or(time);
             let has_unit = span.ends_with(char::is_alphabetic);
-            let span =
-                i64::try_from(format::parse_duration(span).ok().filter(|_| has_unit)?.as_millis()).ok()?;
-            Some(format::now().saturating_add(if time.starts_with('+') { span } else { -span }).max(0))
+            if !has_unit {
+                return None;
+            }
+
+            let span_ms = i64::try_from(format::parse_duration(span).ok()?.as_millis()).ok()?;
+            let shift_ms = if time.starts_with('+') { span_ms } else { -span_ms };
+            Some(format::now().saturating_add(shift_ms).max(0))
         };
         let millis = match time {
             "now" => Some(format::now()),
@@ -131,6 +140,7 @@ impl FromStr for Seconds {
     fn from_str(text: &str) -> Result<Self, String> {
         let with_units = |_| format::parse_duration(text).map(|duration| duration.as_secs_f64());
         let seconds = text.parse::<f64>().or_else(with_units)?;
+
         std::time::Duration::try_from_secs_f64(seconds)
             .ok()
             // A longer duration could overflow an `Instant`.
@@ -151,6 +161,7 @@ impl FromStr for Escaped {
         if text.is_empty() {
             return Err("the value is empty".to_owned());
         }
+
         let mut bytes = Vec::with_capacity(text.len());
         let mut chars = text.chars();
         while let Some(c) = chars.next() {
@@ -158,6 +169,7 @@ impl FromStr for Escaped {
                 bytes.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
                 continue;
             }
+
             bytes.push(match chars.next() {
                 Some('n') => b'\n',
                 Some('r') => b'\r',
@@ -172,6 +184,7 @@ impl FromStr for Escaped {
                 }
             });
         }
+
         Ok(Self(bytes))
     }
 }
