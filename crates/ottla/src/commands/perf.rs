@@ -41,6 +41,7 @@ pub async fn run(args: PerfArgs) -> anyhow::Result<ExitCode> {
     let result = measure(&client, &args).await;
     super::close(&client).await;
     let report = result?;
+
     if args.output.json {
         super::output::print_json(&report.to_json())?;
     } else {
@@ -69,6 +70,7 @@ impl Bench<'_> {
     }
 }
 
+/// Runs the selected workload, and adds the broker's resource usage to its report if `--pid` is given.
 async fn measure(client: &Client, args: &PerfArgs) -> anyhow::Result<Report> {
     let bench = Bench { client, meter: Rc::new(Meter::new()), quiet: args.quiet, broker_pid: args.pid };
     let load = async {
@@ -78,11 +80,13 @@ async fn measure(client: &Client, args: &PerfArgs) -> anyhow::Result<Report> {
             PerfCommand::Ping(options) => repeat::run(&bench, &options.load, ping(&bench)?).await,
         }
     };
+
     let tasks = LocalSet::new();
     let mut report = tokio::select! {
         report = tasks.run_until(load) => report?,
         error = watch(&bench, &args.command) => return Err(error),
     };
+
     if let Some(pid) = args.pid {
         let after = ProcessTimes::of(pid).with_context(|| format!("--pid {pid}"))?;
         report.broker = bench.meter.broker_times().map(|before| after.since(before));
@@ -97,20 +101,27 @@ async fn watch(bench: &Bench<'_>, command: &PerfCommand) -> anyhow::Error {
         PerfCommand::Consume(options) => (Some(&options.topic), None),
         PerfCommand::Ping(options) => (None, options.load.rate),
     };
+
     let watchdog = Watchdog::new(
         bench.client,
         Needs { topics: topic.into_iter().cloned().collect(), ..Needs::default() },
     );
+
     let track_responses = async {
         let mut count = 0;
         loop {
             tokio::time::sleep(PROGRESS_INTERVAL).await;
-            if std::mem::replace(&mut count, bench.meter.request_count()) != count {
-                // At a low rate, no request may be in flight.
+
+            let count_before = count;
+            count = bench.meter.request_count();
+            if count != count_before {
+                // With `--rate`, there may be long pauses without a request in flight, so the lack of a
+                // response does not show that the cluster is stalled.
                 watchdog.record_progress(rate.is_none().then_some("a successful response"));
             }
         }
     };
+
     tokio::select! {
         biased;
         error = track_responses => error,
@@ -120,6 +131,7 @@ async fn watch(bench: &Bench<'_>, command: &PerfCommand) -> anyhow::Error {
 
 /// A workload in which each connection repeats one request.
 struct Work {
+    /// Name of the workload in the report.
     mode: &'static str,
     /// The broker address and the request frame of each connection.
     frames: Vec<(Address, bytes::Bytes)>,
@@ -127,6 +139,7 @@ struct Work {
     records_per_request: u64,
 }
 
+/// Returns a function that builds the ApiVersions workload for a number of connections, all to one broker.
 fn ping(bench: &Bench<'_>) -> anyhow::Result<impl Fn(u32) -> anyhow::Result<Work>> {
     let cluster = bench.client.cluster();
     let address = cluster.brokers.values().next().context("the cluster has no brokers")?.address.clone();
@@ -145,6 +158,7 @@ async fn produce(bench: &Bench<'_>, options: &PerfProduceOptions) -> anyhow::Res
     let topic = topic(bench.client, options).await?;
     let connection = bench.client.connection(leader_of(&topic, 0)?).await?;
     let frames = frames::ProduceFrames::new(options, &topic, connection.versions())?;
+
     let cluster = bench.client.cluster();
     let leaders: Option<Vec<_>> = topic.partitions.iter().map(|partition| partition.leader).collect();
     let leaders = leaders.context("a partition has no leader")?;
@@ -152,11 +166,14 @@ async fn produce(bench: &Bench<'_>, options: &PerfProduceOptions) -> anyhow::Res
     let work = |connections: u32| {
         let partitions = frames::spread(connections, options.partitions_per_request, &leaders);
         let partition_count = partitions.first().map_or(0, Vec::len);
+
+        // All partitions of a request have the same leader, so the first one determines the address.
         let frame = |partitions: Vec<i32>| {
             let first = partitions.first().copied().unwrap_or(0);
             let leader = cluster.leader(&topic.name, first).context("a partition has no leader")?;
             Ok((leader.address.clone(), frames.frame(&partitions)?))
         };
+
         Ok(Work {
             mode: "produce",
             frames: partitions.into_iter().map(frame).collect::<anyhow::Result<_>>()?,
@@ -167,6 +184,7 @@ async fn produce(bench: &Bench<'_>, options: &PerfProduceOptions) -> anyhow::Res
     repeat::run(bench, &options.load, work).await
 }
 
+/// Returns the topic once all its leaders accept requests. With `--create`, it creates a missing topic first.
 async fn topic(client: &Client, options: &PerfProduceOptions) -> anyhow::Result<Arc<Topic>> {
     if options.create {
         let default = i32::try_from(options.load.connections).unwrap_or(1);
@@ -179,8 +197,10 @@ async fn topic(client: &Client, options: &PerfProduceOptions) -> anyhow::Result<
             _ => {}
         }
     }
+
     let topic = lookup::topic(client, &options.topic).await.context("cannot produce without --create")?;
     let topic = wait_for_leaders(client, &topic).await?;
+
     // A newly elected leader may not have applied its leadership yet. `list_offsets` retries until it has.
     let ends: Vec<_> = topic
         .partitions
@@ -190,6 +210,7 @@ async fn topic(client: &Client, options: &PerfProduceOptions) -> anyhow::Result<
     for (_, end) in client.admin().list_offsets(&ends, IsolationLevel::ReadUncommitted).await {
         end?;
     }
+
     Ok(topic)
 }
 
@@ -202,6 +223,7 @@ async fn wait_for_leaders(client: &Client, topic: &Topic) -> anyhow::Result<Arc<
         if topic.partitions.iter().all(|partition| partition.leader.is_some()) {
             return Ok(Arc::clone(topic));
         }
+
         tokio::time::sleep(backoff.delay(retry)).await;
     }
     bail!("topic `{}` has partitions without a leader", topic.name)

@@ -37,8 +37,8 @@ const READ_AHEAD: usize = 4;
 const CHECK_INTERVAL: u64 = 1_024;
 /// Maximum time between two checks of the delivery results.
 const CHECK_PERIOD: Duration = Duration::from_millis(100);
-/// The producer's own timeouts. They would also expire in a long queue that moves, so the watchdog replaces
-/// them.
+/// Value of the producer's own timeouts, which disables them. They would expire for a record that waits in a
+/// long queue even though the cluster makes progress, so the watchdog enforces `--timeout` instead.
 const UNLIMITED: Duration = Duration::from_secs(u32::MAX as u64);
 
 /// Runs `ottla produce`.
@@ -46,10 +46,13 @@ pub async fn run(mut options: ProduceOptions) -> anyhow::Result<ExitCode> {
     options.apply_properties()?;
     let linger = options.linger.duration();
     ensure!(linger < options.cluster.timeout.0, "--timeout must be longer than --linger");
+
     let client = super::connect(&options.cluster, super::CREATION_WAIT).await?;
     super::queue::warn_of_headers(&client, &options.topic, &options.header).await;
     let result = produce(&client, &options).await;
     super::close(&client).await;
+
+    // The remedy applies only if the exceeded limit is that of the option.
     result.map_err(|error| match error.chain().find_map(|cause| cause.downcast_ref()) {
         Some(ProduceError::TooLarge { size_max, .. }) if *size_max == options.request_size_max => anyhow!(
             "{error:#}\n  Raise the limit with --request-size-max. The topic's max.message.bytes must \
@@ -59,10 +62,13 @@ pub async fn run(mut options: ProduceOptions) -> anyhow::Result<ExitCode> {
     })
 }
 
+/// Sends the whole input, and prints a summary. An error states how many records were delivered.
 async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<ExitCode> {
     let defaults = ProducerOptions::default();
     let encoders = encoders(client, options).await?;
-    // After a request to a frozen leader, half of the timeout remains for its successor.
+
+    // A request may take at most half of `--timeout`. So if its leader is frozen, the other half remains for
+    // a retry at the next leader.
     let request_timeout = defaults.request_timeout.min(options.cluster.timeout.0 / 2);
     let producer = Producer::builder(client)
         .options(ProducerOptions {
@@ -77,6 +83,7 @@ async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<Ex
         .linger(options.linger.duration())
         .request_size_max(options.request_size_max)
         .start();
+
     let progress = progress_bar(options);
     let needs = Needs {
         topics: vec![options.topic.clone()],
@@ -85,6 +92,7 @@ async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<Ex
         ..Needs::default()
     };
     let watchdog = Watchdog::new(client, needs);
+
     let sender = RecordSender {
         client,
         options,
@@ -93,6 +101,7 @@ async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<Ex
         workers: schema::workers(),
         totals: RefCell::default(),
     };
+
     let started = Instant::now();
     let send = async {
         let result = sender.send_all(&progress).await;
@@ -100,16 +109,19 @@ async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<Ex
         sender.producer.close().await;
         result.and(sender.totals.borrow_mut().check(true))
     };
+
     let result = tokio::select! {
         result = send => result,
         error = sender.track_deliveries(&watchdog) => Err(error),
         error = watchdog.timed_out() => Err(error),
     };
+
     progress.finish_and_clear();
     let Totals { deliveries, sent, delivered, bytes } = sender.totals.take();
     let seconds = started.elapsed().as_secs_f64();
     match result {
         Err(error) if sent > 0 => {
+            // Records after the failed one may have been delivered all the same, such as to other partitions.
             let later = deliveries.into_iter().filter_map(|mut delivery| delivery.try_result()?.ok());
             let delivered = delivered + later.count() as u64;
             return Err(error.context(if delivered == sent {
@@ -120,6 +132,7 @@ async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<Ex
         }
         result => result?,
     }
+
     if options.output.json {
         let topic = &options.topic;
         output::print_json(
@@ -134,7 +147,7 @@ async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<Ex
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the encoders that `--key-schema` and `--schema` select.
+/// Returns the encoders that `--key-schema` and `--schema` select, in this order.
 async fn encoders(client: &Client, options: &ProduceOptions) -> anyhow::Result<[Option<Encoder>; 2]> {
     let registry = schema::open(&options.registry, client)?;
     let mut encoders = [None, None];
@@ -142,12 +155,16 @@ async fn encoders(client: &Client, options: &ProduceOptions) -> anyhow::Result<[
         encoders.iter_mut().zip([(Part::Key, &options.key_schema), (Part::Value, &options.schema)])
     {
         let Some(text) = option else { continue };
+
+        // The option is `SUBJECT[:VERSION]`. A subject may contain a colon, so only a number counts as a
+        // version. Without a subject, that of the topic is used, such as `orders-value`.
         let numbered = text.rsplit_once(':').filter(|(_, version)| version.parse::<i32>().is_ok());
         let (subject, version) = numbered.unwrap_or((text, "latest"));
         let topic_subject = part.subject(&options.topic);
         let subject = if subject.is_empty() { &topic_subject } else { subject };
+
         let entry = schema::find(&registry, subject, version).await?;
-        let message = options.message.clone().filter(|_| part == Part::Value);
+        let message = if part == Part::Value { options.message.clone() } else { None };
         ensure!(
             message.is_none() || entry.schema_type == SchemaType::Protobuf,
             "--message needs a Protobuf schema"
@@ -167,6 +184,8 @@ async fn encoders(client: &Client, options: &ProduceOptions) -> anyhow::Result<[
 /// Checks that the topic exists, or has the broker create it.
 async fn prepare_topic(client: &Client, options: &ProduceOptions) -> anyhow::Result<()> {
     let name = &options.topic;
+
+    // The first lookup must not create the topic, so that a creation can be reported: the name may be a typo.
     if !client.refresh(&[name], AutoCreate::Forbidden).await?.topics.contains_key(name) {
         let found = client.find_topic(name, AutoCreate::Allowed).await;
         let similar = async || {
@@ -183,6 +202,7 @@ async fn prepare_topic(client: &Client, options: &ProduceOptions) -> anyhow::Res
             Err(error) => return Err(super::explain_timeout(error.into())),
         }
     }
+
     lookup::partitions(client, name, options.partition.as_slice()).await.map(drop)
 }
 
@@ -191,7 +211,7 @@ struct RecordSender<'a> {
     client: &'a Client,
     options: &'a ProduceOptions,
     producer: Producer,
-    /// For the keys and for the values.
+    /// The encoder of the keys and that of the values. `None` sends the bytes as they are.
     encoders: [Option<Encoder>; 2],
     workers: Workers,
     totals: RefCell<Totals>,
@@ -200,34 +220,42 @@ struct RecordSender<'a> {
 /// The in-flight records and the totals of a run.
 #[derive(Default)]
 struct Totals {
+    /// Pending results of the records that were sent, oldest first.
     deliveries: VecDeque<Delivery>,
+    /// Number of records that were passed to the producer.
     sent: u64,
+    /// Number of records, counted from the first, whose delivery has been confirmed.
     delivered: u64,
     /// Total size of the keys and values.
     bytes: u64,
 }
 
 impl RecordSender<'_> {
+    /// Reads the input and passes its records to the producer, until its end, an error or Ctrl-C.
     async fn send_all(&self, progress: &ProgressBar) -> anyhow::Result<()> {
         let options = self.options;
         let (chunks, mut read) = mpsc::channel(READ_AHEAD);
         let files = options.file.clone();
         // Reading a terminal can block indefinitely, so the runtime does not wait for this task at shutdown.
         let _reader = tokio::task::spawn_blocking(move || read_all(files, &chunks));
+
         let parser = Parser::of(options);
         let mut splitter = Splitter::new(options);
         let interrupted = tokio::signal::ctrl_c();
         tokio::pin!(interrupted);
+
         loop {
             let chunk = tokio::select! {
                 chunk = read.recv() => chunk.transpose()?,
                 // A partially read record is discarded.
                 _ = &mut interrupted => None,
             };
+
             let Some(chunk) = chunk else { return Ok(()) };
             progress.inc(chunk.len() as u64);
             splitter.add(&chunk);
 
+            // An empty chunk marks the end of a file, whose last record need not end with a delimiter.
             let mut texts: Vec<_> = std::iter::from_fn(|| splitter.next_record()).collect();
             let is_end = chunk.is_empty();
             if is_end {
@@ -241,7 +269,8 @@ impl RecordSender<'_> {
 
     /// Sends the records up to the first that is malformed or does not match its schema.
     async fn encode_and_send(&self, records: Vec<anyhow::Result<Record>>) -> anyhow::Result<()> {
-        // The JSON texts of the keys and of the values, which a worker gets together.
+        // The keys of all records go to a schema worker together, and so do the values. `next_field` then
+        // returns the results in the same order. A null is not encoded.
         let mut texts = [Vec::new(), Vec::new()];
         if self.encoders.iter().any(Option::is_some) {
             for record in records.iter().flatten() {
@@ -280,12 +309,16 @@ impl RecordSender<'_> {
         Ok(())
     }
 
+    /// Passes one record to the producer. `number` counts the records from 1.
     async fn send(&self, record: Record, number: u64) -> anyhow::Result<()> {
+        // The topic is prepared only now, so that an empty input does not create it.
         if number == 1 {
             prepare_topic(self.client, self.options).await?;
         }
+
         let size = size(&record);
         let delivery = self.producer.send(record).await.with_context(|| format!("record {number}"))?;
+
         let mut totals = self.totals.borrow_mut();
         totals.bytes += size;
         totals.sent = number;
@@ -301,15 +334,18 @@ impl RecordSender<'_> {
         let mut delivered = 0;
         loop {
             tokio::time::sleep(CHECK_PERIOD).await;
+
             let mut totals = self.totals.borrow_mut();
             if let Err(error) = totals.check(false) {
                 return error;
             }
+
             let expected =
                 (!totals.deliveries.is_empty()).then_some("the replicas to acknowledge the records");
-            if std::mem::replace(&mut delivered, totals.delivered) == totals.delivered {
+            if totals.delivered == delivered {
                 watchdog.expect(expected);
             } else {
+                delivered = totals.delivered;
                 watchdog.record_progress(expected);
             }
         }
@@ -368,6 +404,7 @@ fn read_chunks(source: &mut impl Read, chunks: &mpsc::Sender<anyhow::Result<Vec<
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => return Err(error),
         };
+
         chunk.truncate(size);
         if chunks.blocking_send(Ok(chunk)).is_err() || size == 0 {
             return Ok(());
@@ -382,16 +419,15 @@ fn progress_bar(options: &ProduceOptions) -> ProgressBar {
     if options.quiet || types_input || !io::stderr().is_terminal() {
         return ProgressBar::with_draw_target(None, ProgressDrawTarget::hidden());
     }
+
     let sizes = options.file.iter().map(|path| path.metadata().ok().map(|metadata| metadata.len()));
     let total: Option<u64> = sizes.sum();
-    let bar = match total.filter(|&total| total > 0) {
-        Some(total) => ProgressBar::new(total),
-        None => ProgressBar::new_spinner(),
-    };
-    let template = if total.is_some_and(|total| total > 0) {
-        "{bar:30} {decimal_bytes} of {decimal_total_bytes}  {decimal_bytes_per_sec}  {eta} left"
-    } else {
-        "{spinner} {decimal_bytes}  {decimal_bytes_per_sec}"
+    let (bar, template) = match total {
+        Some(total) if total > 0 => (
+            ProgressBar::new(total),
+            "{bar:30} {decimal_bytes} of {decimal_total_bytes}  {decimal_bytes_per_sec}  {eta} left",
+        ),
+        _ => (ProgressBar::new_spinner(), "{spinner} {decimal_bytes}  {decimal_bytes_per_sec}"),
     };
     if let Ok(style) = ProgressStyle::with_template(template) {
         bar.set_style(style);

@@ -51,7 +51,9 @@ pub struct Watchdog {
 }
 
 struct State {
+    /// Time of the latest progress, or of the end of the latest outage.
     progress_at: Instant,
+    /// Time since which the command has been blocked, or `None` if it is not blocked.
     blocked_since: Option<Instant>,
     /// The event that the command expects, such as "the commit of the offsets".
     expected: Option<&'static str>,
@@ -59,6 +61,7 @@ struct State {
     obstacle: Option<Obstacle>,
     /// The obstacle if the request of the probe in flight receives no response, and the time it was sent.
     in_flight: Option<(Obstacle, Instant)>,
+    /// `true` if the user has been told of this delay. That happens once until the next progress.
     is_notice_printed: bool,
 }
 
@@ -138,6 +141,7 @@ impl Watchdog {
         }
     }
 
+    /// Returns an error once the command has been blocked for the timeout. Before that, it prints one notice.
     async fn run_timer(&self) -> anyhow::Error {
         let timeout = self.client.options().api_timeout;
         loop {
@@ -145,13 +149,14 @@ impl Watchdog {
             let Some(blocked) = self.state.borrow().blocked_since.map(|since| since.elapsed()) else {
                 continue;
             };
+
             if blocked >= timeout {
                 let Obstacle { cause, remedy } = self.obstacle();
                 return anyhow!("timed out after {timeout:?}: {cause}\n  {remedy}");
             }
-            if blocked >= ClientOptions::SLOW_CALL
-                && !std::mem::replace(&mut self.state.borrow_mut().is_notice_printed, true)
-            {
+
+            if blocked >= ClientOptions::SLOW_CALL && !self.state.borrow().is_notice_printed {
+                self.state.borrow_mut().is_notice_printed = true;
                 print_notice(&self.obstacle().cause);
             }
         }
@@ -160,16 +165,21 @@ impl Watchdog {
     /// Returns the most precise reason that the command is blocked.
     fn obstacle(&self) -> Obstacle {
         let state = self.state.borrow();
+
+        // If the command expects an event, a probe that has only just been sent is not the cause of the
+        // delay.
         let is_slow = |(_, sent_at): &&(Obstacle, Instant)| {
             state.expected.is_none() || sent_at.elapsed() >= self.probe_interval()
         };
         let slow = state.in_flight.as_ref().filter(is_slow).map(|(obstacle, _)| obstacle.clone());
+
         let rejected = || self.needs.producer.as_ref()?.last_error().map(Obstacle::from);
         let retried = self
             .fetch_error
             .borrow()
             .as_ref()
             .and_then(|error| Some(Obstacle { cause: error.to_string(), remedy: fetch_remedy(error)? }));
+
         state.obstacle.clone().or_else(rejected).or(slow).or(retried).unwrap_or_else(|| Obstacle {
             cause: format!("still waiting for {}", state.expected.unwrap_or("a response")),
             remedy: STALLED.to_owned(),
@@ -180,22 +190,35 @@ impl Watchdog {
         PROBE_INTERVAL.min(self.client.options().api_timeout / 4)
     }
 
+    /// Probes the cluster whenever the command has made no progress for an interval. Returns once a probe has
+    /// succeeded and the command has been idle for `idle_timeout`.
     async fn run_probes(&self, idle_timeout: Duration) {
         let interval = self.probe_interval().min(idle_timeout).max(CHECK_INTERVAL);
         loop {
             sleep(interval).await;
             let State { progress_at, expected, .. } = *self.state.borrow();
+
             // A producer that waits for its input needs nothing from the cluster.
-            if progress_at.elapsed() < interval || self.needs.producer.is_some() && expected.is_none() {
+            let is_waiting_for_input = self.needs.producer.is_some() && expected.is_none();
+            if progress_at.elapsed() < interval || is_waiting_for_input {
                 continue;
             }
+
+            // The command counts as blocked from the start of the probe, because that may never get a
+            // response.
             self.state.borrow_mut().blocked_since.get_or_insert_with(Instant::now);
             let result = self.probe().await;
+
             let mut state = self.state.borrow_mut();
             state.in_flight = None;
+
+            // If the command has made progress during the probe, the result is out of date.
             if state.progress_at != progress_at {
                 continue;
             }
+
+            // If the probe has succeeded and no event is expected, the command is only idle, and no longer
+            // blocked.
             let had_obstacle = std::mem::replace(&mut state.obstacle, result.err()).is_some();
             if state.obstacle.is_none() && state.expected.is_none() {
                 // The idle time starts again after an outage, so that the consumer has time to recover.
@@ -213,15 +236,19 @@ impl Watchdog {
         }
     }
 
-    /// Returns the first obstacle. The refresh also directs the command's clients to new leaders.
+    /// Checks that every broker that the command needs responds, and returns the first obstacle. Its refresh
+    /// of the metadata also directs the command's clients to new leaders.
     async fn probe(&self) -> Result<(), Obstacle> {
         let Needs { topics, partitions, group, is_share_group, .. } = &self.needs;
         let mut names: Vec<&str> = topics.iter().map(String::as_str).collect();
         names.extend(is_share_group.then_some(SHARE_STATE_TOPIC));
+
         let addresses: Vec<_> =
-            self.client.cluster().brokers.values().map(|it| it.address.to_string()).collect();
+            self.client.cluster().brokers.values().map(|broker| broker.address.to_string()).collect();
         self.begin_request(format!("no broker responds ({})", addresses.join(", ")));
         let cluster = self.client.refresh(&names, AutoCreate::Forbidden).await?;
+
+        // Each needed broker is listed once, with one of its roles for the error message.
         let mut roles = BTreeMap::new();
         for name in topics {
             let topic = cluster.topics.get(name).ok_or_else(|| Obstacle {
@@ -239,6 +266,8 @@ impl Watchdog {
             let coordinator = self.find_coordinator(group).await?;
             roles.entry(coordinator).or_insert_with(|| format!("the coordinator of group `{group}`"));
         }
+
+        // A Metadata request for no topics serves as a ping.
         let ping = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
         for (id, role) in roles {
             self.begin_request(format!("broker {id}, {role}, does not respond"));
@@ -247,6 +276,7 @@ impl Watchdog {
                 Obstacle { cause: format!("broker {id}, {role}, is unreachable: {cause}"), remedy }
             })?;
         }
+
         if *is_share_group && !cluster.topics.contains_key(SHARE_STATE_TOPIC) {
             self.check_share_state().await?;
         }
@@ -278,6 +308,7 @@ impl Watchdog {
         }
     }
 
+    /// Records that a request of the probe is in flight. `cause` is reported if it gets no response.
     fn begin_request(&self, cause: String) {
         self.state.borrow_mut().in_flight =
             Some((Obstacle { cause, remedy: STALLED.to_owned() }, Instant::now()));

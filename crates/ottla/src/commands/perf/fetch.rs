@@ -41,12 +41,14 @@ struct Span {
     end: Offset,
 }
 
-/// Runs the workload.
+/// Reads the records that the topic has at the start, `--passes` times, and returns the measurements.
 pub async fn run(bench: &Bench<'_>, options: &PerfConsumeOptions) -> anyhow::Result<Report> {
     let topic = crate::commands::lookup::topic(bench.client, &options.topic).await?;
     let topic = wait_for_leaders(bench.client, &topic).await?;
     let spans = spans(bench, options).await?;
     let count = options.connections.unwrap_or(u32::try_from(spans.len())?);
+
+    // From version 13 on, a request identifies the topic only by its id, which an old broker does not report.
     let versions = bench.client.connection(leader_of(&topic, 0)?).await?.versions().clone();
     let version_max = if topic.id.0.is_zero() { 12 } else { i16::MAX };
     let version = versions.pick_within::<FetchRequest>(i16::MIN, version_max)?;
@@ -57,12 +59,16 @@ pub async fn run(bench: &Bench<'_>, options: &PerfConsumeOptions) -> anyhow::Res
         options: options.clone(),
     };
     let encoder = Rc::new(encoder);
+
+    // All connections are opened before the measurement starts.
     let cluster = bench.client.cluster();
     let mut fetches = Vec::new();
     for index in 0..count as usize {
-        // With more connections than partitions, several read the same one.
+        // The spans are dealt out in turn. With more connections than spans, several read the same one. For
+        // example, with 3 connections and 2 spans, connections 0 and 2 both read span 0.
         let of_connection = |i: usize| i % count as usize == index || (i == index % spans.len());
         let assigned: Vec<Span> = (0..spans.len()).filter(|&i| of_connection(i)).map(|i| spans[i]).collect();
+
         let leader =
             |span: &Span| cluster.leader(&topic.name, span.partition).map(|broker| broker.address.clone());
         let mut work: Vec<(Address, Span)> = Vec::new();
@@ -71,7 +77,10 @@ pub async fn run(bench: &Bench<'_>, options: &PerfConsumeOptions) -> anyhow::Res
                 work.push((leader(span).context("a partition has no leader")?, *span));
             }
         }
+
+        // A connection takes its next span from the end of the list.
         work.reverse();
+
         let Some((address, _)) = work.last() else { continue };
         let connection_options = bench.client.options().connection.clone();
         let wire = Wire::connect(address, &connection_options).await?;
@@ -86,24 +95,29 @@ pub async fn run(bench: &Bench<'_>, options: &PerfConsumeOptions) -> anyhow::Res
             meter: Rc::clone(&bench.meter),
         });
     }
+
     let request_bytes =
         encoder.frame(spans.first().map_or(0, |span| span.partition), Offset::ZERO)?.len() as u64;
     drive(bench, options, fetches).await?;
     Report::of("consume", count, 1, request_bytes, &bench.meter)
 }
 
+/// Starts the measurement, and runs `fetches` until they have read everything or `--duration` has passed.
 async fn drive(bench: &Bench<'_>, options: &PerfConsumeOptions, fetches: Vec<Fetch>) -> anyhow::Result<()> {
     let mut connections = JoinSet::new();
     bench.start();
     for fetch in fetches {
         connections.spawn_local(fetch);
     }
+
     let wait_all = async {
         while let Some(result) = connections.join_next().await {
             result??;
         }
         anyhow::Ok(())
     };
+
+    // This future never completes. It only stops new requests, and `wait_all` collects those in flight.
     let over = async {
         match options.duration {
             Some(duration) => tokio::time::sleep(duration.0).await,
@@ -112,6 +126,7 @@ async fn drive(bench: &Bench<'_>, options: &PerfConsumeOptions, fetches: Vec<Fet
         bench.meter.stop();
         std::future::pending::<anyhow::Result<()>>().await
     };
+
     tokio::select! {
         result = wait_all => result,
         result = over => result,
@@ -119,6 +134,7 @@ async fn drive(bench: &Bench<'_>, options: &PerfConsumeOptions, fetches: Vec<Fet
     }
 }
 
+/// Returns the current offset range of each partition that has records. Errors: all partitions are empty.
 async fn spans(bench: &Bench<'_>, options: &PerfConsumeOptions) -> anyhow::Result<Vec<Span>> {
     let topic = bench.client.topic(&options.topic).await?;
     let queries = |spec| {
@@ -127,9 +143,11 @@ async fn spans(bench: &Bench<'_>, options: &PerfConsumeOptions) -> anyhow::Resul
             .map(|index| (TopicPartition::new(Arc::clone(&topic.name), index), spec))
             .collect::<Vec<_>>()
     };
+
     let admin = bench.client.admin();
     let starts = admin.list_offsets(&queries(OffsetSpec::Earliest), IsolationLevel::ReadUncommitted).await;
     let ends = admin.list_offsets(&queries(OffsetSpec::Latest), IsolationLevel::ReadUncommitted).await;
+
     let mut spans = Vec::new();
     for ((partition, start), (_, end)) in starts.into_iter().zip(ends) {
         let start = start?.offset.unwrap_or(Offset::ZERO);
@@ -138,6 +156,7 @@ async fn spans(bench: &Bench<'_>, options: &PerfConsumeOptions) -> anyhow::Resul
             spans.push(Span { partition: partition.partition, start, end });
         }
     }
+
     anyhow::ensure!(!spans.is_empty(), "topic `{}` is empty", options.topic);
     Ok(spans)
 }
@@ -190,7 +209,7 @@ enum State {
 }
 
 impl Fetch {
-    /// Performs one state transition.
+    /// Performs one state transition, in order to read `span` from the broker at `address`.
     fn step(&mut self, context: &mut Context<'_>, address: &Address, span: Span) -> Poll<io::Result<()>> {
         self.state = match &mut self.state {
             State::Idle if *address != self.address => {
@@ -216,10 +235,16 @@ impl Fetch {
                 let bytes_out = *request_size;
                 let response = ready!(self.wire.poll_read_frame(context))?;
                 let latency = Some(since.elapsed());
+
                 let (records, offset) = self.read(&response, self.offset.unwrap_or(span.start))?;
+
+                // The size of a response includes the 4 bytes of its length.
                 self.meter.add(&Sample { latency, records, bytes_out, bytes_in: response.len() as u64 + 4 });
-                self.offset = Some(offset).filter(|&offset| offset < span.end);
-                if self.offset.is_none() {
+
+                if offset < span.end {
+                    self.offset = Some(offset);
+                } else {
+                    self.offset = None;
                     self.work.pop();
                 }
                 State::Idle
@@ -234,11 +259,13 @@ impl Fetch {
         let decoded = decode_response_head(&mut reader, ApiKey::Fetch, self.encoder.version)
             .and_then(|_| FetchResponse::decode(&mut reader, self.encoder.version))
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+
         let partition = decoded.responses.into_iter().flat_map(|topic| topic.partitions).next();
         let code = ErrorCode(partition.as_ref().map_or(decoded.error_code, |partition| partition.error_code));
         if code.is_error() {
             return Err(io::Error::other(format!("the broker rejected a fetch: {code}")));
         }
+
         let mut records = 0;
         let bytes = partition.and_then(|partition| partition.records).unwrap_or_default();
         // A partial batch at the end of the response is fetched again.
@@ -246,6 +273,7 @@ impl Fetch {
             records += u64::try_from(batch.header().record_count).unwrap_or(0);
             offset = batch.header().next_offset();
         }
+
         Ok((records, offset))
     }
 }
@@ -255,13 +283,18 @@ impl Future for Fetch {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+
         // Yield periodically, so that a busy connection does not starve the other connections and the timers.
         for _ in 0..64 {
-            let is_idle = matches!(this.state, State::Idle);
-            let next = this.work.last().cloned().filter(|_| !(is_idle && this.meter.is_stopped()));
-            let Some((address, span)) = next else { return Poll::Ready(Ok(())) };
+            // After the end of the run, a request in flight is still completed and counted.
+            if matches!(this.state, State::Idle) && this.meter.is_stopped() {
+                return Poll::Ready(Ok(()));
+            }
+
+            let Some((address, span)) = this.work.last().cloned() else { return Poll::Ready(Ok(())) };
             ready!(this.step(context, &address, span))?;
         }
+
         context.waker().wake_by_ref();
         Poll::Pending
     }

@@ -51,6 +51,8 @@ pub fn spread(connections: u32, count: usize, leaders: &[BrokerId]) -> Vec<Vec<i
     }
     let count = led.values().map(Vec::len).fold(count.max(1), usize::min);
 
+    // The connections follow the leaders of the partitions 0, 1, 2 and so on, so a broker that leads more
+    // partitions gets more connections. The rotation gives its next connection the next partitions.
     let mut requests = Vec::new();
     for (_, leader) in (0..connections).zip(leaders.iter().cycle()) {
         let partitions = led.entry(*leader).or_default();
@@ -74,9 +76,11 @@ impl ProduceFrames {
         // Version 13 identifies the topic only by its id.
         let version_max = if topic.id.0.is_zero() { 12 } else { i16::MAX };
         let version = versions.pick_within::<ProduceRequest>(i16::MIN, version_max)?;
+
         if options.partitions_per_request > topic.partitions.len() {
             bail!("--partitions-per-request is more than the topic's {} partitions", topic.partitions.len());
         }
+
         let batch = batch(options.batch_records, options.record_size, options.compression.into())?;
         Ok(Self {
             topic: Arc::clone(&topic.name),
@@ -121,6 +125,7 @@ fn batch(count: u32, size: u32, compression: Compression) -> anyhow::Result<Vec<
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let timestamp = Timestamp(i64::try_from(now.as_millis()).unwrap_or(0));
     let mut builder = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
+
     let mut random = Random::new(0);
     let mut value = vec![0; usize::try_from(size)?];
     for _ in 0..count {
@@ -129,6 +134,7 @@ fn batch(count: u32, size: u32, compression: Compression) -> anyhow::Result<Vec<
         }
         builder.append(timestamp, None, Some(&value), &[]).context("the batch is too large")?;
     }
+
     Ok(builder.build())
 }
 

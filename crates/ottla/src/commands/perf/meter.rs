@@ -13,18 +13,22 @@ const LATENCY_MAX_US: u64 = 600_000_000;
 /// Counters and latencies. A meter is confined to one thread.
 #[derive(Debug)]
 pub struct Meter {
+    /// The counts since the start of the measurement, without those that are still in `recent`.
     counts: RefCell<Counts>,
     /// The counts since the last progress line.
     recent: RefCell<Counts>,
     started: Cell<Instant>,
     is_stopped: Cell<bool>,
+    /// The broker's resource usage at the start of the measurement.
     broker: Cell<Option<ProcessTimes>>,
 }
 
 /// The counters of one time interval.
 #[derive(Clone, Debug)]
 pub struct Counts {
+    /// Number of successful requests.
     pub requests: u64,
+    /// Number of failed requests, which are not part of the other counters.
     pub errors: u64,
     pub records: u64,
     pub bytes_out: u64,

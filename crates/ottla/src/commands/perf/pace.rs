@@ -68,10 +68,12 @@ impl DueQueue {
 pub async fn run(rate: f64, queues: &[DueQueue]) -> anyhow::Result<()> {
     let started = Instant::now();
     let ticker = Ticker::start(started, Duration::from_secs_f64(1.0 / rate).max(TICK_MIN))?;
+
     let mut count: u64 = 0;
     loop {
         ticker.tick.notified().await;
         let elapsed = started.elapsed().as_secs_f64();
+
         // The schedule follows the clock and not the number of ticks, so a late tick does not lower the rate.
         while (count as f64) < elapsed * rate {
             let due = started + Duration::from_secs_f64(count as f64 / rate);
@@ -93,11 +95,13 @@ impl Ticker {
     fn start(started: Instant, period: Duration) -> anyhow::Result<Self> {
         let tick = Arc::new(Notify::new());
         let is_over = Arc::new(AtomicBool::new(false));
+
         let thread_tick = Arc::clone(&tick);
         let thread_is_over = Arc::clone(&is_over);
         let thread = std::thread::Builder::new().name("pace".to_owned()).spawn(move || {
             // If this fails, sleeps end up to 50 microseconds late, which is acceptable.
             let _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1));
+
             let mut next = started;
             while !thread_is_over.load(Ordering::Relaxed) {
                 let now = Instant::now();
@@ -105,6 +109,9 @@ impl Ticker {
                     std::thread::sleep((next - now).min(WAIT_MAX));
                     continue;
                 }
+
+                // After a delay, the missed ticks are not made up for, because one tick schedules all due
+                // requests.
                 thread_tick.notify_one();
                 next = (next + period).max(now);
             }

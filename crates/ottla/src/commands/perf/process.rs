@@ -38,15 +38,18 @@ impl ProcessTimes {
     }
 }
 
+/// Parses the contents of a process's files `stat` and `status`.
 fn parse(stat: &str, status: &str) -> Option<ProcessTimes> {
     // The process name is in parentheses, and may itself contain spaces and parentheses. `utime` and `stime`
     // are the 12th and 13th fields after it.
     let (_, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_ascii_whitespace().skip(11);
-    let mut ticks = || fields.next()?.parse::<u64>().ok();
-    let ticks = ticks()? + ticks()?;
+    let mut next_field = || fields.next()?.parse::<u64>().ok();
+    let ticks = next_field()? + next_field()?;
+
     let rss = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     let rss_kib: u64 = rss.split_ascii_whitespace().next()?.parse().ok()?;
+
     Some(ProcessTimes {
         cpu: Duration::from_millis(ticks * 1_000 / TICKS_PER_SECOND),
         rss_bytes: rss_kib << 10,

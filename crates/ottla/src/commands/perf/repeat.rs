@@ -47,6 +47,7 @@ impl ResponseKind {
         match self {
             Self::None => Ok(None),
             Self::ApiVersions => {
+                // The error code follows the 4 bytes of the correlation id.
                 let code = response.get(4..6).ok_or("truncated response")?;
                 Ok(Some(ErrorCode(i16::from_be_bytes([code[0], code[1]]))).filter(|code| code.is_error()))
             }
@@ -71,11 +72,15 @@ pub async fn run(
     let work = work(load.connections)?;
     let mode = work.mode;
     let request_bytes = work.frames.first().map_or(0, |(_, frame)| frame.len() as u64);
+
+    // With `--rate`, each connection sends a request only when its queue has one that is due.
     let queues: Vec<DueQueue> = if load.rate.is_some() {
         work.frames.iter().map(|_| DueQueue::default()).collect()
     } else {
         Vec::new()
     };
+
+    // All connections are opened before the measurement starts.
     let mut connections = JoinSet::new();
     let budget = Rc::new(std::cell::Cell::new(load.requests.unwrap_or(u64::MAX)));
     let mut repeats = Vec::new();
@@ -95,32 +100,40 @@ pub async fn run(
             is_over: false,
         });
     }
+
     bench.start();
     for repeat in repeats {
         connections.spawn_local(repeat);
     }
+
     let wait_all = async {
         while let Some(result) = connections.join_next().await {
             result??;
         }
         anyhow::Ok(())
     };
+
+    // This future never completes. It only stops new requests, and `wait_all` collects those in flight.
+    // Starting the measurement again discards the counts of the warm-up.
     let over = async {
         if load.warmup.0 > Duration::ZERO {
             tokio::time::sleep(load.warmup.0).await;
             bench.start();
         }
-        match load.duration.map(|duration| duration.0).or(load.requests.is_none().then_some(DURATION_DEFAULT))
-        {
-            Some(duration) => tokio::time::sleep(duration).await,
-            None => std::future::pending().await,
+
+        match (load.duration, load.requests) {
+            (Some(duration), _) => tokio::time::sleep(duration.0).await,
+            (None, None) => tokio::time::sleep(DURATION_DEFAULT).await,
+            (None, Some(_)) => std::future::pending().await,
         }
+
         bench.meter.stop();
         for queue in &queues {
             queue.end();
         }
         std::future::pending::<anyhow::Result<()>>().await
     };
+
     let pacing = async {
         match load.rate {
             Some(rate) if rate > 0.0 => pace::run(rate, &queues).await,
@@ -128,12 +141,14 @@ pub async fn run(
             None => std::future::pending().await,
         }
     };
+
     tokio::select! {
         result = wait_all => result?,
         result = over => result?,
         result = pacing => result?,
         () = progress_every_second(bench) => {}
     }
+
     Report::of(mode, load.connections, load.depth, request_bytes, &bench.meter)
 }
 
@@ -141,17 +156,22 @@ pub async fn run(
 struct Repeat {
     wire: Wire,
     frame: Bytes,
+    /// Maximum number of requests in flight.
     depth: usize,
     /// The schedule of this connection, if the rate is limited.
     due: Option<DueQueue>,
     /// Scheduled time of the request that is being written.
     sending: Option<Instant>,
+    /// Scheduled time of each request that awaits its response, oldest first. Latency counts from that time,
+    /// so it includes the wait behind a slow request.
     in_flight: VecDeque<Instant>,
     response: ResponseKind,
+    /// Number of records in each request.
     records: u64,
     /// Remaining number of requests, shared by all connections.
     budget: Rc<std::cell::Cell<u64>>,
     meter: Rc<Meter>,
+    /// `true` once the connection starts no more requests.
     is_over: bool,
 }
 
@@ -161,10 +181,12 @@ impl Repeat {
         if self.sending.is_some() || self.is_over || self.in_flight.len() >= self.depth {
             return;
         }
+
         if self.meter.is_stopped() || self.budget.get() == 0 {
             self.is_over = true;
             return;
         }
+
         let due = match &self.due {
             None => Some(Instant::now()),
             Some(queue) => match queue.poll_due(context) {
@@ -172,15 +194,21 @@ impl Repeat {
                 Poll::Pending => return,
             },
         };
-        self.is_over = due.is_none();
+
+        if due.is_none() {
+            self.is_over = true;
+            return;
+        }
+
         self.sending = due;
-        self.budget.set(self.budget.get() - u64::from(due.is_some()));
+        self.budget.set(self.budget.get() - 1);
     }
 
     fn on_response(&mut self, response: &[u8]) -> io::Result<()> {
         let Some(due) = self.in_flight.pop_front() else {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "unexpected response"));
         };
+
         match self.response.error(response) {
             Ok(None) => self.meter.add(&Sample {
                 latency: Some(due.elapsed()),
@@ -194,12 +222,16 @@ impl Repeat {
         Ok(())
     }
 
+    /// Writes requests for as long as one may be sent and the socket accepts it. It is ready only with an
+    /// error.
     fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             self.begin(context);
             let Some(due) = self.sending else { return Poll::Pending };
             std::task::ready!(self.wire.poll_write_frame(context, &self.frame))?;
             self.sending = None;
+
+            // With acks=0 there is no response, so a request is complete once it is written.
             if matches!(self.response, ResponseKind::None) {
                 let bytes_out = self.frame.len() as u64;
                 let latency = Some(due.elapsed());
@@ -221,15 +253,18 @@ impl Future for Repeat {
             if let Poll::Ready(Err(error)) = this.poll_write(context) {
                 return Poll::Ready(Err(error));
             }
+
             if this.is_over && this.in_flight.is_empty() && this.sending.is_none() {
                 return Poll::Ready(Ok(()));
             }
+
             match this.wire.poll_read_frame(context) {
                 Poll::Ready(Ok(response)) => this.on_response(&response)?,
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
                 Poll::Pending => return Poll::Pending,
             }
         }
+
         context.waker().wake_by_ref();
         Poll::Pending
     }

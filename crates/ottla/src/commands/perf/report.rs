@@ -17,8 +17,10 @@ const PERCENTILES: [(&str, f64); 5] =
 
 /// Prints a progress line to standard error every second. Never completes.
 pub async fn progress_every_second(bench: &Bench<'_>) {
+    // The first tick of an interval is immediate.
     let mut ticks = tokio::time::interval(Duration::from_secs(1));
     ticks.tick().await;
+
     let mut seconds = 0;
     loop {
         ticks.tick().await;
@@ -27,6 +29,7 @@ pub async fn progress_every_second(bench: &Bench<'_>) {
         if bench.quiet {
             continue;
         }
+
         let latency = |percentile| milliseconds(recent.latency.value_at_percentile(percentile));
         eprintln!(
             "{seconds:>4} s  {:>8} req/s  {:>9} rec/s  {:>10}/s  p50 {} ms  p99 {} ms  max {} ms{}",
@@ -111,6 +114,7 @@ impl Report {
         self.bytes_out.max(self.bytes_in)
     }
 
+    /// Returns the broker's CPU seconds for each `unit` of `count`, such as per 1e6 requests.
     fn broker_cpu_per(&self, count: u64, unit: f64) -> Option<f64> {
         let cpu = self.broker?.cpu.as_secs_f64();
         (count > 0).then(|| cpu / (count as f64 / unit))
@@ -126,6 +130,7 @@ impl Report {
             .collect();
         latency.insert("max".to_owned(), (self.latency.max() as f64 / 1e3).into());
         latency.insert("mean".to_owned(), (self.latency.mean() / 1e3).into());
+
         let mut json = json!({
             "mode": self.mode,
             "connections": self.connections,
@@ -144,12 +149,14 @@ impl Report {
             "latency_ms": latency,
             "client_cpu_seconds": self.client_cpu.as_secs_f64(),
         });
+
         if let Some(broker) = self.broker {
             json["broker_cpu_seconds"] = broker.cpu.as_secs_f64().into();
             json["broker_rss_bytes"] = broker.rss_bytes.into();
             json["broker_cpu_seconds_per_gb"] = self.broker_cpu_per(self.bytes(), 1e9).into();
             json["broker_cpu_seconds_per_million_requests"] = self.broker_cpu_per(self.requests, 1e6).into();
         }
+
         json
     }
 }
@@ -167,12 +174,14 @@ impl fmt::Display for Report {
             self.per_second(self.records),
             bytes(self.per_second(self.bytes()) as u64),
         )?;
+
         write!(f, "latency in ms:")?;
         for (name, percentile) in PERCENTILES {
             let value = milliseconds(self.latency.value_at_percentile(percentile));
             write!(f, "  {} {value}", name.replace('_', "."))?;
         }
         writeln!(f, "  max {}", milliseconds(self.latency.max()))?;
+
         writeln!(f, "CPU of this client: {:.2} s", self.client_cpu.as_secs_f64())?;
         if let Some(broker) = self.broker {
             write!(f, "CPU of the broker: {:.2} s", broker.cpu.as_secs_f64())?;
@@ -184,6 +193,7 @@ impl fmt::Display for Report {
             }
             writeln!(f, "; memory {}", bytes(broker.rss_bytes))?;
         }
+
         if let Some(error) = &self.first_error {
             writeln!(f, "ERRORS: {}, the first {error}", self.errors)?;
         }

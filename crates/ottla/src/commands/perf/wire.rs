@@ -13,9 +13,11 @@ const READ_SIZE: usize = 64 << 10;
 /// Maximum accepted response size in bytes.
 const RESPONSE_SIZE_MAX: usize = 1 << 30;
 
+/// A connection to one broker, without any handling of requests or correlation ids.
 pub struct Wire {
     reader: BoxReader,
     writer: BoxWriter,
+    /// Received bytes that have not been returned as a frame yet.
     incoming: BytesMut,
     /// Number of bytes of the current frame that have been written.
     written: usize,
@@ -40,6 +42,7 @@ impl Wire {
             self.written += size;
             self.bytes_out += size as u64;
         }
+
         ready!(Pin::new(&mut self.writer).poll_flush(context)).map_err(|error| send_error(&error))?;
         self.written = 0;
         Poll::Ready(Ok(()))
@@ -48,6 +51,7 @@ impl Wire {
     /// Returns the next response, starting at its correlation id.
     pub fn poll_read_frame(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Bytes>> {
         loop {
+            // A frame is a length of 4 bytes, followed by that many bytes.
             let missing = match self.incoming.first_chunk::<4>() {
                 Some(length) => {
                     let size = usize::try_from(i32::from_be_bytes(*length)).unwrap_or(usize::MAX);
@@ -58,6 +62,7 @@ impl Wire {
                         );
                         return Poll::Ready(Err(error));
                     }
+
                     if self.incoming.len() >= 4 + size {
                         let _length = self.incoming.split_to(4);
                         return Poll::Ready(Ok(self.incoming.split_to(size).freeze()));
@@ -66,14 +71,18 @@ impl Wire {
                 }
                 None => 4,
             };
+
             ready!(self.poll_read(context, missing))?;
         }
     }
 
+    /// Reads once from the socket. `missing` is the number of bytes that the current frame still lacks.
     fn poll_read(&mut self, context: &mut Context<'_>, missing: usize) -> Poll<io::Result<()>> {
         // The previous frame's buffer is reused if it is no longer referenced. The buffer grows by at most
         // the number of bytes already received.
         self.incoming.reserve(missing.clamp(READ_SIZE, self.incoming.len().max(READ_SIZE)));
+
+        // `ReadBuf::new` needs initialized bytes, so the free space is filled, and cut back after the read.
         let filled = self.incoming.len();
         let capacity = self.incoming.capacity();
         self.incoming.resize(capacity, 0);
@@ -81,6 +90,7 @@ impl Wire {
         let result = tokio::io::AsyncRead::poll_read(Pin::new(&mut self.reader), context, &mut buffer);
         let size = buffer.filled().len();
         self.incoming.truncate(filled + size);
+
         ready!(result)?;
         self.bytes_in += size as u64;
         if size == 0 {
@@ -93,7 +103,8 @@ impl Wire {
     }
 }
 
-/// Hides the kind of `error`, because a broken pipe counts as the end of the command's output.
+/// Hides the kind of `error`. Otherwise a broken pipe to the broker would be mistaken for a closed standard
+/// output, which ends a command quietly.
 fn send_error(error: &io::Error) -> io::Error {
     io::Error::other(format!("cannot send to the broker: {error}"))
 }

@@ -38,9 +38,12 @@ impl Splitter {
     /// Returns the next record that is terminated by a delimiter.
     pub fn next_record(&mut self) -> Option<Bytes> {
         let Some(at) = find(&self.buffer[self.searched..], &self.delimiter) else {
+            // The last bytes may be the start of a delimiter that the next chunk completes, so they will be
+            // searched again.
             self.searched = self.buffer.len().saturating_sub(self.delimiter.len() - 1).max(self.searched);
             return None;
         };
+
         let record = self.buffer.split_to(self.searched + at).freeze();
         let _delimiter = self.buffer.split_to(self.delimiter.len());
         self.searched = 0;
@@ -98,6 +101,7 @@ impl Parser {
             InputFormat::Json => from_json(&text, &self.topic)?,
             InputFormat::Lines => self.parse_line(text)?,
         };
+
         record.partition = self.partition;
         if self.key.is_some() {
             record.key.clone_from(&self.key);
@@ -108,17 +112,20 @@ impl Parser {
 
     fn parse_line(&self, mut text: Bytes) -> anyhow::Result<Record> {
         let mut record = Record::new(Arc::clone(&self.topic));
+
         if let Some(separator) = &self.header_separator {
             let at = find(&text, separator).context("no header separator")?;
             record.headers = headers(&text.split_to(at))?;
             let _separator = text.split_to(separator.len());
         }
+
         if let Some(separator) = &self.key_separator
             && let Some(at) = find(&text, separator)
         {
             record.key = self.unless_null(text.split_to(at));
             let _separator = text.split_to(separator.len());
         }
+
         record.value = self.unless_null(text);
         Ok(record)
     }
