@@ -41,10 +41,12 @@ pub fn for_new_credential(user: &str, file: Option<&Path>) -> anyhow::Result<Str
     if let Some(path) = file {
         return from_file(path);
     }
+
     if !std::io::stdin().is_terminal() {
         let line = std::io::stdin().lines().next().transpose()?;
         return first_line(&line.unwrap_or_default()).context("standard input");
     }
+
     let password = first_line(&rpassword::prompt_password(format!("New password of {user}: "))?)?;
     ensure!(password == rpassword::prompt_password("Repeat the password: ")?, "the passwords differ");
     Ok(password)

@@ -44,12 +44,14 @@ pub async fn run(args: QueueArgs) -> anyhow::Result<ExitCode> {
             if trust_offsets {
                 reader.trust_offsets();
             }
+
             let count_max = reader.record_count().await.min(count.unwrap_or(u64::MAX));
             let options =
                 queues::RedriveOptions { count_max, may_skip: skip, is_by_key: by_key, deadline: None };
             redrive(reader, &group, options, confirmation, is_json).await
         }
     };
+
     super::close(&client).await;
     or_broken_pipe(result.map(|()| ExitCode::SUCCESS))
 }
@@ -60,10 +62,11 @@ pub(super) async fn warn_of_headers(client: &Client, topic: &str, headers: &[Key
     const SECONDS: std::ops::Range<u64> = 1_000_000_000..10_000_000_000;
     for KeyValue { key, value } in headers {
         if [DELIVER_AT, EXPIRES_AT].contains(&&**key)
-            && value.parse().is_ok_and(|it: u64| SECONDS.contains(&it))
+            && value.parse().is_ok_and(|time: u64| SECONDS.contains(&time))
         {
             eprintln!("warning: {key}={value} is in 1970, because its unit is milliseconds");
         }
+
         let (config, remedy) = match &**key {
             DELIVER_AT | DELAY_MS => {
                 (DELAY_TARGET, "produce to a delay topic, see `ottla queue delay --help`")
@@ -73,8 +76,11 @@ pub(super) async fn warn_of_headers(client: &Client, topic: &str, headers: &[Key
             }
             _ => continue,
         };
+
+        // The warning is only a hint, so a failure to read the config is ignored.
         let configs = client.admin().describe_topic_config(&[topic], config).await;
-        if configs.is_ok_and(|it| it.get(topic).is_none_or(|value| ["", "false"].contains(&&**value))) {
+        let Ok(by_topic) = configs else { continue };
+        if by_topic.get(topic).is_none_or(|value| ["", "false"].contains(&&**value)) {
             eprintln!("warning: topic {topic} ignores the header {key}: {remedy}");
         }
     }
@@ -92,17 +98,23 @@ async fn share_groups(cluster: &Cluster, named: &[String]) -> anyhow::Result<Vec
     }
 }
 
+/// Prints the share groups in `named`, or all if it is empty, and the delay topics that feed them.
 async fn list(client: &Client, named: Vec<String>, is_json: bool) -> anyhow::Result<()> {
     let cluster = Cluster::new(client.clone());
     let all = share_groups(&cluster, &named).await?;
+
     let reader = RecordReader::standalone(COUNTED_BATCH_SIZE_MAX);
     let mut loaded = queues::load(&cluster, if named.is_empty() { &all } else { &named }, reader).await?;
+
+    // If groups are named, only the delay topics whose target one of them reads are shown.
     let Queues { queues, delay_topics, .. } = &mut loaded;
     delay_topics
-        .retain(|it| named.is_empty() || queues.iter().any(|queue| queue.topics.contains(&it.target)));
+        .retain(|delay| named.is_empty() || queues.iter().any(|queue| queue.topics.contains(&delay.target)));
+
     if is_json {
         return Ok(print_json(&serde_json::to_value(&loaded)?)?);
     }
+
     let number = |count: Option<u64>| count.map_or_else(|| "?".to_owned(), |count| count.to_string());
     if loaded.queues.is_empty() {
         eprintln!("note: there is no share group yet; `ottla queue create NAME` sets one up");
@@ -119,47 +131,53 @@ async fn list(client: &Client, named: Vec<String>, is_json: bool) -> anyhow::Res
             "DROPPED",
             "OLDEST",
         ]);
-        for it in &loaded.queues {
-            let counts = [it.ready, it.in_flight, it.backing_off, it.delayed].map(number);
-            let dead = if it.dead_letter_topic.is_some() { number(it.dead) } else { "-".to_owned() };
-            let oldest = it
+        for queue in &loaded.queues {
+            let counts = [queue.ready, queue.in_flight, queue.backing_off, queue.delayed].map(number);
+            let dead = if queue.dead_letter_topic.is_some() { number(queue.dead) } else { "-".to_owned() };
+            let oldest = queue
                 .oldest_seconds
                 .map_or("?".to_owned(), |age| if age > 0.0 { format::duration(age) } else { "-".to_owned() });
             table.add_row(
-                [it.group.clone(), it.topics.join(","), it.workers.to_string()]
+                [queue.group.clone(), queue.topics.join(","), queue.workers.to_string()]
                     .into_iter()
                     .chain(counts)
-                    .chain([dead, number(it.dropped), oldest]),
+                    .chain([dead, number(queue.dropped), oldest]),
             );
         }
         align_right(&mut table, &[2, 3, 4, 5, 6, 7, 8, 9]);
         print_table(&table)?;
     }
+
     if !loaded.delay_topics.is_empty() {
         writeln!(terminal::stdout())?;
         let mut table = table(&["DELAY TOPIC", "TARGET", "PENDING", "NEXT DUE"]);
-        for it in &loaded.delay_topics {
-            let due = it.next_due_at.map_or_else(|| "-".to_owned(), format_rfc3339);
-            table.add_row([it.topic.clone(), it.target.clone(), number(it.pending), due]);
+        for delay in &loaded.delay_topics {
+            let due = delay.next_due_at.map_or_else(|| "-".to_owned(), format_rfc3339);
+            table.add_row([delay.topic.clone(), delay.target.clone(), number(delay.pending), due]);
         }
         align_right(&mut table, &[2]);
         print_table(&table)?;
     }
+
+    // A failure to get one number does not fail the command, but is reported below the tables.
     let of_queues = loaded
         .queues
         .iter()
-        .flat_map(|queue| queue.problems.iter().map(|it| format!("group {}: {it}", queue.group)));
+        .flat_map(|queue| queue.problems.iter().map(|problem| format!("group {}: {problem}", queue.group)));
     let of_delays = loaded
         .delay_topics
         .iter()
-        .filter_map(|it| Some(format!("delay topic {}: {}", it.topic, it.problem.as_ref()?)));
-    let of_brokers = loaded.unavailable.iter().map(|it| format!("broker {}: {}", it.node, it.reason));
+        .filter_map(|delay| Some(format!("delay topic {}: {}", delay.topic, delay.problem.as_ref()?)));
+    let of_brokers =
+        loaded.unavailable.iter().map(|broker| format!("broker {}: {}", broker.node, broker.reason));
+
     for warning in of_queues.chain(of_delays).chain(of_brokers) {
         writeln!(terminal::stderr(), "warning: {warning}")?;
     }
     Ok(())
 }
 
+/// Runs `ottla queue delay`. Both topics are validated before either is created or changed.
 async fn delay(client: &Client, options: DelayOptions, is_json: bool) -> anyhow::Result<()> {
     let DelayOptions { topic, delay_topic, default, max, mode } = options;
     let admin = client.admin();
@@ -184,9 +202,10 @@ async fn delay(client: &Client, options: DelayOptions, is_json: bool) -> anyhow:
         print_json(&json!({ "topic": topic, "delay_topic": source, "created": created }))?;
     } else {
         let mut out = terminal::stdout();
-        created
-            .iter()
-            .try_for_each(|name| writeln!(out, "{} topic {name}", mode.select("created", "would create")))?;
+        for name in &created {
+            writeln!(out, "{} topic {name}", mode.select("created", "would create"))?;
+        }
+
         writeln!(
             out,
             "the records of {source} {} in {topic} when they are due",
@@ -200,6 +219,7 @@ async fn delay(client: &Client, options: DelayOptions, is_json: bool) -> anyhow:
     Ok(())
 }
 
+/// Opens the dead letters of `group`. Errors: it is no share group, in which case a similar one is suggested.
 async fn open(client: &Client, group: &str) -> anyhow::Result<DeadLetters> {
     share_groups(&Cluster::new(client.clone()), &[group.to_owned()]).await?;
     Ok(DeadLetters::open(client, group).await?)
@@ -208,11 +228,15 @@ async fn open(client: &Client, group: &str) -> anyhow::Result<DeadLetters> {
 async fn dead_letters(client: &Client, group: &str, count: usize, is_json: bool) -> anyhow::Result<()> {
     let mut reader = open(client, group).await?;
     let letters = reader.read(count).await?;
+
+    // Fewer dead letters than requested, although more exist, means that the reader has reached its size
+    // limit.
     let unread_count = reader.record_count().await;
     let is_truncated = letters.len() < count && unread_count > 0;
     if is_truncated {
         eprintln!("note: the records are large, so only the first {} are shown", letters.len());
     }
+
     if is_json {
         return Ok(print_json(&letters.iter().map(letter_json).collect())?);
     }
@@ -220,26 +244,28 @@ async fn dead_letters(client: &Client, group: &str, count: usize, is_json: bool)
         eprintln!("note: {} has no dead letters of this group that were not sent back", reader.topic);
         return Ok(());
     }
+
     let mut table = table(&["TIME", "PARTITION", "OFFSET", "DELIVERIES", "REASON", "KEY", "VALUE"]);
-    for it in &letters {
-        let field = |field: fn(&ConsumerRecord) -> Option<&[u8]>| match it.contents() {
+    for dead in &letters {
+        let field = |field: fn(&ConsumerRecord) -> Option<&[u8]>| match dead.contents() {
             Some(record) => field(record).map_or_else(|| "-".to_owned(), preview),
-            None if it.is_too_large => "(too large)".to_owned(),
-            None if it.is_unverified => "(unverified)".to_owned(),
+            None if dead.is_too_large => "(too large)".to_owned(),
+            None if dead.is_unverified => "(unverified)".to_owned(),
             None => "(deleted)".to_owned(),
         };
         table.add_row([
-            format_rfc3339(it.letter.timestamp.0),
-            it.source.to_string(),
-            it.offset.to_string(),
-            it.delivery_count.to_string(),
-            it.short_reason().to_owned(),
+            format_rfc3339(dead.letter.timestamp.0),
+            dead.source.to_string(),
+            dead.offset.to_string(),
+            dead.delivery_count.to_string(),
+            dead.short_reason().to_owned(),
             field(|record| record.key.as_deref()),
             field(|record| record.value.as_deref()),
         ]);
     }
     align_right(&mut table, &[2, 3]);
     print_table(&table)?;
+
     if unread_count > 0 && !is_truncated {
         eprintln!(
             "note: {} has {}; raise --count to see them",
@@ -256,20 +282,22 @@ fn preview(bytes: &[u8]) -> String {
     cut.unwrap_or_else(|| text.into_owned())
 }
 
-fn letter_json(it: &DeadLetter) -> Value {
+fn letter_json(dead: &DeadLetter) -> Value {
     json!({
-        "topic": &*it.source.topic,
-        "partition": it.source.partition,
-        "offset": it.offset.0,
-        "delivery_count": it.delivery_count,
-        "reason": it.short_reason(),
-        "died_at": it.letter.timestamp.0,
-        "is_too_large": it.is_too_large,
-        "is_unverified": it.is_unverified,
-        "record": it.contents().map(json_record::to_json),
+        "topic": &*dead.source.topic,
+        "partition": dead.source.partition,
+        "offset": dead.offset.0,
+        "delivery_count": dead.delivery_count,
+        "reason": dead.short_reason(),
+        "died_at": dead.letter.timestamp.0,
+        "is_too_large": dead.is_too_large,
+        "is_unverified": dead.is_unverified,
+        "record": dead.contents().map(json_record::to_json),
     })
 }
 
+/// Sends up to `options.count_max` dead letters back to their topic, after a confirmation, and prints the
+/// result.
 async fn redrive(
     reader: DeadLetters,
     group: &str,
@@ -279,6 +307,8 @@ async fn redrive(
 ) -> anyhow::Result<()> {
     let mode = confirmation.mode;
     let total = options.count_max;
+
+    // A dry run reads no records, so it reports the upper bound.
     let mut done = queues::Redriven { sent: total, skipped: 0 };
     if total > 0 && !mode.is_dry_run {
         let records = counted(total, "record");
@@ -287,9 +317,11 @@ async fn redrive(
                 "note: after an interruption, a redrive repeats the last batch unless it finds that in its topic"
             );
         }
+
         confirmation.confirm(&format!(
             "Append up to {records} to their topic again, for every group that reads it?"
         ))?;
+
         let mut progress = |done: queues::Redriven| {
             if done.sent + done.skipped < total {
                 eprintln!("{} of {total} records sent back", done.sent);
@@ -297,6 +329,7 @@ async fn redrive(
         };
         done = reader.redrive(options, &mut progress).await?;
     }
+
     if is_json {
         print_json(&json!({ "group": group, "sent": done.sent, "skipped": done.skipped }))?;
     } else {
@@ -307,6 +340,7 @@ async fn redrive(
             counted(done.sent, "record")
         )?;
     }
+
     if done.skipped > 0 {
         eprintln!(
             "warning: skipped {} whose record is deleted and has no trusted copy, or whose topic rejects it, is \
@@ -314,6 +348,7 @@ async fn redrive(
             counted(done.skipped, "dead letter")
         );
     }
+
     mode.finish();
     Ok(())
 }

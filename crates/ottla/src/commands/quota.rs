@@ -16,7 +16,8 @@ use crate::commands::terminal;
 
 /// Runs `ottla quota`.
 pub async fn run(args: QuotaArgs) -> anyhow::Result<ExitCode> {
-    // If the two options were confused, the change would apply to all clients of the user.
+    // `--client-id` is easily mistaken for `--client`. The change would then apply to all clients of the
+    // user.
     if let QuotaCommand::Set { entity, .. } | QuotaCommand::Delete { entity, .. } = &args.command {
         ensure!(
             args.cluster.settings.client_id.is_none() || entity.client.is_some() || entity.default_client,
@@ -55,15 +56,18 @@ impl Quotas {
             QuotaCommand::Delete { entity, kinds, mode } => {
                 let entity = to_entity(entity);
                 let existing = self.admin.describe_client_quotas().await?.remove(&entity).unwrap_or_default();
-                let is_selected = |key: &&String| kinds.is_empty() || kinds.iter().any(|it| it.key() == *key);
+                let is_selected =
+                    |key: &&String| kinds.is_empty() || kinds.iter().any(|kind| kind.key() == *key);
                 let changes: Vec<_> =
                     existing.keys().filter(is_selected).map(|key| (key.as_str(), None)).collect();
                 ensure!(!changes.is_empty(), "{} has no such quota", describe(&entity));
+
                 self.alter(&entity, &changes, mode).await
             }
         }
     }
 
+    /// Applies and prints `changes`, in which `None` deletes a quota.
     async fn alter(
         &self,
         entity: &QuotaEntity,
@@ -76,6 +80,7 @@ impl Quotas {
         } else {
             self.admin.alter_client_quotas(entity, changes).await?;
         }
+
         self.print_changes(entity, changes, mode)?;
         if !self.is_json {
             Effect::write_all(&effects, &mut terminal::stdout())?;
@@ -108,6 +113,7 @@ impl Quotas {
             let quotas = changes.iter().map(|&(key, value)| (key.to_owned(), value)).collect_map();
             return print_json(&json!(json::Quotas { entity: entity.clone(), quotas }));
         }
+
         let mut out = terminal::stdout();
         let entity = describe(entity);
         let (set, deleted) = mode.select(("Set", "Deleted"), ("Would set", "Would delete"));
@@ -126,6 +132,7 @@ impl Quotas {
             let list = all.into_iter().map(|(entity, quotas)| json!(json::Quotas::new(entity, quotas)));
             return Ok(print_json(&list.collect::<Value>())?);
         }
+
         let mut table = table(&["ENTITY", "QUOTA", "VALUE"]);
         for (entity, quotas) in &all {
             for (key, &value) in quotas {

@@ -31,64 +31,80 @@ fn page() -> Result<String, std::fmt::Error> {
     root.build();
     let mut shared = ClusterOptions::augment_args(Command::new("shared"));
     shared.build();
+
     let mut page = format!("{INTRODUCTION}\n| command | purpose |\n|---|---|\n");
     for command in visible(&root) {
         let name = command.get_name();
         let about = command.get_about().unwrap_or_default();
         writeln!(page, "| [`{name}`](#ottla-{name}) | {} |", escape(&about.to_string()))?;
     }
+
     page += "\n## Connection options\n\nEvery command that connects to a cluster takes these options.\n";
     write_options(&mut page, shared.get_arguments())?;
+
     visible(&root).try_for_each(|command| write_command(&mut page, command, &shared))?;
     Ok(page)
 }
 
 fn visible(command: &Command) -> impl Iterator<Item = &Command> {
-    command.get_subcommands().filter(|it| !it.is_hide_set())
+    command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set())
 }
 
 /// Writes the section of `command` and those of its subcommands. `shared` has the connection options.
 fn write_command(page: &mut String, command: &Command, shared: &Command) -> std::fmt::Result {
     let path = command.get_bin_name().unwrap_or_default();
     writeln!(page, "\n{} {path}", "#".repeat(path.split(' ').count()))?;
+
     let about = command.get_long_about().or(command.get_about()).unwrap_or_default().to_string();
     // The parser removes the period from a text of one paragraph.
     write_text(page, &format!("{}.", about.trim_end_matches('.')))?;
+
     if !command.is_subcommand_required_set() {
         let usage = command.clone().render_usage().to_string();
         writeln!(page, "\n```text\n{}\n```", usage.trim_start_matches("Usage: "))?;
-        let has = |command: &Command, option: &Arg| command.get_arguments().any(|it| it == option);
+
+        // The connection options are listed once, at the top of the page. A command that has all of them
+        // links there.
+        let has = |command: &Command, option: &Arg| command.get_arguments().any(|own| own == option);
         let connects = shared.get_arguments().all(|option| has(command, option));
         write_options(page, command.get_arguments().filter(|option| !connects || !has(shared, option)))?;
         if connects {
             writeln!(page, "\nIt also takes the [connection options](#connection-options).")?;
         }
     }
+
     write_text(page, &command.get_after_help().unwrap_or_default().to_string())?;
     visible(command).try_for_each(|subcommand| write_command(page, subcommand, shared))
 }
 
 fn write_options<'a>(page: &mut String, options: impl Iterator<Item = &'a Arg>) -> std::fmt::Result {
     // Every command has `--help` and `--version`.
-    let is_built_in = |it: &Arg| matches!(it.get_action(), clap::ArgAction::Help | clap::ArgAction::Version);
-    let mut options = options.filter(|it| !it.is_hide_set() && !is_built_in(it)).peekable();
+    let is_built_in =
+        |option: &Arg| matches!(option.get_action(), clap::ArgAction::Help | clap::ArgAction::Version);
+    let mut options = options.filter(|option| !option.is_hide_set() && !is_built_in(option)).peekable();
     if options.peek().is_some() {
         writeln!(page, "\n| option | meaning |\n|---|---|")?;
     }
+
     for option in options {
         let mut text = option.get_help().unwrap_or_default().to_string();
         let values = option.get_possible_values();
-        let defaults = option.get_default_values().iter().map(|it| it.to_string_lossy().into_owned());
+        let defaults = option.get_default_values().iter().map(|value| value.to_string_lossy().into_owned());
         let details = [
             ("values", values.iter().map(|value| value.get_name().to_owned()).collect::<Vec<_>>()),
-            ("default", defaults.filter(|it| !it.is_empty()).collect()),
+            ("default", defaults.filter(|value| !value.is_empty()).collect()),
             ("env", Vec::from_iter(option.get_env().map(|name| name.to_string_lossy().into_owned()))),
         ];
-        for (label, items) in details.iter().filter(|_| option.get_action().takes_values()) {
-            if !items.is_empty() {
-                write!(text, " [{label}: `{}`]", items.join("`, `"))?;
+
+        // The parser also has values and a default for a flag, which are not worth showing.
+        if option.get_action().takes_values() {
+            for (label, items) in &details {
+                if !items.is_empty() {
+                    write!(text, " [{label}: `{}`]", items.join("`, `"))?;
+                }
             }
         }
+
         let short = option.get_short().map(|short| format!("`-{short}`, ")).unwrap_or_default();
         let row = [format!("{short}`{option}`"), escape(&text)].map(|cell| cell.replace('|', "\\|"));
         writeln!(page, "| {} |", row.join(" | "))?;

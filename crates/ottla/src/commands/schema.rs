@@ -24,6 +24,7 @@ use crate::cli::{
 
 /// Runs `ottla schema`.
 pub async fn run(args: SchemaArgs) -> anyhow::Result<ExitCode> {
+    // With `--registry`, the command needs no connection to a cluster.
     let (registry, client) = match external(&args.registry)? {
         Some(registry) => (registry, None),
         None => {
@@ -31,6 +32,7 @@ pub async fn run(args: SchemaArgs) -> anyhow::Result<ExitCode> {
             (open(&args.registry, &client)?, Some(client))
         }
     };
+
     let command = Command { registry, is_json: args.output.json };
     let success = |()| ExitCode::SUCCESS;
     let result = match &args.command {
@@ -47,6 +49,7 @@ pub async fn run(args: SchemaArgs) -> anyhow::Result<ExitCode> {
             command.delete(subject, *version, *permanent, *confirmation).await.map(success)
         }
     };
+
     if let Some(client) = &client {
         super::close(client).await;
     }
@@ -60,8 +63,8 @@ pub(super) fn open(options: &RegistryOptions, client: &Client) -> anyhow::Result
         .unwrap_or_else(|| Registry::of_cluster(&Cluster::new(client.with_own_connections()))))
 }
 
-/// Returns workers for this command. Schemas and records come from other users, and the command may run in a
-/// broker's container.
+/// Returns schema workers for this command. They are child processes with limits, because schemas and records
+/// come from other users, and the command may run in a broker's container.
 pub(super) fn workers() -> Workers {
     Workers::new(&WorkerPool::new(Isolation::Processes, PoolSize::SMALL), Tenant::Unknown)
 }
@@ -71,9 +74,11 @@ pub(super) async fn find(registry: &Registry, subject: &str, version: &str) -> a
     match registry.version(subject, version).await {
         Err(error) if has_code(&error, Code::SubjectNotFound) => {
             let known: Vec<String> = registry.get(&RequestPath::new(&["subjects"])).await.unwrap_or_default();
-            let of_topic = Some(format!("{subject}-value")).filter(|it| known.contains(it));
+
+            // The user may have named the topic instead of its subject.
+            let of_topic = Some(format!("{subject}-value")).filter(|name| known.contains(name));
             let hint = of_topic
-                .map(|it| format!("Did you mean `{it}`?"))
+                .map(|name| format!("Did you mean `{name}`?"))
                 .or_else(|| lookup::suggestion(subject, known));
             let hint = hint.unwrap_or_else(|| format!("`ottla schema register {subject} FILE` creates it."));
             bail!("subject `{subject}` does not exist\n  {hint}")
@@ -106,6 +111,7 @@ impl Command {
     async fn list(&self, subject: Option<&str>) -> anyhow::Result<()> {
         let mut entries = Vec::new();
         if let Some(subject) = subject {
+            // This lookup is only made for its error, which suggests a similar subject.
             find(&self.registry, subject, "latest").await?;
             for number in
                 self.registry.get::<Vec<i32>>(&RequestPath::new(&["subjects", subject, "versions"])).await?
@@ -115,6 +121,7 @@ impl Command {
         } else {
             entries = self.registry.subjects("").await?;
         }
+
         if self.is_json {
             return Ok(print_json(&entries.iter().map(summary).collect())?);
         }
@@ -122,9 +129,15 @@ impl Command {
             eprintln!("note: there is no schema yet; `ottla schema register TOPIC-value FILE` adds one");
             return Ok(());
         }
+
         let mut table = table(&["SUBJECT", "FORMAT", "VERSION", "ID"]);
-        for it in &entries {
-            table.add_row([&it.subject, it.schema_type.name(), &it.version.to_string(), &it.id.to_string()]);
+        for entry in &entries {
+            table.add_row([
+                &entry.subject,
+                entry.schema_type.name(),
+                &entry.version.to_string(),
+                &entry.id.to_string(),
+            ]);
         }
         align_right(&mut table, &[2, 3]);
         Ok(print_table(&table)?)
@@ -135,6 +148,7 @@ impl Command {
             Some(id) => self.registry.schema(SchemaId::Number(id), subject).await?,
             None => find(&self.registry, subject, version).await?,
         };
+
         if self.is_json {
             let mut json = summary(&entry);
             json["schema"] = json!(entry.schema);
@@ -143,8 +157,12 @@ impl Command {
             json["rule_set"] = entry.rule_set;
             return Ok(print_json(&json)?);
         }
-        for it in &entry.references {
-            eprintln!("note: it needs --reference {}={}:{}", it.name, it.subject, it.version);
+
+        for reference in &entry.references {
+            eprintln!(
+                "note: it needs --reference {}={}:{}",
+                reference.name, reference.subject, reference.version
+            );
         }
         for (name, attribute) in [("metadata", &entry.metadata), ("rules", &entry.rule_set)] {
             if attribute.as_object().is_some_and(|members| !members.is_empty()) {
@@ -154,16 +172,22 @@ impl Command {
         Ok(print(&entry.indented())?)
     }
 
+    /// Registers the schema in `file`, and prints whether its version is new. If it is incompatible, prints
+    /// the reasons and returns the exit code 1.
     async fn register(&self, file: &SchemaFile) -> anyhow::Result<ExitCode> {
         let body = self.body(file).await?;
         let subject = file.subject.as_str();
+
+        // The lookup before the registration shows later whether the version is new.
         let look_up = RequestPath::new(&["subjects", subject]).with("normalize", file.normalize);
         let known = self.registry.call::<Entry>("POST", &look_up, &body).await.ok();
         let is_stored = known.as_ref().is_some_and(|entry| entry.subject == subject);
 
-        // The lookup may have found a version of another context, or one that lacks the default rules.
+        // The schema is registered even if the lookup has found it, because that may be a version of another
+        // context, or one that lacks the default rules.
         let path = RequestPath::new(&["subjects", subject, "versions"]).with("normalize", file.normalize);
         match self.registry.call::<Value>("POST", &path, &body).await {
+            // The status 409 means that the schema is incompatible.
             Err(error) if error.status() == 409 => {
                 return self.report(file, &body).await.map(|_| ExitCode::FAILURE);
             }
@@ -178,6 +202,7 @@ impl Command {
         let entry: Entry = self.registry.call("POST", &look_up, &body).await?;
         let is_new =
             known.is_none_or(|known| known.subject != entry.subject || known.version != entry.version);
+
         if self.is_json {
             let mut json = summary(&entry);
             json["is_new"] = is_new.into();
@@ -207,6 +232,7 @@ impl Command {
         let is_compatible = result["is_compatible"] == true;
         let messages = result["messages"].as_array();
         let messages: Vec<_> = messages.into_iter().flatten().filter_map(Value::as_str).collect();
+
         if self.is_json {
             print_json(
                 &json!({ "subject": subject, "level": level, "is_compatible": is_compatible, "messages": messages }),
@@ -222,6 +248,7 @@ impl Command {
                 file.file.display()
             ))?;
         }
+
         Ok(if is_compatible { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
@@ -230,17 +257,19 @@ impl Command {
             let body = json!({ "compatibility": level.to_uppercase().replace('-', "_") });
             self.registry.call::<Value>("PUT", &config_path(subject), &body).await?;
         }
+
         let level = self.registry.level(subject).await?;
-        let subject = Some(subject).filter(|it| !it.is_empty());
+        let subject = Some(subject).filter(|name| !name.is_empty());
         if let Some(subject) = subject
             && self
                 .registry
                 .version(subject, "latest")
                 .await
-                .is_err_and(|it| has_code(&it, Code::SubjectNotFound))
+                .is_err_and(|error| has_code(&error, Code::SubjectNotFound))
         {
             eprintln!("note: `{subject}` has no versions yet");
         }
+
         Ok(if self.is_json {
             print_json(&json!({ "subject": subject, "level": level }))
         } else {
@@ -248,6 +277,7 @@ impl Command {
         }?)
     }
 
+    /// Deletes `version` of `subject`, or all its versions, after a confirmation.
     async fn delete(
         &self,
         subject: &str,
@@ -259,6 +289,9 @@ impl Command {
             Some(number) => RequestPath::new(&["subjects", subject, "versions", &number.to_string()]),
             None => RequestPath::new(&["subjects", subject]),
         };
+
+        // The versions are read first, for the prompt and the output. A permanent deletion also covers those
+        // that are already hidden.
         let numbers = match version {
             Some(_) => {
                 vec![self.registry.get::<Entry>(&path.clone().with("deleted", is_permanent)).await?.version]
@@ -269,6 +302,7 @@ impl Command {
                     .await?
             }
         };
+
         let what = version
             .map_or_else(|| counted(numbers.len() as u64, "version"), |number| format!("version {number}"));
         let what = format!("{what} of {subject}{}", if is_permanent { " permanently" } else { "" });
@@ -278,17 +312,22 @@ impl Command {
             "Producers can no longer use them."
         };
         confirmation.confirm(&format!("Delete {what}? {consequence}"))?;
+
+        // The registry deletes permanently only what has been hidden by an ordinary deletion. The status 404
+        // of that first step can mean that this has happened before.
         if !confirmation.mode.is_dry_run {
-            match self.registry.call::<Value>("DELETE", &path, &Value::Null).await {
-                Err(error) if !(is_permanent && error.status() == 404) => return Err(error.into()),
-                _ if is_permanent => drop(
-                    self.registry
-                        .call::<Value>("DELETE", &path.clone().with("permanent", true), &Value::Null)
-                        .await?,
-                ),
-                _ => {}
+            if let Err(error) = self.registry.call::<Value>("DELETE", &path, &Value::Null).await
+                && !(is_permanent && error.status() == 404)
+            {
+                return Err(error.into());
+            }
+
+            if is_permanent {
+                let permanent_path = path.clone().with("permanent", true);
+                self.registry.call::<Value>("DELETE", &permanent_path, &Value::Null).await?;
             }
         }
+
         if self.is_json {
             print_json(&json!({ "subject": subject, "versions": numbers, "is_permanent": is_permanent }))?;
         } else {
@@ -304,11 +343,14 @@ impl Command {
         let read = if file.as_os_str() == "-" {
             io::stdin().read_to_string(&mut text)
         } else {
-            std::fs::File::open(file).and_then(|mut it| it.read_to_string(&mut text))
+            std::fs::File::open(file).and_then(|mut opened| opened.read_to_string(&mut text))
         };
         read.with_context(|| format!("cannot read {}", file.display()))?;
-        let is_avro = || json::parse_unbounded(text.as_bytes()).is_ok_and(|it| it["type"] == "record");
-        let schema_type = match (format, file.extension().and_then(|it| it.to_str())) {
+
+        // An Avro schema is JSON too, so without `--type` the contents of a `.json` file decide.
+        let is_avro =
+            || json::parse_unbounded(text.as_bytes()).is_ok_and(|schema| schema["type"] == "record");
+        let schema_type = match (format, file.extension().and_then(|extension| extension.to_str())) {
             (Some(SchemaFormat::Avro), _) | (None, Some("avsc" | "avro")) => SchemaType::Avro,
             (Some(SchemaFormat::Protobuf), _) | (None, Some("proto")) => SchemaType::Protobuf,
             (None, _) if is_avro() => SchemaType::Avro,
@@ -317,12 +359,16 @@ impl Command {
                 bail!("cannot tell the format of {}: add --type avro, protobuf or json", file.display())
             }
         };
+
         let mut references = Vec::new();
         for KeyValue { key, value } in reference {
+            // A subject may contain a colon, so only a number counts as a version.
             let numbered = value.rsplit_once(':').filter(|(_, version)| version.parse::<i32>().is_ok());
             let (subject, version) = numbered.unwrap_or((value, "latest"));
-            references.push(json!({ "name": key, "subject": subject, "version": find(&self.registry, subject, version).await?.version }));
+            let entry = find(&self.registry, subject, version).await?;
+            references.push(json!({ "name": key, "subject": subject, "version": entry.version }));
         }
+
         Ok(json!({ "schemaType": schema_type, "schema": text, "references": references }))
     }
 }

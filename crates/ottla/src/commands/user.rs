@@ -36,9 +36,15 @@ impl Users {
     async fn run(&self, command: UserCommand) -> anyhow::Result<()> {
         let credentials = self.admin.describe_scram_credentials().await?;
         let mechanisms_of = |user: &str| -> Vec<ScramMechanism> {
-            credentials.iter().filter(|it| it.user == user).map(|it| it.mechanism).collect()
+            credentials
+                .iter()
+                .filter(|credential| credential.user == user)
+                .map(|credential| credential.mechanism)
+                .collect()
         };
-        let unknown = |user: &str| lookup::unknown("user", user, credentials.iter().map(|it| &it.user));
+        let unknown =
+            |user: &str| lookup::unknown("user", user, credentials.iter().map(|credential| &credential.user));
+
         match command {
             UserCommand::Create(options) => {
                 let user = &options.user;
@@ -56,8 +62,12 @@ impl Users {
                 ensure!(!existing.is_empty(), "{}\n  `ottla user create` creates a user.", unknown(user));
                 let verb = options.mode.select("Changed the password of", "Would change the password of");
                 self.set_password(&options, &existing, verb).await?;
-                let is_kept =
-                    |it: &&ScramMechanism| !options.mechanism.is_empty() && !options.mechanism.contains(it);
+
+                // With `--mechanism`, the user's other mechanisms keep the old password, which is easily
+                // overlooked.
+                let is_kept = |mechanism: &&ScramMechanism| {
+                    !options.mechanism.is_empty() && !options.mechanism.contains(mechanism)
+                };
                 for kept in existing.iter().filter(is_kept) {
                     eprintln!("warning: the previous password stays valid with {}", kept.name());
                 }
@@ -83,22 +93,28 @@ impl Users {
                 if let Some(user) = users.iter().find(|user| mechanisms_of(user).is_empty()) {
                     return Err(unknown(user));
                 }
+
                 confirmation.confirm(&format!("Delete the passwords of {}?", users.join(", ")))?;
-                for credential in credentials.iter().filter(|it| !mode.is_dry_run && users.contains(&it.user))
-                {
-                    self.admin.delete_scram_credential(&credential.user, credential.mechanism).await?;
+                if !mode.is_dry_run {
+                    for credential in credentials.iter().filter(|credential| users.contains(&credential.user))
+                    {
+                        self.admin.delete_scram_credential(&credential.user, credential.mechanism).await?;
+                    }
                 }
+
                 for user in &users {
                     self.warn_about_acls(user).await;
                 }
+
                 if self.is_json {
                     print_json(&json!({ "deleted": users }))?;
                 } else {
                     let done = mode.select("Deleted", "Would delete");
-                    users
-                        .iter()
-                        .try_for_each(|user| writeln!(terminal::stdout(), "{done} user `{user}`."))?;
+                    for user in &users {
+                        writeln!(terminal::stdout(), "{done} user `{user}`.")?;
+                    }
                 }
+
                 mode.finish();
                 Ok(())
             }
@@ -129,6 +145,7 @@ impl Users {
     ) -> anyhow::Result<()> {
         let user = &options.user;
         let mechanisms = if options.mechanism.is_empty() { defaults } else { &options.mechanism };
+
         let mut generated = None;
         if !options.mode.is_dry_run {
             let password = if options.generate_password {
@@ -138,33 +155,47 @@ impl Users {
             } else {
                 password::for_new_credential(user, options.password_file.as_deref())?
             };
-            // Brokers reject a request that changes one user twice.
+
+            // Brokers reject a request that changes one user twice, so each mechanism has its own request.
             for &mechanism in mechanisms {
                 let credential =
                     ScramCredential { user: user.clone(), mechanism, iterations: options.iterations };
                 self.admin.set_scram_credential(&credential, &password).await?;
             }
-            generated = options.generate_password.then_some(password);
+            if options.generate_password {
+                generated = Some(password);
+            }
         }
+
         let names: Vec<_> = mechanisms.iter().map(|mechanism| mechanism.name()).collect();
         if self.is_json {
             print_json(&json!({ "user": user, "mechanisms": names, "password": generated }))?;
         } else {
             let mut out = terminal::stdout();
             writeln!(out, "{verb} user `{user}` ({}).", names.join(", "))?;
-            generated.map_or(Ok(()), |password| writeln!(out, "Password: {password}"))?;
+            if let Some(password) = generated {
+                writeln!(out, "Password: {password}")?;
+            }
         }
+
         options.mode.finish();
         Ok(())
     }
 
     fn list(&self, credentials: &[ScramCredential]) -> anyhow::Result<()> {
         if self.is_json {
-            return Ok(print_json(&credentials.iter().map(|it| json!(Credential::from(it))).collect())?);
+            return Ok(print_json(
+                &credentials.iter().map(|credential| json!(Credential::from(credential))).collect(),
+            )?);
         }
+
         let mut table = table(&["USER", "MECHANISM", "ITERATIONS"]);
-        for it in credentials {
-            table.add_row([it.user.as_str(), it.mechanism.name(), &it.iterations.to_string()]);
+        for credential in credentials {
+            table.add_row([
+                credential.user.as_str(),
+                credential.mechanism.name(),
+                &credential.iterations.to_string(),
+            ]);
         }
         align_right(&mut table, &[2]);
         Ok(print_table(&table)?)

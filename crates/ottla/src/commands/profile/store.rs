@@ -36,8 +36,9 @@ impl Profiles {
             Err(_) if !path.exists() => return Ok(Self::default()),
             text => text.with_context(|| format!("cannot read {}", path.display()))?,
         };
+
         toml::from_str(&text).map_err(|error| {
-            // The parser's message may quote a password.
+            // The parser's message may quote a password, so only the number of the line is reported.
             let start = error.span().map_or(0, |span| span.start);
             let line = text.bytes().take(start).filter(|&byte| byte == b'\n').count() + 1;
             anyhow!("line {line} of {} is not a valid setting: correct or remove it", path.display())
@@ -50,9 +51,11 @@ impl Profiles {
         if mode.is_dry_run {
             return change(&mut Self::load()?);
         }
+
         let path = path().context("cannot save profiles, because neither XDG_CONFIG_HOME nor HOME is set")?;
         let context = || format!("cannot write {}", path.display());
         let _lock = lock(path.parent().unwrap_or(&path)).with_context(context)?;
+
         let mut profiles = Self::load()?;
         change(&mut profiles)?;
         replace(&path, &toml::to_string(&profiles)?).with_context(context)
@@ -72,6 +75,7 @@ fn path() -> Option<PathBuf> {
     Some(base.join("ottla/profiles.toml"))
 }
 
+/// Creates `directory` if necessary, and locks it until the returned file is dropped.
 fn lock(directory: &Path) -> std::io::Result<File> {
     DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
     let lock = File::open(directory)?;
@@ -79,12 +83,14 @@ fn lock(directory: &Path) -> std::io::Result<File> {
     Ok(lock)
 }
 
+/// Replaces the file atomically, with one that only its owner can read, because it may hold passwords.
 fn replace(path: &Path, text: &str) -> std::io::Result<()> {
     let temporary = path.with_extension("tmp");
     match fs::remove_file(&temporary) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
         _ => {}
     }
+
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;

@@ -45,6 +45,8 @@ const DEFAULT_DELAY_MAX_MS: i64 = 7 * 86_400_000;
 const ATTEMPTS_MAX: usize = 100;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
+/// Sets up the topics and the share group of a queue. Everything is planned and validated before the first
+/// change.
 pub(super) async fn run(client: &Client, options: &QueueCreateOptions, is_json: bool) -> anyhow::Result<()> {
     let admin = client.admin();
     let mode = options.confirmation.mode;
@@ -65,7 +67,8 @@ pub(super) async fn run(client: &Client, options: &QueueCreateOptions, is_json: 
         return Err(explain_retry_limit(client, error).await);
     }
 
-    // A second run that omits --group adds a group, instead of changing the first.
+    // A second run that omits `--group` would add a group with the default name, instead of changing the
+    // group of the first run. The sign of that is a dead-letter topic that exists but is not this group's.
     let is_new_link = own_configs.get(DEAD_LETTER_TOPIC) != Some(&dead_letter_topic);
     if is_new_link && plans.iter().any(|plan| plan.exists && plan.name == dead_letter_topic) {
         eprintln!(
@@ -103,6 +106,7 @@ pub(super) async fn run(client: &Client, options: &QueueCreateOptions, is_json: 
         for topic in &created {
             writeln!(out, "{} topic {topic}", mode.select("created", "would create"))?;
         }
+
         let reads = mode.select("reads", "would read");
         writeln!(out, "share group {group} {reads} {name}, with its dead letters in {dead_letter_topic}")?;
         for (key, value) in &configs {
@@ -112,12 +116,14 @@ pub(super) async fn run(client: &Client, options: &QueueCreateOptions, is_json: 
             let appear = mode.select("appear", "would appear");
             writeln!(out, "the records of {source} {appear} in {name} when they are due")?;
         }
+
         if created.contains(&name.as_str()) && options.retention.is_none() {
             writeln!(out, "{name} keeps all jobs, also finished ones; --retention sets a limit")?;
         } else {
             writeln!(out, "any retention of {name} also deletes jobs that are not done")?;
         }
     }
+
     mode.finish();
     Ok(())
 }
@@ -150,6 +156,8 @@ async fn own_configs(admin: &Admin, group: &ConfigResource) -> Result<BTreeMap<S
     Ok(values.filter(|(_, value)| !value.is_empty()).collect_map())
 }
 
+/// Returns the name of the dead-letter topic: that of the option, else the group's current one, else the
+/// queue's name after the prefix that the brokers require.
 async fn dead_letter_topic(
     client: &Client,
     options: &QueueCreateOptions,
@@ -170,6 +178,7 @@ async fn dead_letter_topic(
     Ok(topic)
 }
 
+/// Returns the plans of the topic for the jobs, the dead-letter topic and any delay topic, in this order.
 async fn plan_topics(
     admin: &Admin,
     options: &QueueCreateOptions,
@@ -186,6 +195,7 @@ async fn plan_topics(
              change the topic with `ottla topic alter {name}`."
         );
     }
+
     jobs.partitions = partitions;
     jobs.replication_factor = replication_factor;
     keep_records(&mut jobs);
@@ -219,6 +229,7 @@ fn keep_records(plan: &mut TopicPlan) {
     plan.set_if_new("retention.bytes", "-1");
 }
 
+/// Returns the configs to set on the group: those that the options name, and the defaults that it lacks.
 fn group_configs(
     options: &QueueCreateOptions,
     dead_letter_topic: &str,
@@ -227,12 +238,14 @@ fn group_configs(
     let defaults = GROUP_DEFAULTS.into_iter().filter(|(key, _)| !own_configs.contains_key(*key));
     let mut values = defaults.map(|(key, value)| (key, value.to_owned())).collect_map();
 
-    // Setting a link that a mirror has written would extend it to all topics, so the user must name it.
+    // A mirror can limit the group's dead-letter topic to some of its topics (`LINK_SCOPE`). Setting the
+    // dead-letter topic again would extend it to all topics, so that happens only if the user names it.
     let has_scoped_link = own_configs.contains_key(DEAD_LETTER_TOPIC) && own_configs.contains_key(LINK_SCOPE);
     if options.dead_letter_topic.is_some() || !has_scoped_link {
         values.insert(DEAD_LETTER_TOPIC, dead_letter_topic.to_owned());
     }
 
+    // The limit counts the first delivery too.
     if let Some(retries) = options.retries {
         values.insert("share.delivery.count.limit", (u32::from(retries) + 1).to_string());
     }
@@ -293,7 +306,8 @@ async fn start_group(client: &Client, group: &str, topic: &str) -> Result<(), Er
         attempt_count += 1;
         let Err(error) = set_missing_offsets(client, group, topic).await else { return Ok(()) };
         match error.code() {
-            // The group's config gives the workers the same start.
+            // The group already has workers, or this user may not set its offsets. Neither is a failure,
+            // because the group's config gives the workers the same start.
             Some(ErrorCode::NON_EMPTY_GROUP | ErrorCode::GROUP_AUTHORIZATION_FAILED) => return Ok(()),
             Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) if attempt_count < ATTEMPTS_MAX => {
                 tokio::time::sleep(RETRY_DELAY).await
@@ -303,7 +317,8 @@ async fn start_group(client: &Client, group: &str, topic: &str) -> Result<(), Er
     }
 }
 
-/// Never moves a group that has a position in `topic`, because that would repeat its finished jobs.
+/// Sets the group's offsets to the beginning of `topic`. It never moves a group that has a position in
+/// `topic`, because that would repeat its finished jobs.
 async fn set_missing_offsets(client: &Client, group: &str, topic: &str) -> Result<(), Error> {
     let admin = client.admin();
     let known = match admin.list_complete_share_group_offsets(group).await {
@@ -318,6 +333,7 @@ async fn set_missing_offsets(client: &Client, group: &str, topic: &str) -> Resul
     let count = client.find_topic(topic, AutoCreate::Forbidden).await?.partition_count();
     let wanted: Vec<_> =
         (0..count).map(|index| (TopicPartition::new(topic, index), OffsetSpec::Earliest)).collect();
+
     let mut offsets = Vec::new();
     for (partition, listed) in admin.list_offsets(&wanted, IsolationLevel::ReadUncommitted).await {
         offsets.push((partition, listed?.offset.unwrap_or_default()));

@@ -119,6 +119,7 @@ fn login(library: ClientLibrary, user: &str, password: &str) -> Configs {
     }
 }
 
+/// Returns the configs with which a client trusts the same CAs as this command, whose properties are `own`.
 fn trust_store(library: ClientLibrary, own: &Properties) -> anyhow::Result<Configs> {
     let store_type = own.choose(None, "ssl.truststore.type").unwrap_or_else(|| "JKS".to_owned());
     let certificates = own.choose(None, "ssl.truststore.certificates");
