@@ -32,12 +32,14 @@ fn run_with(runtime: &Runtime, client: &Client, args: &RemoteArgs) -> anyhow::Re
         (None, None) => Some(runtime.block_on(url_of_brokers(client))?),
         (url, _) => url.clone(),
     };
+
     let cancellation = Cancellation::default();
     let bars = ProgressBars::default();
     let storage =
         open_storage((url.as_deref(), args.config.as_deref()), args.cluster.timeout.0, &cancellation)?;
     let admin = RemoteAdmin { runtime, client, storage: &storage, progress: &bars };
     let remote = Remote { admin, bars: &bars, is_json: args.output.json };
+
     match &args.command {
         RemoteCommand::List { topics } => remote.print(&remote.survey(topics)?).map(|()| ExitCode::SUCCESS),
         RemoteCommand::Adopt { topics, confirmation } => remote.adopt(topics, *confirmation),
@@ -50,7 +52,10 @@ async fn url_of_brokers(client: &Client) -> anyhow::Result<String> {
     let cluster = client.admin().describe_cluster().await?;
     let broker = cluster.brokers.iter().find(|broker| !broker.is_fenced).context("no broker is running")?;
     let configs = client.admin().describe_configs(&ConfigResource::Broker(broker.id)).await?;
-    let url = configs.into_iter().find(|it| it.name == "ottla.remote.storage.url").and_then(|it| it.value);
+    let url = configs
+        .into_iter()
+        .find(|config| config.name == "ottla.remote.storage.url")
+        .and_then(|config| config.value);
     url.context("tiered storage is not enabled: the brokers have no ottla.remote.storage.url\n  If they use the configs of a plug-in, add --config FILE.")
 }
 
@@ -61,32 +66,45 @@ struct Remote<'a> {
 }
 
 impl Remote<'_> {
+    /// Returns the partitions of `topics` (all if it is empty) that have segments which the cluster does not
+    /// know.
     fn survey(&self, topics: &[String]) -> anyhow::Result<Vec<UnknownPartition>> {
         if self.admin.storage.owner()?.is_none() {
             eprintln!("warning: no Ottla cluster has written to this remote storage; check the URL");
         }
+
         let found = self.admin.survey(topics);
         self.bars.clear();
         let found = found?;
-        let lacks = |name: &&String| !found.iter().any(|it| *it.partition.topic == ***name);
+
+        // A name without a result may be a typo, which must not look like a topic without unknown segments.
+        let lacks = |name: &&String| !found.iter().any(|unknown| *unknown.partition.topic == ***name);
         for name in topics.iter().filter(lacks) {
             self.admin.runtime.block_on(super::lookup::topic(self.admin.client, name))?;
         }
         Ok(found)
     }
 
+    /// Runs `ottla remote adopt`. The exit code is 1 if a segment cannot be adopted.
     fn adopt(&self, topics: &[String], confirmation: Confirmation) -> anyhow::Result<ExitCode> {
         let mut found = self.survey(topics)?;
         self.print(&found)?;
-        // An unknown topic may have been deleted on purpose.
-        found.retain(|it| {
-            !topics.is_empty() || it.segments.iter().all(|it| it.relation != Relation::UnknownTopic)
-        });
+
+        // A topic that the cluster lacks may have been deleted on purpose, so it is adopted only if it is
+        // named.
+        if topics.is_empty() {
+            found.retain(|partition| {
+                partition.segments.iter().all(|segment| segment.relation != Relation::UnknownTopic)
+            });
+        }
+
         let (adoptable, others): (Vec<_>, Vec<_>) =
-            segments(&found).partition(|it| it.relation.is_adoptable());
+            segments(&found).partition(|segment| segment.relation.is_adoptable());
         let count = counted(adoptable.len(), "segment");
-        // The rest can follow only while nothing is appended.
-        if others.iter().any(|it| it.relation == Relation::AheadOfMetadata) {
+
+        // Nothing is adopted in this case, not even the other segments. The segments that are ahead of the
+        // metadata can be adopted later only if nothing has been appended by then.
+        if others.iter().any(|segment| segment.relation == Relation::AheadOfMetadata) {
             bail!(
                 "the metadata is older than the segments; nothing was changed\n  {}",
                 advice(Relation::AheadOfMetadata)
@@ -102,12 +120,13 @@ impl Remote<'_> {
             let warnings = self.admin.adopt(&found, now());
             self.bars.clear();
             warnings?.iter().for_each(|warning| eprintln!("warning: {warning}"));
-            if adoptable.iter().any(|it| it.relation == Relation::Continues) {
+            if adoptable.iter().any(|segment| segment.relation == Relation::Continues) {
                 eprintln!(
                     "if producers use transactions, check for hanging ones with `ottla txn find-hanging --older-than 0`"
                 );
             }
         }
+
         self.finish(
             &format!("{} {count}", confirmation.mode.select("adopted", "would adopt")),
             confirmation,
@@ -152,13 +171,18 @@ impl Remote<'_> {
 
     fn delete(&self, topics: &[String], confirmation: Confirmation) -> anyhow::Result<ExitCode> {
         let mut found = self.survey(topics)?;
-        found.iter_mut().for_each(|partition| partition.segments.retain(|it| !it.is_announced));
+
+        // A segment whose upload has been announced is never deleted, because its leader may be about to
+        // finish it.
+        found.iter_mut().for_each(|partition| partition.segments.retain(|segment| !segment.is_announced));
         self.print(&found)?;
+
         let count = counted(segments(&found).count(), "segment");
         if !found.is_empty() && !confirmation.mode.is_dry_run {
             let is_writer = self.admin.check_is_writer();
             self.bars.clear();
             let proof = is_writer?;
+
             confirmation
                 .confirm(&format!("Delete {count} forever? They may be the only copy of their records."))?;
             self.admin.delete(&found, proof, now())?;
@@ -167,11 +191,14 @@ impl Remote<'_> {
         self.finish(&format!("{} {count}", confirmation.mode.select("deleted", "would delete")), confirmation)
     }
 
+    /// Runs `ottla remote claim`. It warns first if the storage belongs to another cluster, or has newer
+    /// records.
     fn claim(&self, confirmation: Confirmation) -> anyhow::Result<ExitCode> {
         let (owner, cluster) = self.admin.owners()?;
-        if let Some(owner) = owner.as_ref().filter(|it| it.cluster_id != cluster.cluster_id) {
+        if let Some(owner) = owner.as_ref().filter(|owner| owner.cluster_id != cluster.cluster_id) {
             eprintln!("warning: the remote storage belongs to cluster {}, which loses it", owner.cluster_id);
         }
+
         let found = self.survey(&[])?;
         let count = segments(&found).count();
         if count > 0 {
@@ -182,6 +209,7 @@ impl Remote<'_> {
                 counted(count, "segment")
             );
         }
+
         confirmation
             .confirm("Are all other copies of this cluster stopped? They lose the remote storage.")?;
         if !confirmation.mode.is_dry_run {
@@ -189,6 +217,7 @@ impl Remote<'_> {
             self.bars.clear();
             self.admin.runtime.block_on(skip_lost_schema_ids(self.admin.client));
         }
+
         if self.is_json {
             let previous = owner.map(|owner| owner.cluster_id);
             print_json(
@@ -214,27 +243,34 @@ impl Remote<'_> {
         } else if found.is_empty() {
             return Ok(writeln!(terminal::stdout(), "the remote storage has no unknown segments")?);
         }
+
         let mut table = table(&["TOPIC", "PARTITION", "OFFSETS", "SEGMENTS", "SIZE", "STATE"]);
         for UnknownPartition { partition, segments, .. } in found {
             for run in segments.chunk_by(|a, b| a.relation == b.relation) {
-                let described = || run.iter().filter_map(|it| it.segment.as_deref());
-                let last = described().map(|it| it.end_offset.plus(-1)).max().map(|it| it.to_string());
+                let described = || run.iter().filter_map(|unknown| unknown.segment.as_deref());
+                let last = described().map(|segment| segment.end_offset.plus(-1)).max();
+                let last = last.map(|offset| offset.to_string());
                 table.add_row([
                     partition.topic.to_string(),
                     partition.id.partition.to_string(),
                     format!("{}-{}", run[0].listed.start_offset, last.unwrap_or_default()),
                     run.len().to_string(),
-                    bytes(described().map(|it| u64::from(it.size)).sum()),
+                    bytes(described().map(|segment| u64::from(segment.size)).sum()),
                     name(run[0].relation).to_owned(),
                 ]);
             }
         }
         align_right(&mut table, &[1, 2, 3, 4]);
         print_table(&table)?;
-        let relations: std::collections::BTreeSet<_> = segments(found).map(|it| it.relation).collect_set();
+
+        let relations: std::collections::BTreeSet<_> =
+            segments(found).map(|segment| segment.relation).collect_set();
         let mut out = terminal::stdout();
         writeln!(out)?;
-        Ok(relations.into_iter().try_for_each(|it| writeln!(out, "{}: {}", name(it), advice(it)))?)
+        for relation in relations {
+            writeln!(out, "{}: {}", name(relation), advice(relation))?;
+        }
+        Ok(())
     }
 }
 
@@ -243,14 +279,14 @@ fn segments(found: &[UnknownPartition]) -> impl Iterator<Item = &UnknownSegment>
 }
 
 fn to_json(UnknownPartition { partition, segments, .. }: &UnknownPartition) -> Value {
-    let segment = |it: &UnknownSegment| {
+    let segment = |unknown: &UnknownSegment| {
         json!({
-            "key": format!("{}.log", it.listed.key_stem),
-            "start_offset": it.listed.start_offset.0,
-            "end_offset": it.segment.as_ref().map(|segment| segment.end_offset.0),
-            "size_bytes": it.segment.as_ref().map(|segment| segment.size),
-            "state": name(it.relation),
-            "is_adoptable": it.relation.is_adoptable(),
+            "key": format!("{}.log", unknown.listed.key_stem),
+            "start_offset": unknown.listed.start_offset.0,
+            "end_offset": unknown.segment.as_ref().map(|segment| segment.end_offset.0),
+            "size_bytes": unknown.segment.as_ref().map(|segment| segment.size),
+            "state": name(unknown.relation),
+            "is_adoptable": unknown.relation.is_adoptable(),
         })
     };
     json!({

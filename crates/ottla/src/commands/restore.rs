@@ -34,6 +34,8 @@ pub fn run(options: &RestoreOptions) -> anyhow::Result<ExitCode> {
         options.cluster.timeout.0,
         &cancellation,
     )?;
+
+    // A dry run reads only the store, so it works without a cluster.
     if options.confirmation.mode.is_dry_run {
         let plan = read_plan(&storage, options)?;
         report::print(&plan, options.confirmation.mode, options.output)?;
@@ -41,11 +43,13 @@ pub fn run(options: &RestoreOptions) -> anyhow::Result<ExitCode> {
         options.confirmation.mode.finish();
         return Ok(ExitCode::SUCCESS);
     }
+
     // The calls to the store block, so they are made between the uses of the runtime.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let client = runtime.block_on(super::connect(&options.cluster, options.cluster.timeout.0))?;
     let restored = restore(&runtime, &client, &storage, options);
     runtime.block_on(super::close(&client));
+
     report::print(&restored?, options.confirmation.mode, options.output)?;
     Ok(ExitCode::SUCCESS)
 }
@@ -61,6 +65,7 @@ pub(super) fn open_storage(
         remote_storage::check_url_readable(url, &environment)?;
         return remote_storage::open_url(url, &environment, call_timeout);
     }
+
     let node = Options { config: config.map(Path::to_path_buf), environment, ..Options::default() };
     let configuration = load_configuration(&node)?;
     remote_storage::check_readable(&configuration)?;
@@ -77,6 +82,7 @@ fn read_plan(storage: &RemoteStorage, options: &RestoreOptions) -> anyhow::Resul
         skips_acls: options.skip_acls,
     };
     let plan = Plan::read(storage, selection, now(), &ProgressBars::default())?;
+
     let corrupt_count = plan.partitions().filter(|(_, lineage)| !lineage.errors.is_empty()).count();
     if corrupt_count > 0 && !options.accept_data_loss {
         report::print(&plan, Mode { is_dry_run: true }, options.output)?;
@@ -90,6 +96,7 @@ fn read_plan(storage: &RemoteStorage, options: &RestoreOptions) -> anyhow::Resul
     Ok(plan)
 }
 
+/// Restores the cluster after a confirmation, and returns the plan that was carried out.
 fn restore(
     runtime: &Runtime,
     client: &Client,
@@ -99,11 +106,15 @@ fn restore(
     let mut restore = Restore::new(runtime, client, storage)?;
     let mut plan = read_plan(storage, options)?;
     restore.prepare(&mut plan, options.cluster.timeout.0, &ProgressBars::default())?;
+
     if options.confirmation.is_needed() && !options.output.json {
         report::print(&plan, Mode { is_dry_run: true }, options.output)?;
     }
-    // After the last step it is too late for an option that a warning names.
+
+    // The warnings come before the restore, because afterwards it is too late for an option that one
+    // suggests.
     report::print_problems(&plan);
+
     let age = plan.backed_up_at.map(|at| duration((now().0 - at.0).max(0) as f64 / 1000.0));
     eprintln!(
         "warning: the old cluster must be stopped for good. It loses the remote storage, and this cluster \
@@ -111,6 +122,8 @@ fn restore(
         age.map(|age| format!(" It wrote its last backup {age} ago.")).unwrap_or_default()
     );
     options.confirmation.confirm(&format!("Restore {}?", counted(plan.topics.len(), "topic")))?;
+
+    // The restore adds warnings to the plan. The new ones are printed even if it fails.
     let printed_count = plan.warnings.len();
     let result = restore.run(&mut plan, now, &ProgressBars::default());
     plan.warnings[printed_count..].iter().for_each(|warning| eprintln!("warning: {warning}"));

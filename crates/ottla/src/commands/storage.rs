@@ -42,6 +42,7 @@ pub fn run(args: StorageArgs) -> anyhow::Result<ExitCode> {
     }
 }
 
+/// Runs `ottla storage format`. It reads the configuration as `ottla serve` would.
 fn format(options: FormatOptions) -> anyhow::Result<ExitCode> {
     let configuration = load(Options {
         config: options.config,
@@ -53,17 +54,21 @@ fn format(options: FormatOptions) -> anyhow::Result<ExitCode> {
         ..Options::default()
     })?;
     let config = configuration.resolve()?;
+
     reject_directory_of_kafka(&config)?;
     if configuration.zookeeper().is_some() {
         bail!(
             "a node with zookeeper.connect formats its empty directories when it starts: run `ottla serve`"
         );
     }
+
     let cluster_id = configuration.cluster_id().context(
         "the cluster id is missing: add --cluster-id ID, or set CLUSTER_ID. `ottla storage random-uuid` \
          prints one for a new cluster",
     )?;
     let features = options.feature.iter().map(level).collect::<anyhow::Result<BTreeMap<String, i16>>>()?;
+
+    // The password of an `--add-scram` without `password=` comes from the terminal or from standard input.
     let mut salts = SecretRandom::new(random_bytes()?);
     let credential = |argument: &String| match credential_of_argument(argument, None, &mut salts) {
         Err(ScramArgumentError::NoPassword { user }) => {
@@ -75,12 +80,14 @@ fn format(options: FormatOptions) -> anyhow::Result<ExitCode> {
     };
     let mut scram_credentials = configuration.scram_credentials()?;
     scram_credentials.extend(options.add_scram.iter().map(credential).collect::<anyhow::Result<Vec<_>>>()?);
+
     let quorum_options = QuorumOptions {
         standalone: options.standalone,
         joins_others: options.no_initial_controllers,
         controllers: options.initial_controllers,
     };
     let quorum = quorum_options.quorum(&config, configuration.initial_controllers())?;
+
     let options = format::FormatOptions {
         cluster_id: Some(cluster_id.to_owned()),
         node_id: config.node.id,
@@ -92,6 +99,7 @@ fn format(options: FormatOptions) -> anyhow::Result<ExitCode> {
         scram_credentials,
         ignore_formatted: options.ignore_formatted,
     };
+
     let disk: Arc<dyn Disk> = Arc::new(PosixDisk);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = Timestamp(i64::try_from(now.as_millis()).unwrap_or(i64::MAX));
@@ -116,7 +124,8 @@ struct QuorumOptions {
 }
 
 impl QuorumOptions {
-    /// `of_environment` holds the voters that apply if no option is given.
+    /// Returns the quorum to format the node for. `of_environment` holds the voters that the environment
+    /// names, which apply if no option is given.
     fn quorum(
         self,
         config: &BrokerConfig,
@@ -126,6 +135,8 @@ impl QuorumOptions {
         if !is_specified && config.node.roles.controller && !of_environment.is_empty() {
             return Ok(InitialController::quorum(of_environment, config));
         }
+
+        // With `controller.quorum.voters` the quorum is static, and no voters are stored.
         if !config.quorum.voters.is_empty() {
             if is_specified {
                 bail!(
@@ -134,9 +145,11 @@ impl QuorumOptions {
             }
             return Ok(InitialQuorum::Static);
         }
+
         if !config.node.roles.controller && (self.standalone || !self.controllers.is_empty()) {
             bail!("an initial controller must have the controller role in process.roles");
         }
+
         if self.standalone {
             let endpoint = Configuration::controller_endpoint(config);
             return endpoint.map(InitialQuorum::Standalone).context("this node has no controller listener");
@@ -147,6 +160,8 @@ impl QuorumOptions {
         if self.joins_others {
             return Ok(InitialQuorum::Unknown);
         }
+
+        // A node that is only a broker stores no voters either.
         if !config.node.roles.controller {
             return Ok(InitialQuorum::Static);
         }
@@ -163,10 +178,13 @@ fn info(options: StorageInfoOptions) -> anyhow::Result<ExitCode> {
     let config = configuration.resolve()?;
     let dirs = config.node.log_dirs.iter().chain([&config.node.metadata_log_dir]).map(PathBuf::from);
     let mut info = format::info(&PosixDisk, &dirs.collect::<Vec<_>>());
+
     if configuration.zookeeper().is_some() {
-        // Version 0 is what such a configuration expects before the takeover.
+        // Before the takeover, the directories of a node with ZooKeeper have version 0 of `meta.properties`.
+        // That is expected, and so is not reported as a problem.
         info.problems.retain(|problem| !problem.ends_with("formatted for legacy mode."));
     }
+
     if options.output.json {
         print_json(&info_json(&info))?;
     } else {

@@ -59,6 +59,7 @@ pub async fn run(options: SupportBundleOptions) -> anyhow::Result<ExitCode> {
         "--json cannot be used if the archive goes to standard output"
     );
     ensure!(!(is_piped && io::stdout().is_terminal()), "the archive is binary: redirect it, or name a file");
+
     let client = super::connect(&options.cluster, super::BRIEF_WAIT).await?;
     let out: Box<dyn Write> = if is_piped { Box::new(io::stdout()) } else { Box::new(create(&path)?) };
     let archive = Archive { tar: tar::Builder::new(GzEncoder::new(out, Compression::default())), name, now };
@@ -66,11 +67,13 @@ pub async fn run(options: SupportBundleOptions) -> anyhow::Result<ExitCode> {
         written = collect(&client, archive) => written,
         Ok(()) = tokio::signal::ctrl_c() => Err(anyhow!("interrupted")),
     };
+
     if written.is_err() && !is_piped {
         // A truncated archive could be mistaken for a complete one.
         drop(fs::remove_file(&path));
     }
     let manifest = written.with_context(|| format!("cannot write {}", path.display()))?;
+
     let gaps = match manifest.missing.len() {
         0 => String::new(),
         count => format!("; {} could not be collected", plural(count, "part")),
@@ -106,6 +109,7 @@ async fn collect(client: &Client, mut archive: Archive) -> anyhow::Result<Manife
         plural(nodes.len(), "node"),
         printable(&cluster.cluster_id)
     );
+
     let mut manifest = Manifest {
         created_at: format!("{:.0}", archive.now),
         version: env!("CARGO_PKG_VERSION"),
@@ -113,17 +117,22 @@ async fn collect(client: &Client, mut archive: Archive) -> anyhow::Result<Manife
         files: Vec::new(),
         missing: Vec::new(),
     };
+
+    // Each source yields a directory of the archive and its parts. They are written in the order of arrival.
     let of_cluster = parts::of_cluster(client, &cluster).map(|parts| ("cluster".to_owned(), Ok(parts)));
     let of_nodes = nodes.iter().map(|node| {
         parts::of_node(client, node).map(|parts| (format!("node-{}", node.id), parts)).boxed_local()
     });
     let sources = std::iter::once(of_cluster.boxed_local()).chain(of_nodes);
     let mut results = stream::iter(sources).buffer_unordered(CONCURRENT_NODES_MAX);
+
     let mut done_count = 0;
     let total_count = nodes.len() + 1;
     while let Some((dir, parts)) = results.next().await {
         let file_count = manifest.files.len();
         let missing_count = manifest.missing.len();
+
+        // If a node is unreachable, its whole directory is listed as missing.
         let parts = parts.unwrap_or_else(|error| vec![Part { name: "", content: Err(error) }]);
         for Part { name, content } in parts {
             let path = format!("{dir}/{name}");
@@ -137,6 +146,7 @@ async fn collect(client: &Client, mut archive: Archive) -> anyhow::Result<Manife
                 }
             }
         }
+
         done_count += 1;
         eprintln!(
             "[{done_count}/{total_count}] {dir}: {}",
@@ -146,6 +156,7 @@ async fn collect(client: &Client, mut archive: Archive) -> anyhow::Result<Manife
             eprintln!("  missing {path}: {}", printable(reason));
         }
     }
+
     manifest.files.sort();
     archive.add("manifest.json", &format!("{:#}\n", json!(manifest)))?;
     archive.tar.into_inner()?.finish()?.flush()?;

@@ -56,6 +56,7 @@ struct Commands {
 }
 
 impl Commands {
+    /// Starts the table of a topic or changes its settings, waits for the effect, and prints the table.
     async fn start(&self, options: &TableStartOptions) -> anyhow::Result<ExitCode> {
         let topic = &*options.topic;
         let before = self.load_topic(topic).await?;
@@ -63,6 +64,7 @@ impl Commands {
             bail!("cannot start the table of {topic}: {}", printable(reason));
         }
 
+        // Without `--mode`, the table keeps its mode, also if it was turned off in the meantime.
         let old = before.get(topic);
         let old_mode = match old {
             Some(table) => Some(&*table.report.mode),
@@ -76,7 +78,8 @@ impl Commands {
             .extend(interval_ms.map(|interval| ConfigChange::set(COMMIT_INTERVAL_MS, interval.to_string())));
         self.alter(topic, &changes).await?;
 
-        // The next commit of a running table may be a whole interval away.
+        // The command waits until the table has the new settings and has made its first commit. It does not
+        // wait for a commit of a table that was already running, because that may be a whole interval away.
         let was_running = old.is_some_and(|table| table.state == State::Running);
         let is_done = |table: &Table| {
             let is_configured = table.report.mode == mode
@@ -141,6 +144,7 @@ impl Commands {
         Ok(exit_code(&all))
     }
 
+    /// Turns the table of `topic` off, and warns of the records that it lacks.
     async fn stop(&self, topic: &str) -> anyhow::Result<ExitCode> {
         let before = self.load_topic(topic).await?;
         let table = before.get(topic).ok_or_else(|| no_table(topic))?;
@@ -187,7 +191,8 @@ impl Commands {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// `flag` selects one of the options of the table's stop.
+    /// Continues a table that has stopped. `flag`, such as `--skip`, selects one of the choices that the
+    /// table's report offers. Without a valid choice, the error lists them.
     async fn resume(&self, topic: &str, flag: Option<&str>) -> anyhow::Result<ExitCode> {
         let before = self.load_topic(topic).await?;
         let table = before.get(topic).ok_or_else(|| no_table(topic))?;

@@ -30,16 +30,21 @@ pub fn printable(name: &str) -> Cow<'_, str> {
     escape(name, |_| false)
 }
 
-/// Uses JSON's notation, so that JSON stays valid.
+/// Escapes the control characters for which `is_kept` is false. It uses JSON's notation, so that JSON stays
+/// valid.
 fn escape(text: &str, is_kept: fn(char) -> bool) -> Cow<'_, str> {
     // These reverse the direction of the text that follows.
-    let is_directional = |it| matches!(it, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    let is_escaped = |it: char| (it.is_control() || is_directional(it)) && !is_kept(it);
+    let is_directional = |character| matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let is_escaped =
+        |character: char| (character.is_control() || is_directional(character)) && !is_kept(character);
     if !text.contains(is_escaped) {
         return text.into();
     }
+
     text.chars()
-        .map(|it| if is_escaped(it) { format!("\\u{:04x}", u32::from(it)) } else { it.into() })
+        .map(|character| {
+            if is_escaped(character) { format!("\\u{:04x}", u32::from(character)) } else { character.into() }
+        })
         .collect()
 }
 
@@ -48,8 +53,10 @@ impl<W: Write> Write for Escaping<W> {
         if !self.is_enabled {
             return self.inner.write(bytes);
         }
+
         for chunk in bytes.utf8_chunks() {
-            self.inner.write_all(escape(chunk.valid(), |it| matches!(it, '\n' | '\t')).as_bytes())?;
+            self.inner
+                .write_all(escape(chunk.valid(), |character| matches!(character, '\n' | '\t')).as_bytes())?;
             chunk.invalid().iter().try_for_each(|byte| write!(self.inner, "\\x{byte:02x}"))?;
         }
         Ok(bytes.len())

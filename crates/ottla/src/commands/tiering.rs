@@ -39,7 +39,10 @@ impl TieringReader {
     /// Returns the tiers of `topic`, or `None` unless it is tiered. `configs` are all its configs.
     pub async fn read(&mut self, topic: &Topic, configs: &[ConfigEntry]) -> Option<Tiers> {
         let enable = configs.iter().find(|config| config.name == "remote.storage.enable")?;
-        enable.value.as_deref().filter(|value| value.trim().eq_ignore_ascii_case("true"))?;
+        if !enable.value.as_deref()?.trim().eq_ignore_ascii_case("true") {
+            return None;
+        }
+
         let mut partitions = BTreeMap::new();
         for page in topic.partitions.chunks(QUERY_PARTITIONS) {
             let query = ReplicasQuery {
@@ -47,6 +50,7 @@ impl TieringReader {
                 first_partition: page[0].index,
                 limit: page.len(),
             };
+
             let leaders = page.iter().filter_map(|partition| partition.leader).collect_set();
             let mut queries = JoinSet::new();
             for &leader in leaders.difference(&self.unavailable) {
@@ -54,14 +58,18 @@ impl TieringReader {
                 let query = query.clone();
                 queries.spawn(async move { (leader, cluster.query(leader, &query).await) });
             }
+
             for (leader, result) in queries.join_all().await {
                 let Ok(replicas) = result else {
                     self.unavailable.insert(leader);
                     continue;
                 };
-                partitions.extend(replicas.into_iter().filter_map(|it| Some((it.partition, it.tiering?))));
+                partitions.extend(
+                    replicas.into_iter().filter_map(|replica| Some((replica.partition, replica.tiering?))),
+                );
             }
         }
+
         let mut total = TieringReport::default();
         partitions.values().for_each(|report| total.add(report));
         Some(Tiers { total: (partitions.len() == topic.partitions.len()).then_some(total), partitions })

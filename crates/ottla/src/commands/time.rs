@@ -32,12 +32,16 @@ pub fn parse_rfc3339(text: &str) -> Option<i64> {
     let fields = PATTERN.captures(text)?;
     let field = |name, default| fields.name(name).map_or(default, |field| field.as_str());
     let number = |name| field(name, "0").parse::<i64>().ok();
+
     let date: Date = fields["date"].parse().ok()?;
     let minute = date.to_datetime(field("hour_minute", "00:00").parse::<Time>().ok()?);
     let sign = if field("sign", "+") == "-" { -1 } else { 1 };
     let offset_seconds = sign * (number("offset_hours")? * 60 + number("offset_minutes")?) * 60;
+
     // The seconds are added separately, so that a leap second counts as the start of the next minute.
     let seconds = minute.duration_since(EPOCH).as_secs() + number("second")? - offset_seconds;
+
+    // The fraction is padded or cut to three digits: `.5` is 500 ms, and `.1239` is 123 ms.
     let millis: i64 = format!("{:0<3.3}", field("fraction", "")).parse().ok()?;
     Some(seconds * 1_000 + millis)
 }

@@ -26,6 +26,7 @@ pub fn print_problems(plan: &Plan) {
     }
 }
 
+/// Prints the recovery point of each tiered partition, a summary, and after a real restore the next steps.
 fn print_text(plan: &Plan, mode: Mode) -> io::Result<()> {
     let mut table =
         table(&["TOPIC", "PARTITION", "LOG START", "RECOVERY POINT", "LAST RECORD", "SIZE", "ABORTED"]);
@@ -44,6 +45,7 @@ fn print_text(plan: &Plan, mode: Mode) -> io::Result<()> {
     }
     align_right(&mut table, &[1, 2, 3, 5, 6]);
     print_table(&table)?;
+
     let mut out = terminal::stdout();
     writeln!(out)?;
     for (partition, lineage) in plan.partitions() {
@@ -55,12 +57,14 @@ fn print_text(plan: &Plan, mode: Mode) -> io::Result<()> {
             )?;
         }
     }
+
     let empty = plan.topics.iter().filter(|(_, topic)| !topic.is_tiered()).map(|(name, _)| name.as_str());
     let empty = empty.collect::<Vec<_>>().join(", ");
     if !empty.is_empty() {
         writeln!(out, "not tiered, and so without records: {empty}")?;
     }
     writeln!(out, "{}", Operation::Restore.note())?;
+
     let source = backup_time(plan).map(|at| format!(", from the backup of {}", format_rfc3339(at)));
     writeln!(
         out,
@@ -71,9 +75,11 @@ fn print_text(plan: &Plan, mode: Mode) -> io::Result<()> {
         counted(plan.groups.len(), "group"),
         source.unwrap_or_default()
     )?;
+
     if mode.is_dry_run {
         return Ok(());
     }
+
     writeln!(
         out,
         "\nThis cluster now owns the remote storage. Next:\n  \

@@ -23,21 +23,28 @@ use crate::commands::time::format_rfc3339;
 /// Maximum number of partitions that are printed by name.
 const NAMED_PARTITIONS_MAX: usize = 20;
 
+/// Prints the state of this node's metadata log and what a recovery would lose, and recovers after a
+/// confirmation.
 pub(super) fn run(options: RecoverQuorumOptions) -> anyhow::Result<ExitCode> {
     let RecoverQuorumOptions { config, data_dir, confirmation } = options;
     let configuration = super::load(Options { config, data_dir, ..Options::default() })?;
     let static_config = Arc::new(configuration.static_config());
     let config = configuration.resolve()?;
     super::reject_directory_of_kafka(&config)?;
+
     let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let now = Now { wall: Timestamp(i64::try_from(wall).unwrap_or(i64::MAX)), ..Now::default() };
     let disk: Arc<dyn Disk> = Arc::new(PosixDisk);
     let path = Path::new(&config.node.metadata_log_dir);
     let endpoint = Configuration::controller_endpoint(&config);
     let recovery = QuorumRecovery::plan(&disk, path, static_config, endpoint, now)?;
+
     let mut out = terminal::stdout();
     describe(&mut out, &recovery)?;
     eprintln!("note: {}", Operation::Backup.note());
+
+    // In a dry run, an unsuitable configuration is only a warning, because the dry run serves to compare the
+    // logs of all nodes.
     if confirmation.mode.is_dry_run {
         if let Err(error) = check_configuration(&config) {
             eprintln!("warning: {error}");
@@ -45,11 +52,13 @@ pub(super) fn run(options: RecoverQuorumOptions) -> anyhow::Result<ExitCode> {
         writeln!(out, "dry run: nothing was changed")?;
         return Ok(ExitCode::SUCCESS);
     }
+
     check_configuration(&config)?;
     let node = recovery.node_id;
     let backup = recovery.backup_path();
     confirmation
         .confirm(&format!("Are all other nodes stopped, and shall node {node} be the only voter?"))?;
+
     recovery.apply(now.wall)?;
     writeln!(out, "node {node} is now the only voter; its previous log is in {}", backup.display())?;
     writeln!(out, "start node {node} first, and run this command on no other node")?;
@@ -81,7 +90,9 @@ fn describe(out: &mut impl Write, recovery: &QuorumRecovery) -> std::io::Result<
         writeln!(out, "the log is corrupt or incomplete after that offset: all later changes are given up")?;
     }
     writeln!(out, "voters: {}; topics: {topic_count}; last change: {last_change}", voters.join(", "))?;
+
     writeln!(out, "later changes of topics, configs, ACLs and ISRs are lost, if other voters had any")?;
+
     let stranded = &recovery.stranded_partitions;
     if stranded.is_empty() {
         return writeln!(
@@ -89,6 +100,7 @@ fn describe(out: &mut impl Write, recovery: &QuorumRecovery) -> std::io::Result<
             "no partition needs the other voters: each has an in-sync replica on a remaining node"
         );
     }
+
     let named = stranded[..stranded.len().min(NAMED_PARTITIONS_MAX)].join(" ");
     let more = if stranded.len() > NAMED_PARTITIONS_MAX { " ..." } else { "" };
     writeln!(

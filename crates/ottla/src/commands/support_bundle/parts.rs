@@ -58,24 +58,28 @@ pub(super) struct Node {
 /// Returns the cluster and its nodes. It needs one running broker, but no quorum.
 pub(super) async fn find_nodes(client: &Client) -> anyhow::Result<(ClusterDescription, Vec<Node>)> {
     let cluster = client.admin().describe_cluster().await?;
-    let brokers = cluster.brokers.iter().map(|it| {
-        let address = u16::try_from(it.port).ok().map(|port| Address::new(&*it.host, port));
-        Node { id: it.id.0, address, is_broker: true }
+    let brokers = cluster.brokers.iter().map(|broker| {
+        let address = u16::try_from(broker.port).ok().map(|port| Address::new(&*broker.host, port));
+        Node { id: broker.id.0, address, is_broker: true }
     });
     let mut nodes: Vec<_> = brokers.collect();
-    // A failure appears in the manifest, because each node gets the same query.
+
+    // DescribeCluster has listed only brokers, so the other controllers come from a node's view of the
+    // quorum. A failure is ignored here. It appears in the manifest, because each node gets the same query
+    // later.
     let view = Cluster::new(client.with_own_connections()).query_any(&ControlPlaneQuery {}).await;
     for (id, address) in view.unwrap_or_default().controllers {
         if nodes.iter().all(|node| node.id != id) {
-            nodes.push(Node { id, address: address.and_then(|it| it.parse().ok()), is_broker: false });
+            nodes.push(Node { id, address: address.and_then(|text| text.parse().ok()), is_broker: false });
         }
     }
+
     Ok((cluster, nodes))
 }
 
 /// Returns the parts that any broker can report.
 pub(super) async fn of_cluster(client: &Client, cluster: &ClusterDescription) -> Vec<Part> {
-    // Without a quorum, DescribeQuorum blocks the later requests on its connection.
+    // Without a quorum, DescribeQuorum blocks the later requests on its connection, so it gets its own.
     let admin = client.with_own_connections().admin();
     let monitors = Cluster::new(client.with_own_connections());
     let quorum = async {
@@ -85,6 +89,7 @@ pub(super) async fn of_cluster(client: &Client, cluster: &ClusterDescription) ->
             described.map_err(|_| anyhow!("no active controller responded within {timeout:?}"))??;
         anyhow::Ok(json::Quorum::from(&quorum))
     };
+
     let local = client.admin();
     let (diagnosis, quorum, features, topics, staleness) = tokio::join!(
         diagnose(&monitors),
@@ -93,18 +98,22 @@ pub(super) async fn of_cluster(client: &Client, cluster: &ClusterDescription) ->
         local.list_topics(),
         monitors.staleness()
     );
+
     let configs = match &topics {
         Ok(topics) => topic_configs(client, topics).await,
         Err(error) => Err(error.clone().into()),
     };
-    let brokers = cluster.brokers.iter().map(|it| {
-        json!({ "id": it.id.0, "host": it.host, "port": it.port, "rack": it.rack, "is_fenced": it.is_fenced })
+
+    let brokers = cluster.brokers.iter().map(|broker| {
+        json!({ "id": broker.id.0, "host": broker.host, "port": broker.port, "rack": broker.rack, "is_fenced": broker.is_fenced })
     });
     let brokers = json!({ "is_stale": staleness.is_some(), "brokers": brokers.collect::<Value>() });
     let topics = topics.map(|topics| {
-        json!({ "is_stale": staleness.is_some(), "topics": topics.iter().map(|it| topic(it)).collect::<Value>() })
+        json!({ "is_stale": staleness.is_some(), "topics": topics.iter().map(|listed| topic(listed)).collect::<Value>() })
     });
-    let features = features.map(|all| all.into_iter().map(|it| (it.name, it.level)).collect::<Value>());
+    let features =
+        features.map(|all| all.into_iter().map(|feature| (feature.name, feature.level)).collect::<Value>());
+
     vec![
         Part::json("findings.json", diagnosis),
         Part::json("brokers.json", anyhow::Ok(brokers)),
@@ -122,6 +131,7 @@ pub(super) async fn of_cluster(client: &Client, cluster: &ClusterDescription) ->
 pub(super) async fn of_node(client: &Client, node: &Node) -> anyhow::Result<Vec<Part>> {
     let address = node.address.as_ref().context("the node has not registered an address")?;
     let connection = &Connection::connect(address, client.options().connection.clone()).await?;
+
     let log = query(connection, EventsQuery { limit: ITEMS_MAX, ..EventsQuery::default() }).await;
     let mut parts = vec![
         Part { name: "log.txt", content: log.map(log_text) },
@@ -129,6 +139,7 @@ pub(super) async fn of_node(client: &Client, node: &Node) -> anyhow::Result<Vec<
         Part::json("quorum.json", query(connection, ControlPlaneQuery {}).await),
         Part::json("configs.json", node_configs(connection, node.id).await),
     ];
+
     if node.is_broker {
         let groups = GroupsQuery { is_sorted_by_lag: true, limit: ITEMS_MAX, ..GroupsQuery::default() };
         parts.extend([
@@ -139,12 +150,13 @@ pub(super) async fn of_node(client: &Client, node: &Node) -> anyhow::Result<Vec<
             Part::json("mirrors.json", query(connection, MirrorsQuery {}).await),
         ]);
     }
-    // The largest response comes last, because one that is too large closes the connection. Labels are only
-    // names, and the other rules of the redaction would break their syntax.
+
+    // The largest response comes last, because one that is too large closes the connection. In the metrics,
+    // only passwords are hidden: labels hold only names, and the other rules would break their syntax.
     let metrics = query(connection, ScrapeQuery {}).await;
     parts.push(Part {
         name: "metrics.txt",
-        content: metrics.map(|it| hide_passwords(&it.concat()).into_owned()),
+        content: metrics.map(|pages| hide_passwords(&pages.concat()).into_owned()),
     });
     Ok(parts)
 }
@@ -180,7 +192,7 @@ async fn topic_configs(client: &Client, topics: &[Arc<Topic>]) -> anyhow::Result
             let own = result
                 .configs
                 .into_iter()
-                .filter(|it| ConfigSource::from(it.config_source) == ConfigSource::Topic);
+                .filter(|entry| ConfigSource::from(entry.config_source) == ConfigSource::Topic);
             let value = match ApiError::check(result.error_code, result.error_message) {
                 Ok(()) => own.map(config).collect(),
                 Err(error) => json!({ "error": error.to_string() }),
@@ -191,13 +203,17 @@ async fn topic_configs(client: &Client, topics: &[Arc<Topic>]) -> anyhow::Result
     Ok(configs.into())
 }
 
+/// Returns the name of a config, and its value and source as JSON. A secret that is set is shown as hidden,
+/// and one that has its default as null.
 fn config(entry: DescribeConfigsResourceResult) -> (String, Value) {
     let source = ConfigSource::from(entry.config_source);
     let is_secret = entry.is_sensitive || redaction::is_secret_name(&entry.name);
-    let value = if is_secret && source != ConfigSource::Default {
-        Some(redaction::HIDDEN.to_owned())
+    let value = if !is_secret {
+        entry.value
+    } else if source == ConfigSource::Default {
+        None
     } else {
-        entry.value.filter(|_| !is_secret)
+        Some(redaction::HIDDEN.to_owned())
     };
     (entry.name, json!({ "value": value, "source": source.name() }))
 }
@@ -215,9 +231,10 @@ fn log_text(events: Vec<Event>) -> String {
             event.level,
             crate::commands::terminal::printable(&event.message)
         );
+
         for (name, value) in &event.fields {
-            let is_plain =
-                !value.is_empty() && value.bytes().all(|it| it.is_ascii_graphic() && !b"\"=\\".contains(&it));
+            let is_plain = !value.is_empty()
+                && value.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"=\\".contains(&byte));
             let _ =
                 if is_plain { write!(text, " {name}={value}") } else { write!(text, " {name}={value:?}") };
         }

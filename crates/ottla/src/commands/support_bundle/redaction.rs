@@ -51,10 +51,13 @@ pub(super) fn is_secret_name(name: &str) -> bool {
 
 /// Returns `text` with [`HIDDEN`] in place of everything that looks like a secret.
 pub(super) fn text(text: &str) -> String {
-    PATTERNS.iter().fold(hide_passwords(text).into_owned(), |text, pattern| match pattern.is_match(&text) {
-        true => pattern.replace_all(&text, format!("${{1}}{HIDDEN}")).into_owned(),
-        false => text,
-    })
+    let mut text = hide_passwords(text).into_owned();
+    for pattern in PATTERNS.iter() {
+        if pattern.is_match(&text) {
+            text = pattern.replace_all(&text, format!("${{1}}{HIDDEN}")).into_owned();
+        }
+    }
+    text
 }
 
 /// Applies [`text`] to every string in `value`.

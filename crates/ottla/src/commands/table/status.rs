@@ -78,6 +78,7 @@ pub(super) fn choices(topic: &str, stop: &TableStop) -> String {
     lines.join("\n")
 }
 
+/// Returns the labels and the values of the details of `table`, in the order in which they are printed.
 fn facts(table: &Table) -> Vec<(&'static str, String)> {
     let report = &table.report;
 
