@@ -85,6 +85,7 @@ impl Topics {
         else {
             bail!("not a create command");
         };
+
         let new_topic = |name: &String| {
             let mut topic = NewTopic::new(name);
             if let Some(count) = partitions {
@@ -101,11 +102,13 @@ impl Topics {
             config.iter().fold(topic, |topic, config| topic.config(&config.key, &config.value))
         };
         let new_topics: Vec<NewTopic> = topics.iter().map(new_topic).collect();
+
         let results = if mode.is_dry_run {
             self.admin.validate_topics(&new_topics).await?
         } else {
             self.admin.create_topics(&new_topics).await?
         };
+
         let done = mode.select("created", "would create");
         self.report(
             mode,
@@ -137,6 +140,8 @@ impl Topics {
         true
     }
 
+    /// Prints the topics in `names`, or all if it is empty. An unknown topic is reported, and the others are
+    /// still printed.
     async fn describe(
         &self,
         names: Vec<String>,
@@ -151,12 +156,16 @@ impl Topics {
             self.admin.describe_topics(&names).await?
         };
         let is_stale = self.warn_if_stale().await;
+
         let mut list = Vec::new();
-        // A filter that selects nothing would otherwise read as a healthy cluster.
+        // With stale metadata, a filter that selects no partition would look like a healthy cluster, so the
+        // command fails.
         let mut exit = if is_stale && filter.is_active() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
+
         let mut offset_reader = OffsetReader::new(self.admin.client());
         let mut tiering_reader = TieringReader::new(self.admin.client());
         let table_reader = TableReader::new(self.admin.client());
+
         let mut is_first = true;
         for (name, topic) in described {
             let topic = match topic {
@@ -167,17 +176,23 @@ impl Topics {
                     continue;
                 }
             };
+
             let mut configs =
                 self.admin.describe_configs(&ConfigResource::Topic(topic.name.to_string())).await?;
             let selected = filter.select(&topic, &configs);
             if selected.is_empty() {
                 continue;
             }
+
             let tiers = tiering_reader.read(&topic, &configs).await;
             let iceberg_table = table_reader.read(&topic, &configs).await;
+
+            // The default configs are dropped only now, because the filter and the readers above need all of
+            // them.
             configs.retain(|config| all_configs || config.source == ConfigSource::Topic);
             configs.sort_by(|a, b| a.name.cmp(&b.name));
             let offsets = offsets(&mut offset_reader, &topic).await;
+
             if self.is_json {
                 let mut json = describe_json(&topic, &selected, &configs, &offsets, tiers.as_ref());
                 json["is_stale"] = is_stale.into();
@@ -186,12 +201,14 @@ impl Topics {
                 }
                 list.push(json);
             } else {
-                if !std::mem::take(&mut is_first) {
+                if !is_first {
                     writeln!(terminal::stdout())?;
                 }
+                is_first = false;
                 describe_text(&topic, &selected, &configs, &offsets, tiers.as_ref(), iceberg_table.as_ref())?;
             }
         }
+
         let exit = offset_reader.report(exit);
         if self.is_json {
             print_json(&list.into())?;
@@ -230,6 +247,7 @@ impl Topics {
                 }
             }
         }
+
         if self.is_json {
             print_json(&list.into())?;
         }
@@ -240,10 +258,14 @@ impl Topics {
 
 /// Returns the earliest and latest offset of each partition, or `None` if they are unavailable.
 async fn offsets(reader: &mut OffsetReader, topic: &Topic) -> Vec<(Option<i64>, Option<i64>)> {
-    let keys = topic.partitions.iter().map(|it| TopicPartition::new(Arc::clone(&topic.name), it.index));
+    let keys = topic
+        .partitions
+        .iter()
+        .map(|partition| TopicPartition::new(Arc::clone(&topic.name), partition.index));
     let earliest = reader.read(keys.clone().collect(), OffsetSpec::Earliest).await;
     let latest = reader.read(keys.clone().collect(), OffsetSpec::Latest).await;
-    keys.map(|key| (earliest.get(&key).map(|it| it.0), latest.get(&key).map(|it| it.0))).collect()
+    keys.map(|key| (earliest.get(&key).map(|offset| offset.0), latest.get(&key).map(|offset| offset.0)))
+        .collect()
 }
 
 fn replication_factor(topic: &Topic) -> usize {
@@ -254,6 +276,8 @@ fn ids(brokers: &[BrokerId]) -> String {
     brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
+/// Returns a topic with its `selected` partitions. `offsets` has the earliest and the latest offset of every
+/// partition, in the order of `topic.partitions`.
 fn describe_json(
     topic: &Topic,
     selected: &BTreeSet<i32>,
@@ -276,6 +300,7 @@ fn describe_json(
             json
         })
         .collect();
+
     let configs: Vec<_> = configs.iter().map(json::Config::from).collect();
     let mut json = json!({
         "topic": &*topic.name,
@@ -290,6 +315,7 @@ fn describe_json(
     json
 }
 
+/// Prints a topic with its `selected` partitions. `offsets` is as for [`describe_json`].
 fn describe_text(
     topic: &Topic,
     selected: &BTreeSet<i32>,
@@ -312,12 +338,14 @@ fn describe_text(
     if let Some(table) = iceberg_table {
         writeln!(terminal::stdout(), "Iceberg table: {}", table.summary())?;
     }
+
     let mut header = vec!["PARTITION", "LEADER", "REPLICAS", "ISR", "OFFLINE", "EARLIEST", "LATEST"];
     if let Some(tiers) = tiers {
         let [local, remote, lag] = tiering::cells(tiers.total.as_ref());
         writeln!(terminal::stdout(), "local size {local}, remote size {remote}, upload lag {lag}")?;
         header.extend(tiering::HEADER);
     }
+
     let mut table = table(&header);
     let shown = |offset: &Option<i64>| offset.map_or_else(|| "?".to_owned(), |offset| offset.to_string());
     let rows = topic.partitions.iter().zip(offsets);

@@ -54,6 +54,8 @@ impl Trash {
         Ok(ExitCode::SUCCESS)
     }
 
+    /// Restores the latest deleted topic with the name, or that with `--id`. The exit code is 1 if records
+    /// are missing, or if that could not be checked.
     async fn restore(&self, options: &TrashRestoreOptions) -> anyhow::Result<ExitCode> {
         let name = &options.topic;
         let entries = self.entries_of(name, options.id.as_deref()).await?;
@@ -145,6 +147,7 @@ impl Trash {
         Ok(())
     }
 
+    /// Erases the entries with the name `topic`, or all if it is `None`. A failure does not stop the others.
     async fn empty(
         &self,
         topic: Option<&str>,
@@ -192,7 +195,8 @@ impl Trash {
         Ok(exit)
     }
 
-    /// Returns the entries with this name, and with this id if there is one. Errors: there is none.
+    /// Returns the entries with this name, and with this id if one is given, latest deletion first. Errors:
+    /// there is none.
     async fn entries_of(&self, name: &str, id: Option<&str>) -> anyhow::Result<Vec<TrashedTopic>> {
         let mut report = trash::load(&self.cluster, &[name]).await?;
         report.entries.retain(|entry| id.is_none_or(|id| entry.topic_id == id));
@@ -220,6 +224,7 @@ impl Trash {
     }
 }
 
+/// Returns the reason why deleted topics do not go to the trash, or `None` if they do.
 fn why_off(report: &TrashReport) -> Option<&str> {
     match &report.why_unavailable {
         Some(reason) => Some(reason),

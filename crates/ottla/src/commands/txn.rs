@@ -62,9 +62,10 @@ impl Transactions {
     async fn list(&self, filter: &TransactionFilter) -> anyhow::Result<ExitCode> {
         let (listed, exit) = listing::transactions(self.admin.client(), filter).await?.report();
         if self.is_json {
-            print_json(&listed.iter().map(|it| json!(TransactionListing::from(it))).collect())?;
+            print_json(&listed.iter().map(|listed| json!(TransactionListing::from(listed))).collect())?;
             return Ok(exit);
         }
+
         let mut table = table(&["TRANSACTIONAL ID", "STATE", "PRODUCER", "COORDINATOR"]);
         for transaction in listed {
             table.add_row([
@@ -98,6 +99,7 @@ impl Transactions {
                 }
             }
         }
+
         if self.is_json {
             print_json(&list.into())?;
         }
@@ -111,11 +113,13 @@ impl Transactions {
         older_than: Duration,
     ) -> anyhow::Result<ExitCode> {
         let (partitions, exit) = self.partitions(topics, partition).await?;
+
         // Without its coordinator, a transaction in progress would look like a hanging one.
         listing::check_transaction_coordinators(self.admin.client()).await?;
         let found = self.admin.find_hanging_transactions(&partitions, older_than).await?;
+
         if self.is_json {
-            print_json(&found.iter().map(|it| json!(OpenTransaction::from(it))).collect())?;
+            print_json(&found.iter().map(|hanging| json!(OpenTransaction::from(hanging))).collect())?;
             return Ok(exit);
         }
         if found.is_empty() {
@@ -123,6 +127,7 @@ impl Transactions {
             writeln!(terminal::stdout(), "no hanging transactions on {}", counted(count, "partition"))?;
             return Ok(exit);
         }
+
         let mut table = table(&[
             "TOPIC",
             "PARTITION",
@@ -160,24 +165,29 @@ impl Transactions {
         if names.is_empty() {
             names.extend(self.admin.list_topics().await?.iter().map(|topic| topic.name.to_string()));
         }
+
         let mut all = Vec::new();
         for name in &names {
             all.extend(lookup::partitions(client, name, index.as_slice()).await?);
         }
+
         let cluster = client.cluster();
         let (led, offline): (Vec<_>, Vec<_>) =
-            all.into_iter().partition(|it| cluster.leader(&it.topic, it.partition).is_some());
+            all.into_iter().partition(|key| cluster.leader(&key.topic, key.partition).is_some());
         let Some(first) = offline.first() else { return Ok((led, ExitCode::SUCCESS)) };
+
         let error = Error::NoLeader { topic: first.topic.to_string(), partition: first.partition };
         print_error(anyhow!(error).context(format!("cannot search {}", counted(offline.len(), "partition"))));
         Ok((led, ExitCode::FAILURE))
     }
 
+    /// Fences the producer of the transactional id `id`, which aborts its transaction if that is ongoing.
     async fn terminate(&self, id: &str, confirmation: Confirmation) -> anyhow::Result<ExitCode> {
         let (mode, described) = match self.admin.describe_transaction(id).await {
             Ok(described) => (confirmation.mode, described),
             Err(error) => return Err(lookup::transaction_error(self.admin.client(), id, error).await),
         };
+
         let partitions = counted(described.partitions.len(), "partition");
         confirmation.confirm(&format!(
             "Fence the producer of {id}, whose transaction is {} in {partitions}?",
@@ -186,6 +196,7 @@ impl Transactions {
         if !mode.is_dry_run {
             self.admin.terminate_transaction(id).await?;
         }
+
         if self.is_json {
             print_json(&json!(Transaction::from(&described)))?;
         } else {
@@ -196,19 +207,22 @@ impl Transactions {
             let done = mode.select("fenced", "would fence");
             writeln!(terminal::stdout(), "{done} the producer of {id}, and {outcome}")?;
         }
+
         mode.finish();
         Ok(ExitCode::SUCCESS)
     }
 
-    /// Fails unless the transaction is hanging. A marker in only one partition would break the atomicity of
-    /// another.
+    /// Fails unless the transaction is hanging. Aborting a transaction that its coordinator knows would break
+    /// its atomicity: this partition would get an abort marker, while its other partitions could still
+    /// commit.
     async fn check_hanging(&self, partition: &TopicPartition, start_offset: Offset) -> anyhow::Result<()> {
         let producer = self.admin.find_open_transaction(partition, start_offset).await?;
         listing::check_transaction_coordinators(self.admin.client()).await?;
+
         if !self.admin.is_hanging(partition, &producer).await? {
             let filter = TransactionFilter { producer_ids: vec![producer.producer_id], ..Default::default() };
             let listed = self.admin.list_transactions(&filter).await?;
-            let id = listed.first().map_or("ID", |it| &it.transactional_id);
+            let id = listed.first().map_or("ID", |listed| &listed.transactional_id);
             bail!(
                 "the transaction is not hanging: its coordinator knows it, and its other partitions could still \
                  commit\n  To end all of it, run `ottla txn terminate {id}`."
@@ -217,6 +231,8 @@ impl Transactions {
         Ok(())
     }
 
+    /// Writes an abort marker for the hanging transaction that starts at `start_offset`, after a
+    /// confirmation.
     async fn abort(
         &self,
         partition: TopicPartition,
@@ -228,11 +244,13 @@ impl Transactions {
         confirmation.confirm(&format!(
             "Abort the hanging transaction on {partition}? Its records are then never committed."
         ))?;
+
         let producer = if mode.is_dry_run {
             self.admin.find_open_transaction(&partition, start_offset).await?
         } else {
             self.admin.abort_transaction(&partition, start_offset).await?
         };
+
         if self.is_json {
             print_json(&json!(OpenTransaction::from(&HangingTransaction {
                 partition,
@@ -247,6 +265,7 @@ impl Transactions {
                 "{done} the transaction of producer {producer_id} on {partition} since offset {start_offset}"
             )?;
         }
+
         mode.finish();
         Ok(ExitCode::SUCCESS)
     }

@@ -21,6 +21,8 @@ use crate::commands::output::print_json;
 use crate::commands::{lookup, terminal};
 
 impl Topics {
+    /// Validates all changes, has them confirmed, and applies them: the replicas, the configs, then the
+    /// partitions.
     pub(super) async fn alter(&self, options: &TopicAlterOptions) -> anyhow::Result<ExitCode> {
         let TopicAlterOptions { topic, partitions, replication_factor, set, delete, moves, is_confirmed } =
             options;
@@ -34,18 +36,21 @@ impl Topics {
             moves.bandwidth.is_none() || replication_factor.is_some(),
             "--bandwidth only applies to --replication-factor"
         );
+
         // Validate everything first, so that a rejection leaves nothing half changed.
         let resource = ConfigResource::Topic(topic.clone());
         let mode = moves.mode;
         let current = lookup::topic(self.admin.client(), topic).await?;
         lookup::config_keys(self.admin.client(), &resource, delete).await?;
-        // The controller would ignore this removal without an error.
+
+        // The controller would ignore the removal of the protection without an error.
         if delete.iter().any(|key| key == DELETE_PROTECTION) {
             ensure!(
                 !protection::is_protected(&self.admin, topic).await?,
                 protection::rejection(topic, "remove that config")
             );
         }
+
         if !changes.is_empty() {
             self.admin.validate_configs(&resource, &changes).await?;
             self.check_disabled_tiering(&current, options).await?;
@@ -77,6 +82,7 @@ impl Topics {
         }
 
         let mut json = json!({ "topic": topic, "configs_changed": changes.len(), "partitions": partitions });
+
         // The replicas come first: new partitions get the new factor, and a higher `min.insync.replicas` does
         // not block producers while the new replicas catch up.
         if let Some(factor) = replication_factor.map(usize::from) {
@@ -93,12 +99,16 @@ impl Topics {
                 bail!("topic `{topic}` is only partly altered\n  Run the command again to resume.");
             }
         }
+
         if !changes.is_empty() && !mode.is_dry_run {
             self.admin.alter_configs(&resource, &changes).await?;
         }
-        if let Some(total) = partitions.filter(|_| !mode.is_dry_run) {
+        if let Some(total) = *partitions
+            && !mode.is_dry_run
+        {
             self.admin.create_partitions(topic, total).await?;
         }
+
         if self.is_json {
             print_json(&json)?;
         } else {
@@ -132,6 +142,7 @@ impl Topics {
         if !topic_name::is_internal(topic) && topic != topic_name::REMOTE_LOG_METADATA {
             return Ok(());
         }
+
         let key = topic_name::replication_factor_key(topic);
         let brokers = status::of_cluster(&self.admin).await?;
         let automatic = brokers.iter().find_map(|broker| broker.automatic_factor(key, &brokers)).unwrap_or(1);
@@ -147,14 +158,21 @@ impl Topics {
     /// Checks `factor` against the `min.insync.replicas` that the topic has after the change.
     async fn check_min_isr(&self, options: &TopicAlterOptions, factor: usize) -> anyhow::Result<()> {
         let topic = options.topic.as_str();
+
+        // The value is the one that this command sets, the brokers' default if it deletes the topic's own, or
+        // else the current one.
         let min_isr = if let Some(config) = options.set.iter().find(|config| config.key == MIN_ISR) {
             config.value.trim().parse().ok()
         } else if options.delete.iter().any(|key| key == MIN_ISR) {
             status::of_cluster(&self.admin).await?.iter().find_map(|broker| broker.value(MIN_ISR))
         } else {
             let configs = self.admin.describe_configs(&ConfigResource::Topic(topic.to_owned())).await?;
-            configs.into_iter().find(|config| config.name == MIN_ISR).and_then(|it| it.value?.parse().ok())
+            configs
+                .into_iter()
+                .find(|config| config.name == MIN_ISR)
+                .and_then(|config| config.value?.parse().ok())
         };
+
         let min_isr: usize = min_isr.unwrap_or(1);
         ensure!(
             factor >= min_isr,
@@ -162,6 +180,7 @@ impl Topics {
              least {min_isr}, or lower both: `ottla topic alter {topic} --replication-factor {factor} --set \
              {MIN_ISR}={factor}`"
         );
+
         if factor == min_isr && factor > 1 {
             eprintln!(
                 "warning: with {MIN_ISR}={min_isr}, writes with acks=all fail whenever one replica is down"

@@ -28,6 +28,7 @@ struct Plan<'a> {
 }
 
 impl Topics {
+    /// Deletes the topics, or none of them if one of the names is wrong or a topic is protected.
     pub(super) async fn delete(&self, options: &TopicDeleteOptions) -> anyhow::Result<ExitCode> {
         let confirmation = options.confirmation;
         let mode = confirmation.mode;
@@ -43,8 +44,9 @@ impl Topics {
         let trash = trash::load(&cluster, &names).await.ok();
         let plan = Plan { options, cluster, described, trash };
 
-        // A wrong name may be a misplaced word, and then the other names are in doubt too. For a single name
-        // the controller decides, because a broker may not have seen the latest change.
+        // A name that does not exist may be a misplaced word of the command line, and then the other names
+        // are in doubt too. So several names are checked before any is deleted. For a single name the
+        // controller decides, because a broker may not have seen the latest change.
         let ignored = options.if_exists.then_some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         let mut results: EachResult<String, ()> = Vec::new();
         if mode.is_dry_run || names.len() > 1 || confirmation.is_needed() {
@@ -53,6 +55,7 @@ impl Topics {
                 plan.described.iter().map(|(name, topic)| (name.clone(), topic.clone().map(drop))).collect();
         }
 
+        // In a dry run, the results of the check stand for those of the deletion.
         let fails = |error: &Error| ignored.is_none() || error.code() != ignored;
         let mut entries = Vec::new();
         if results.iter().any(|(_, result)| result.as_ref().is_err_and(fails)) {

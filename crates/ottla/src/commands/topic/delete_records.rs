@@ -29,29 +29,36 @@ struct Deletion {
 }
 
 impl Topics {
+    /// Plans the new log start offset of each selected partition, has the plan confirmed, and applies it.
     pub(super) async fn delete_records(&self, options: &DeleteRecordsOptions) -> anyhow::Result<ExitCode> {
         ensure!(
             options.bound.before_time.is_none_or(|time| time.0 <= now()),
             "--before-time is in the future, so it selects all records\n  A number counts milliseconds since \
              1970; a date is written as 2026-11-24T08:00:00Z. To delete all records, use --all."
         );
+
         let plan =
             self.plan_deletion(&self.deletable_partitions(&options.topics).await?, &options.bound).await?;
         let confirmation = options.confirmation;
         let mode = options.confirmation.mode;
-        let changed = plan.iter().filter(|it| it.new_start > it.old_start);
+
+        let changed = plan.iter().filter(|deletion| deletion.new_start > deletion.old_start);
         // The offsets are explicit, so that records that arrive after the confirmation are kept.
-        let targets: Vec<_> = changed.map(|it| (it.partition.clone(), Some(it.new_start))).collect();
+        let targets: Vec<_> =
+            changed.map(|deletion| (deletion.partition.clone(), Some(deletion.new_start))).collect();
+
         if confirmation.is_needed() && !targets.is_empty() {
             eprintln!("{}", deletion_table(&plan));
             confirmation.confirm("Delete these records forever?")?;
         }
+
         let results = if mode.is_dry_run { Vec::new() } else { self.admin.delete_records(&targets).await };
         let errors = results
             .into_iter()
             .filter_map(|(partition, result)| Some((partition, result.err()?)))
             .collect_map();
         errors.values().cloned().for_each(explain::print_error);
+
         if self.is_json {
             let row = |deletion: &Deletion| {
                 let mut json = deletion.to_json();
@@ -62,9 +69,9 @@ impl Topics {
             };
             print_json(&plan.iter().map(row).collect())?;
         } else {
-            let done = || plan.iter().filter(|it| !errors.contains_key(&it.partition));
+            let done = || plan.iter().filter(|deletion| !errors.contains_key(&deletion.partition));
             print_table(&deletion_table(done()))?;
-            let count: i64 = done().map(|it| it.new_start.0 - it.old_start.0).sum();
+            let count: i64 = done().map(|deletion| deletion.new_start.0 - deletion.old_start.0).sum();
             writeln!(
                 terminal::stdout(),
                 "\n{} {}",
@@ -72,6 +79,7 @@ impl Topics {
                 counted(count, "offset")
             )?;
         }
+
         mode.finish();
         Ok(if errors.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
@@ -115,9 +123,10 @@ impl Topics {
                 "topic `{name}` has cleanup.policy=compact, which forbids deleting records\n  `ottla topic \
                  alter {name} --set cleanup.policy=compact,delete` allows it, but also enables retention.ms."
             );
+
             for partition in lookup::partitions(client, name, partitions).await? {
                 ensure!(
-                    topic.partition(partition.partition).is_some_and(|it| it.leader.is_some()),
+                    topic.partition(partition.partition).is_some_and(|state| state.leader.is_some()),
                     "{partition} is offline\n  Follow the remedy of `ottla cluster`, or select the other \
                      partitions, as in {name}:0,1."
                 );
@@ -127,23 +136,31 @@ impl Topics {
         Ok(Vec::from_iter(selected))
     }
 
+    /// Returns the old and the new start of each of `partitions`. The new start is the end if `bound` is
+    /// `--all`, or is a time that no record has reached.
     async fn plan_deletion(
         &self,
         partitions: &[TopicPartition],
         bound: &RecordBound,
     ) -> anyhow::Result<Vec<Deletion>> {
         let starts = self.offsets_at(partitions, OffsetSpec::Earliest).await?;
-        // The ends are listed before the times. If no record is as new as the time, none below the end is.
+        // The ends are listed before the times. So if the lookup finds no record that is as new as the time,
+        // all records below the end are older, and may be deleted. In the other order, a new record that
+        // arrived between the two requests would be deleted too.
         let ends = self.offsets_at(partitions, OffsetSpec::Latest).await?;
         let bounds = match time(bound) {
             Some(time) => self.offsets_at(partitions, OffsetSpec::AtTimestamp(time)).await?,
             None => vec![bound.before_offset.map(Offset); partitions.len()],
         };
+
         let mut plan = Vec::new();
         for (((partition, start), end), before) in partitions.iter().zip(starts).zip(ends).zip(bounds) {
             let (old_start, end) =
                 start.zip(end).with_context(|| format!("{partition} reported no offsets"))?;
             let before = before.unwrap_or(end);
+
+            // Only an explicit offset is an error. The offset for a time may be beyond `end`, if records have
+            // arrived since that was listed.
             ensure!(
                 before <= end || bound.before_offset.is_none(),
                 "offset {before} is beyond the end of {partition}, which is {end}\n  Use --all to delete all \

@@ -52,7 +52,8 @@ impl Topics {
             return Ok(());
         }
 
-        // The operator has the choice even if a broker or the bucket is gone, but not unknowingly.
+        // If the check cannot be made, for example because a broker or the bucket is gone, the operator may
+        // still disable tiering, but must accept the risk with `--yes`.
         let incomplete = self.find_incomplete(topic, &configs).await;
         match incomplete {
             Ok(None) => {}
@@ -80,6 +81,8 @@ impl Topics {
         topic: &Topic,
         configs: &[ConfigEntry],
     ) -> anyhow::Result<Option<LocalStart>> {
+        // A replica that has reached the local size limit lacks older records legitimately, so it is left
+        // out.
         let brokers =
             topic.partitions.iter().flat_map(|partition| partition.replicas.iter().copied()).collect_set();
         let mut candidates = Vec::new();
@@ -89,7 +92,8 @@ impl Topics {
             );
         }
 
-        // These offsets are read last, so that retention cannot overtake them.
+        // The offsets from which the time limit keeps records are read last. Otherwise retention could delete
+        // a segment between the two reads, and an intact replica would seem to lack records.
         let spec = match local_limit(configs, "retention.ms") {
             Some(ms) => OffsetSpec::AtTimestamp(Timestamp(now().0.saturating_sub(ms).max(0))),
             None => OffsetSpec::Earliest,
@@ -126,6 +130,7 @@ impl Topics {
             return Ok(Vec::new());
         }
 
+        // The broker is queried directly, and with the debugging replica id, because it may be a follower.
         let query = |partition_index| ListOffsetsPartition {
             partition_index,
             timestamp: EARLIEST_LOCAL,

@@ -16,16 +16,16 @@ impl PartitionFilter {
     pub(super) fn select(self, topic: &Topic, configs: &[ConfigEntry]) -> BTreeSet<i32> {
         let min_isr = configs.iter().find(|config| config.name == "min.insync.replicas");
         let min_isr = min_isr.and_then(|config| config.value.as_deref()?.parse().ok()).unwrap_or(1);
+
         let selected = topic.partitions.iter().filter(|partition| {
             let in_sync = partition.isr.len();
             let is_offline = partition.leader.is_none();
-            let conditions = [
-                (self.under_replicated_partitions, in_sync < partition.replicas.len()),
-                (self.under_min_isr_partitions, is_offline || in_sync < min_isr),
-                (self.unavailable_partitions, is_offline),
-            ];
-            conditions.iter().all(|(is_wanted, _)| !is_wanted) || conditions.contains(&(true, true))
+            !self.is_active()
+                || (self.under_replicated_partitions && in_sync < partition.replicas.len())
+                || (self.under_min_isr_partitions && (is_offline || in_sync < min_isr))
+                || (self.unavailable_partitions && is_offline)
         });
+
         selected.map(|partition| partition.index).collect()
     }
 }

@@ -84,6 +84,7 @@ impl Topics {
         Ok(ExitCode::SUCCESS)
     }
 
+    /// Counts the keys in the `last` offsets before the current end of `partition`.
     async fn read_keys(&self, partition: &TopicPartition, last: u32) -> anyhow::Result<Tally> {
         let end = self.offset_at(partition, OffsetSpec::Latest).await?;
         let log_start = self.offset_at(partition, OffsetSpec::Earliest).await?;
@@ -100,6 +101,8 @@ impl Topics {
                 tally.add(record.key.as_deref(), record.value.as_deref().unwrap_or_default().len());
             }
 
+            // Progress is measured by the position, because it also advances over offsets that have no record
+            // to return, such as transaction markers.
             if let Some(next) = consumer.position(partition)
                 && next > position
             {

@@ -26,6 +26,7 @@ pub(super) struct Row {
 }
 
 impl Topics {
+    /// Runs `ottla topic list`. The sizes are read only if they are printed or determine the order.
     pub(super) async fn list(
         &self,
         options: &ListOptions,
@@ -44,12 +45,14 @@ impl Topics {
         let needs_sizes = !rows.is_empty() && (!options.names_only || order == TopicOrder::Size);
         let sizes = async { if needs_sizes { self.read_sizes(&mut rows).await } else { None } };
         let (failure, is_stale) = tokio::join!(sizes, self.warn_if_stale());
+
         match order {
             TopicOrder::Name => {}
             TopicOrder::Size => rows.sort_by_key(|row| Reverse(row.size)),
             TopicOrder::Partitions => rows.sort_by_key(|row| Reverse(row.topic.partition_count())),
             TopicOrder::Replicas => rows.sort_by_cached_key(|row| replication_factor(&row.topic)),
         }
+
         if self.is_json {
             print_json(&rows.iter().map(|row| row.to_json(is_stale)).collect())?;
             return Ok(ExitCode::SUCCESS);
@@ -59,6 +62,7 @@ impl Topics {
         } else {
             print_rows(&rows)?;
         }
+
         let unknown = rows.iter().filter(|row| needs_sizes && row.size.is_none()).count();
         if unknown > 0 {
             let cause = failure.as_deref().unwrap_or("a partition has no leader, or its log is not open");
@@ -75,20 +79,28 @@ impl Topics {
             (broker, timeout(wait, self.admin.describe_log_dirs(broker)).await)
         });
         let responses = join_all(requests).await;
+
         let mut sizes = BTreeMap::new();
         let mut failure = None;
         for (broker, response) in &responses {
             match response {
                 Ok(Ok(dirs)) => {
-                    let replicas = dirs.iter().flat_map(|dir| &dir.replicas).filter(|it| !it.is_future);
-                    sizes.extend(replicas.map(|it| {
-                        ((*broker, &*it.partition.topic, it.partition.partition), it.size_bytes.max(0))
+                    let replicas =
+                        dirs.iter().flat_map(|dir| &dir.replicas).filter(|replica| !replica.is_future);
+                    sizes.extend(replicas.map(|replica| {
+                        (
+                            (*broker, &*replica.partition.topic, replica.partition.partition),
+                            replica.size_bytes.max(0),
+                        )
                     }));
                 }
                 Ok(Err(error)) => failure = Some(error.to_string()),
                 Err(_) => failure = Some(format!("broker {broker} does not respond")),
             }
         }
+
+        // A topic's size counts only the leader's replica of each partition, and is unknown if one is
+        // missing.
         for Row { topic, size } in rows {
             *size = topic.partitions.iter().try_fold(0_i64, |sum, partition| {
                 Some(sum.saturating_add(*sizes.get(&(partition.leader?, &*topic.name, partition.index))?))

@@ -21,15 +21,18 @@ use crate::commands::{lookup, terminal};
 
 /// The config with which the brokers are instructed.
 const KEY: &str = "ottla.skip.corrupt.ranges";
-/// Maximum time until a range that a read has just met is in a broker's sample.
+/// Maximum time from a read that finds a corrupt range until the broker's monitor reports that range.
 const SAMPLE_DELAY_MAX: Duration = Duration::from_secs(7);
 /// Maximum time to wait for the brokers, which copy whole segments.
 const REWRITE_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Corrupt ranges, each with the broker that has it.
 type Ranges = Vec<(BrokerId, CorruptRangeReport)>;
 
 impl Topics {
+    /// Lists the corrupt ranges of `topics`, and after a confirmation has the brokers rewrite their segments
+    /// without them. Unless `is_forced`, it refuses while a replica is down.
     pub(super) async fn skip_corrupt(
         &self,
         topics: &[TopicPartitions],
@@ -42,8 +45,10 @@ impl Topics {
         for TopicPartitions { topic, partitions } in topics {
             selected.extend(lookup::partitions(cluster.client(), topic, partitions).await?);
         }
-        let is_selected =
-            |it: &CorruptRangeReport| selected.contains(&TopicPartition::new(&*it.topic, it.partition));
+
+        let is_selected = |range: &CorruptRangeReport| {
+            selected.contains(&TopicPartition::new(&*range.topic, range.partition))
+        };
         let ranges = poll(&cluster, SAMPLE_DELAY_MAX, &is_selected, false).await?;
         if ranges.is_empty() {
             bail!(
@@ -51,9 +56,11 @@ impl Topics {
                  `ottla diagnose` then reports them."
             );
         }
+
         for (broker, range) in &ranges {
             eprintln!("broker {broker}: {range} ({}): {}", bytes(range.size_bytes), range.reason);
         }
+
         if !is_forced {
             self.check_replicas_are_up(&ranges).await?;
         }
@@ -67,7 +74,10 @@ impl Topics {
             "note: if a topic is compacted, a key may get an older value back, even if it was deleted."
         );
         confirmation.confirm("Give up these records forever?")?;
+
         if !mode.is_dry_run {
+            // The request is an entry in a list that is a cluster-wide config. The brokers have finished when
+            // they no longer report the ranges.
             let names = ranges.iter().map(|(_, range)| name_of(range)).collect_set();
             let name = KEY.to_owned();
             let value = Vec::from_iter(names.iter().cloned()).join(",");
@@ -75,18 +85,24 @@ impl Topics {
             let request = ConfigChange::Append { name: name.clone(), value: value.clone() };
             self.admin.alter_configs(&resource, &[request]).await?;
             let left = poll(&cluster, REWRITE_TIMEOUT, &|range| names.contains(&name_of(range)), true).await;
+
+            // The entries are withdrawn even if the wait has failed. The config itself is deleted only if it
+            // has no entries of another command.
             self.admin.alter_configs(&resource, &[ConfigChange::Subtract { name, value }]).await?;
             let configs = self.admin.describe_configs(&resource).await?;
-            let mut entries = configs.iter().filter(|it| it.name == KEY).flat_map(|it| it.value.iter());
-            if entries.all(|list| list.split(',').all(|it| it.is_empty() || names.contains(it))) {
+            let mut entries =
+                configs.iter().filter(|config| config.name == KEY).flat_map(|config| config.value.iter());
+            if entries.all(|list| list.split(',').all(|entry| entry.is_empty() || names.contains(entry))) {
                 self.admin.alter_configs(&resource, &[ConfigChange::delete(KEY)]).await?;
             }
+
             ensure!(
                 left?.is_empty(),
                 "a broker has not rewritten its segment\n  It needs free space for a copy of the segment, and \
                  for a tiered topic access to the bucket. Its log has the reason."
             );
         }
+
         if self.is_json {
             print_json(
                 &ranges.iter().map(|(broker, range)| json!({"broker": broker.0, "range": range})).collect(),
@@ -99,14 +115,18 @@ impl Topics {
         Ok(ExitCode::SUCCESS)
     }
 
+    /// Errors: a broker with a replica of one of the `ranges` is down, and so may have the only intact copy.
     async fn check_replicas_are_up(&self, ranges: &Ranges) -> anyhow::Result<()> {
         let brokers = self.admin.describe_cluster().await?.brokers;
         let topics = self.admin.list_topics().await?;
         for (_, range) in ranges {
-            let of_topic = topics.iter().filter(|it| *it.name == *range.topic).flat_map(|it| &it.partitions);
-            for id in of_topic.filter(|it| it.index == range.partition).flat_map(|it| &it.replicas) {
+            let of_topic = topics.iter().filter(|topic| *topic.name == *range.topic);
+            let partitions = of_topic.flat_map(|topic| &topic.partitions);
+            let affected = partitions.filter(|partition| partition.index == range.partition);
+
+            for id in affected.flat_map(|partition| &partition.replicas) {
                 ensure!(
-                    brokers.iter().any(|it| it.id == *id && !it.is_fenced),
+                    brokers.iter().any(|broker| broker.id == *id && !broker.is_fenced),
                     "broker {id} is down, and may have an intact copy of {}-{}\n  Start it, and the records are \
                      repaired. If it is gone for good, add --force.",
                     range.topic,
@@ -118,6 +138,7 @@ impl Topics {
     }
 }
 
+/// Returns the entry for `range` in the config [`KEY`], such as `orders-0@1742`.
 fn name_of(range: &CorruptRangeReport) -> String {
     format!("{}-{}@{}", range.topic, range.partition, range.offset)
 }
@@ -133,10 +154,12 @@ async fn poll(
     let started = Instant::now();
     loop {
         let all = cluster.query_all(&CorruptRangesQuery {}).await?;
-        let is_complete = all.unavailable.iter().all(|it| it.is_apache_kafka);
+        let is_complete = all.unavailable.iter().all(|broker| broker.is_apache_kafka);
+
         let ranges =
-            all.results.into_iter().flat_map(|(id, ranges)| ranges.into_iter().map(move |it| (id, it)));
+            all.results.into_iter().flat_map(|(id, ranges)| ranges.into_iter().map(move |range| (id, range)));
         let ranges: Ranges = ranges.filter(|(_, range)| is_selected(range)).collect();
+
         let is_done = if awaits_none { ranges.is_empty() && is_complete } else { !ranges.is_empty() };
         if is_done || started.elapsed() > timeout {
             return Ok(ranges);

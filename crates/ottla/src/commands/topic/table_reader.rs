@@ -16,7 +16,7 @@ pub(super) struct TableReader {
     tables: OnceCell<Option<Tables>>,
 }
 
-/// The table of a topic that has one, or `None` if no broker has listed it.
+/// The report of a topic's table, or `None` if the topic has a table but no broker has reported it.
 pub(super) struct TableOfTopic(Option<Table>);
 
 impl TableReader {

@@ -26,6 +26,7 @@ const FAILURES_MAX: usize = 20;
 const NAMES_MAX: usize = 5;
 
 impl Topics {
+    /// Prints the writers and readers of `topic` in the last `period`, its neighbors and its failed requests.
     pub(super) async fn usage(&self, topic: &str, period: Duration) -> anyhow::Result<ExitCode> {
         lookup::topic(self.admin.client(), topic).await?;
         let cluster = Cluster::new(self.admin.client().clone());
@@ -77,6 +78,7 @@ impl Topics {
         // The registry needs its topic, however long ago it last read or wrote it.
         topics.retain(|topic| &*topic.name != topic_name::SCHEMAS);
 
+        // The topics whose usage is unknown are grouped by the reason, so that each reason gets one note.
         let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
         let mut unknown = Vec::new();
         for topic in topics.iter().filter(|topic| usage.verdict(&topic.name, since) == Verdict::Unknown) {
