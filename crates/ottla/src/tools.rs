@@ -85,10 +85,13 @@ const EQUIVALENTS: [(&str, &str); 11] = [
 /// Runs the tool that `arguments`, which start with the program's name, select. Returns `None` if there is
 /// none.
 pub fn run(arguments: &[OsString]) -> Option<anyhow::Result<ExitCode>> {
+    // The name is that of the program, as in `kafka-topics.sh --list`, or the first argument, as in `ottla
+    // kafka-topics --list`.
     let (index, (name, equivalent)) = arguments.iter().take(2).enumerate().find_map(|(index, word)| {
         let name = Path::new(word).file_name()?.to_str()?.trim_end_matches(".sh");
         Some((index, EQUIVALENTS.into_iter().find(|(known, _)| *known == name)?))
     })?;
+
     let result = parse(name, equivalent, &arguments[index + 1..]).and_then(|tool| match tool {
         Some(tool) => block_on(dispatch(tool)),
         None => Ok(ExitCode::SUCCESS),
@@ -96,12 +99,14 @@ pub fn run(arguments: &[OsString]) -> Option<anyhow::Result<ExitCode>> {
     Some(output::or_broken_pipe(result))
 }
 
-/// Returns `None` if it has printed the help or the version. Usage errors exit with 1, as in Kafka.
+/// Parses the `arguments` of the tool `name`. Returns `None` if it has printed the help or the version. A
+/// usage error is returned, so that the exit code is 1 as in Kafka, and not the parser's 2.
 fn parse(name: &str, equivalent: &str, arguments: &[OsString]) -> anyhow::Result<Option<Tool>> {
     if arguments.iter().any(|word| word == "--version") {
         outln!("{KAFKA_VERSION} (Ottla {})", env!("CARGO_PKG_VERSION"));
         return Ok(None);
     }
+
     let remedy =
         format!("This is Ottla's version of {name}, with its common options. See also {equivalent}.");
     let command = Tool::command().mut_subcommand(name, |tool| {
@@ -117,24 +122,27 @@ fn parse(name: &str, equivalent: &str, arguments: &[OsString]) -> anyhow::Result
             .allow_negative_numbers(true)
             .arg_required_else_help(true)
     });
-    // It also accepts a long option with one dash.
+
+    // Kafka's parser also accepts a long option with one dash, so `-topic` becomes `--topic`.
     let with_dashes = |word: &OsString| match word.as_encoded_bytes() {
         [b'-', b'a'..=b'z', b'a'..=b'z', b'a'..=b'z', ..] => format!("-{}", word.display()).into(),
         _ => word.clone(),
     };
+
     let error = match command
         .try_get_matches_from([name.into()].into_iter().chain(arguments.iter().map(with_dashes)))
     {
         Ok(matches) => {
             let stray = matches.subcommand().and_then(|(_, own)| own.try_get_many::<String>(STRAY).ok()?);
-            stray
-                .into_iter()
-                .flatten()
-                .for_each(|word| eprintln!("warning: `{word}` is not the value of an option"));
+            for word in stray.into_iter().flatten() {
+                eprintln!("warning: `{word}` is not the value of an option");
+            }
             return Ok(Some(Tool::from_arg_matches(&matches)?));
         }
         Err(error) => error,
     };
+
+    // The error names Ottla's own command, because the option may exist in Kafka but not in this version.
     let unknown = error.get(ContextKind::InvalidArg).or(error.get(ContextKind::InvalidSubcommand));
     Err(match (error.kind(), unknown.map(ToString::to_string).as_deref()) {
         (ErrorKind::DisplayHelp, _) => return Ok(error.print().map(|()| None)?),
@@ -192,7 +200,8 @@ mod tests {
     #[test]
     fn every_tool_is_well_formed_and_has_an_equivalent() {
         Tool::command().debug_assert();
-        let names: Vec<_> = Tool::command().get_subcommands().map(|it| it.get_name().to_owned()).collect();
+        let names: Vec<_> =
+            Tool::command().get_subcommands().map(|tool| tool.get_name().to_owned()).collect();
         assert_eq!(names, EQUIVALENTS.map(|(name, _)| name));
     }
 }

@@ -79,6 +79,7 @@ pub struct Options {
     force: bool,
 }
 
+/// Runs the tool. As in Kafka, an error after the checks of the options is printed to standard output.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let resources = options.resources()?;
     ensure!(options.list || !resources.is_empty(), "name a resource, such as --topic, --group or --cluster");
@@ -86,14 +87,20 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         !options.add || options.allow_principal.len() + options.deny_principal.len() > 0,
         "--add needs --allow-principal or --deny-principal"
     );
-    for resource_type in resources.iter().filter_map(|it| it.resource_type).filter(|_| !options.list) {
-        let valid = valid_operations(resource_type);
-        ensure!(
-            options.operations(resource_type).iter().all(|it| *it == AclOperation::ALL || valid.contains(it)),
-            "the resource type {resource_type} supports only the operations {} and ALL",
-            join(valid, ", ")
-        );
+
+    if !options.list {
+        for resource_type in resources.iter().filter_map(|resource| resource.resource_type) {
+            let valid = valid_operations(resource_type);
+            let is_valid =
+                |operation: &AclOperation| *operation == AclOperation::ALL || valid.contains(operation);
+            ensure!(
+                options.operations(resource_type).iter().all(is_valid),
+                "the resource type {resource_type} supports only the operations {} and ALL",
+                join(valid, ", ")
+            );
+        }
     }
+
     let Err(error) = execute(&options, resources).await else { return Ok(ExitCode::SUCCESS) };
     let message = error.downcast().map_or_else(|error| format!("{error:#}"), java::exception);
     outln!("Error while executing ACL command: {message}");
@@ -137,10 +144,12 @@ async fn execute(options: &Options, resources: Vec<AclFilter>) -> anyhow::Result
             "expected a string in format principalType:principalName but got {principal}"
         );
     }
+
     let admin = options.brokers.connect().await?.admin();
     if options.list {
         return list(&admin, resources, &options.principal).await;
     }
+
     for resource in resources {
         let acls = options.acls(&resource);
         let name = pattern(&resource);
@@ -148,6 +157,9 @@ async fn execute(options: &Options, resources: Vec<AclFilter>) -> anyhow::Result
             add(&admin, &resource, acls).await?;
             continue;
         }
+
+        // The action is `--remove`. Without a principal there are no ACLs to name, and all those of the
+        // resource are removed.
         let question = match &acls[..] {
             [] => format!("Are you sure you want to delete all ACLs for resource filter `{name}`? (y/n)"),
             _ => format!(
@@ -155,6 +167,9 @@ async fn execute(options: &Options, resources: Vec<AclFilter>) -> anyhow::Result
                 entries(&acls)
             ),
         };
+
+        // Each filter keeps the pattern type of the option, which may be `any` or `match`, unlike that of an
+        // ACL.
         let of_resource = |acl: Acl| AclFilter { pattern_type: resource.pattern_type, ..acl.into() };
         let filters =
             if acls.is_empty() { vec![resource] } else { acls.into_iter().map(of_resource).collect() };
@@ -166,11 +181,12 @@ async fn execute(options: &Options, resources: Vec<AclFilter>) -> anyhow::Result
 }
 
 async fn add(admin: &Admin, resource: &AclFilter, mut acls: Vec<Acl>) -> anyhow::Result<()> {
-    // Adding does not need the right to describe.
+    // Adding does not need the right to describe ACLs, so a failure of this request is ignored.
     let existing = admin.describe_acls(resource).await.unwrap_or_default();
     for acl in acls.extract_if(.., |acl| existing.contains(acl)) {
         outln!("Acl (pattern={}, entry={}) already exists.", pattern(resource), entries(&[acl]).trim());
     }
+
     if !acls.is_empty() {
         outln!("Adding ACLs for resource `{}`: \n {}\n", pattern(resource), entries(&acls));
         admin.create_acls(&acls).await?;
@@ -178,18 +194,25 @@ async fn add(admin: &Admin, resource: &AclFilter, mut acls: Vec<Acl>) -> anyhow:
     Ok(())
 }
 
+/// Prints the ACLs that match one of `filters`, or all, by resource. Each of `principals` gets its own list.
 async fn list(admin: &Admin, mut filters: Vec<AclFilter>, principals: &[String]) -> anyhow::Result<()> {
-    filters.extend(filters.is_empty().then(AclFilter::default));
+    if filters.is_empty() {
+        filters.push(AclFilter::default());
+    }
+
     let mut acls = BTreeSet::new();
     for filter in &filters {
         acls.extend(admin.describe_acls(filter).await?);
     }
+
+    // Without principals, the loop runs once with `None`, which selects every ACL.
     for principal in principals.iter().map(Some).chain(principals.is_empty().then_some(None)) {
         if let Some(principal) = principal {
             outln!("ACLs for principal `{principal}`");
         }
+
         let mut by_resource = BTreeMap::<_, Vec<_>>::new();
-        for acl in acls.iter().filter(|acl| principal.is_none_or(|it| *it == acl.principal)) {
+        for acl in acls.iter().filter(|acl| principal.is_none_or(|principal| *principal == acl.principal)) {
             by_resource.entry(pattern(&acl.clone().into())).or_default().push(acl.clone());
         }
         for (resource, acls) in by_resource {
@@ -211,7 +234,7 @@ fn pattern(resource: &AclFilter) -> String {
         "ResourcePattern(resourceType={}, name={}, patternType={})",
         join(resource.resource_type, ""),
         join(&resource.resource_name, ""),
-        resource.pattern_type.map_or("ANY".to_owned(), |it| it.to_string())
+        resource.pattern_type.map_or("ANY".to_owned(), |pattern_type| pattern_type.to_string())
     )
 }
 
@@ -229,8 +252,9 @@ impl Options {
             "any" => None,
             name => Some(name.parse::<PatternType>().map_err(anyhow::Error::msg)?),
         };
-        let is_concrete = pattern_type.is_some_and(|it| it != PatternType::MATCH);
+        let is_concrete = pattern_type.is_some_and(|kind| kind != PatternType::MATCH);
         ensure!(is_concrete || !self.add, "--add needs the pattern type literal or prefixed");
+
         let cluster = (self.cluster.is_some() || self.idempotent).then(|| "kafka-cluster".to_owned());
         let mut filters = Vec::new();
         for (resource_type, names) in [
@@ -252,11 +276,15 @@ impl Options {
                 ..AclFilter::default()
             }));
         }
-        // A role has no rights on the other resources, and an empty list would remove all their ACLs.
-        filters.retain(|filter| filter.resource_type.is_some_and(|it| !self.operations(it).is_empty()));
+
+        // `--producer` and `--consumer` give no rights on some types of resources. Those are dropped, because
+        // an empty list of ACLs would make `--remove` delete all their ACLs.
+        filters.retain(|filter| filter.resource_type.is_some_and(|kind| !self.operations(kind).is_empty()));
         Ok(filters)
     }
 
+    /// Returns the operations on a type of resource: those of `--producer` and `--consumer`, or else those of
+    /// `--operation`.
     fn operations(&self, resource_type: ResourceType) -> BTreeSet<AclOperation> {
         use AclOperation as Op;
         let roles: [(bool, ResourceType, &[Op]); 6] = [
@@ -267,7 +295,8 @@ impl Options {
             (self.consumer, ResourceType::GROUP, &[Op::READ]),
             (!self.producer && !self.consumer, resource_type, &self.operation),
         ];
-        let selected = roles.into_iter().filter(|(is_selected, it, _)| *is_selected && *it == resource_type);
+        let selected =
+            roles.into_iter().filter(|(is_selected, kind, _)| *is_selected && *kind == resource_type);
         selected.flat_map(|(.., operations)| operations).copied().collect_set()
     }
 
@@ -276,12 +305,14 @@ impl Options {
         let resource_type = resource.resource_type.unwrap_or(ResourceType::CLUSTER);
         let any_host = ["*".to_owned()];
         let mut acls = Vec::new();
+
         for (permission, principals, hosts) in [
             (AclPermission::ALLOW, &self.allow_principal, &self.allow_host),
             (AclPermission::DENY, &self.deny_principal, &self.deny_host),
         ] {
             let hosts = if hosts.is_empty() { &any_host[..] } else { hosts };
-            for (principal, host) in principals.iter().flat_map(|it| hosts.iter().map(move |host| (it, host)))
+            for (principal, host) in
+                principals.iter().flat_map(|principal| hosts.iter().map(move |host| (principal, host)))
             {
                 acls.extend(self.operations(resource_type).into_iter().map(|operation| Acl {
                     resource_type,

@@ -73,6 +73,7 @@ pub async fn print_api_versions(options: ApiVersionsOptions) -> anyhow::Result<E
                 continue;
             }
         };
+
         let lines = connection.versions().iter().map(|(key, range)| {
             let (first, last) = range.into_inner();
             let versions = if first == last { first.to_string() } else { format!("{first} to {last}") };
@@ -93,37 +94,51 @@ pub async fn print_cluster_id(mut options: ClusterOptions) -> anyhow::Result<Exi
     Ok(ExitCode::SUCCESS)
 }
 
+/// Prints the output of `kafka-metadata-quorum describe --status`.
 pub async fn print_quorum_status(options: QuorumOptions) -> anyhow::Result<ExitCode> {
     let client = options.brokers.connect().await?;
     let cluster_id = client.admin().describe_cluster().await?.cluster_id;
-    // This call retries until there is a leader, but its result lacks the endpoints.
+
+    // `describe_quorum` retries until there is a leader, but its result lacks the endpoints. So it only
+    // serves as a wait, and the request is then sent again directly.
     client.admin().describe_quorum().await?;
     let response = client.send_to_any(&QuorumDescription::request()).await?;
     let quorum =
-        response.topics.iter().flat_map(|it| &it.partitions).next().context("the quorum is unknown")?;
+        response.topics.iter().flat_map(|topic| &topic.partitions).next().context("the quorum is unknown")?;
     ApiError::check(quorum.error_code, quorum.error_message.clone())?;
-    let leader = quorum.current_voters.iter().find(|it| it.replica_id == quorum.leader_id);
+
+    let leader = quorum.current_voters.iter().find(|voter| voter.replica_id == quorum.leader_id);
     let leader = leader.context("the quorum has no leader")?;
+
+    // The lag is that of the voter with the shortest log. A timestamp of -1 is unknown.
     let slowest = quorum
         .current_voters
         .iter()
         .fold(leader, |a, b| if b.log_end_offset < a.log_end_offset { b } else { a });
-    let lag_ms = match [leader, slowest].map(|it| it.last_caught_up_timestamp) {
+    let lag_ms = match [leader, slowest].map(|voter| voter.last_caught_up_timestamp) {
         [-1, _] | [_, -1] => -1,
         [leader, slowest] => leader - slowest,
     };
+
     let describe = |replica: &ReplicaState| {
         let directory = replica.replica_directory_id;
         let directory =
             (directory != Default::default()).then(|| format!(", \"directoryId\": \"{directory}\""));
-        let listeners =
-            response.nodes.iter().filter(|it| it.node_id == replica.replica_id).flat_map(|it| &it.listeners);
-        let endpoints = join(listeners.map(|it| format!("\"{}://{}:{}\"", it.name, it.host, it.port)), ", ");
+        let listeners = response
+            .nodes
+            .iter()
+            .filter(|node| node.node_id == replica.replica_id)
+            .flat_map(|node| &node.listeners);
+        let endpoints = join(
+            listeners.map(|listener| format!("\"{}://{}:{}\"", listener.name, listener.host, listener.port)),
+            ", ",
+        );
         let endpoints =
             if endpoints.is_empty() { endpoints } else { format!(", \"endpoints\": [{endpoints}]") };
         format!("{{\"id\": {}{}{endpoints}}}", replica.replica_id, directory.unwrap_or_default())
     };
     let list = |replicas: &[ReplicaState]| format!("[{}]", join(replicas.iter().map(describe), ", "));
+
     for (label, value) in [
         ("ClusterId:", cluster_id),
         ("LeaderId:", quorum.leader_id.to_string()),
@@ -139,10 +154,14 @@ pub async fn print_quorum_status(options: QuorumOptions) -> anyhow::Result<ExitC
     Ok(ExitCode::SUCCESS)
 }
 
+/// Runs `cub kafka-ready`: waits until the cluster has the expected number of brokers.
 pub async fn wait_for_brokers(mut options: CubOptions) -> anyhow::Result<ExitCode> {
     options.brokers.command_config = options.config.or(options.brokers.command_config);
     let mut properties = options.brokers.properties()?;
-    options.security_protocol.iter().for_each(|protocol| properties.set("security.protocol", protocol));
+    if let Some(protocol) = &options.security_protocol {
+        properties.set("security.protocol", protocol);
+    }
+
     let expected = options.expected_brokers;
     let mut found = 0;
     let waiting = async {
@@ -151,13 +170,14 @@ pub async fn wait_for_brokers(mut options: CubOptions) -> anyhow::Result<ExitCod
             found = client
                 .refresh(&[], ottla_client::AutoCreate::Forbidden)
                 .await
-                .map_or(0, |it| it.brokers.len());
+                .map_or(0, |cluster| cluster.brokers.len());
             if found >= expected {
                 return Ok(ExitCode::SUCCESS);
             }
             sleep(Duration::from_millis(200)).await;
         }
     };
+
     match timeout(Duration::from_secs(options.timeout), waiting).await {
         Ok(result) => result,
         Err(_) => bail!("expected {expected} brokers, but found {found} within {} s", options.timeout),

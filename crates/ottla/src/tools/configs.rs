@@ -57,7 +57,7 @@ pub struct Options {
     #[arg(long, value_name = "LIST", value_delimiter = ',', conflicts_with = "describe")]
     delete_config: Vec<String>,
     /// `true` if `--entity-default` precedes `--entity-name`.
-    #[arg(skip = std::env::args().find(|it| it.starts_with("--entity-") && !it.starts_with("--entity-t")).is_some_and(|it| it.starts_with("--entity-d")))]
+    #[arg(skip = std::env::args().find(|word| word.starts_with("--entity-") && !word.starts_with("--entity-t")).is_some_and(|word| word.starts_with("--entity-d")))]
     is_default_first: bool,
 }
 
@@ -103,6 +103,7 @@ struct ShortForms {
 /// The type of an entity and its name. No name means all entities, and an empty one the default.
 type Entity<'a> = (&'a str, Option<&'a str>);
 
+/// Runs the tool. Users, clients and IP addresses have quotas or credentials, and the other entities configs.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let entities = options.entities();
     let name_count = options.entity_name.len() + options.entity_default.len();
@@ -110,14 +111,17 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let is_quota = entities.iter().all(|(kind, _)| QUOTA_TYPES.iter().any(|(known, ..)| known == kind));
     let &(kind, name) = entities.first().context("--entity-type is missing")?;
     ensure!(is_quota || entities.len() == 1, "only the entity types users and clients can be combined");
+
     let admin = options.brokers.connect().await?.admin();
     if options.describe {
-        match is_quota {
-            true => describe_quotas(&admin, &entities).await?,
-            false => describe(&admin, kind, name, options.all).await?,
+        if is_quota {
+            describe_quotas(&admin, &entities).await?;
+        } else {
+            describe(&admin, kind, name, options.all).await?;
         }
         return Ok(ExitCode::SUCCESS);
     }
+
     ensure!(
         entities.iter().all(|(_, name)| name.is_some()),
         "--alter needs --entity-name or --entity-default"
@@ -125,6 +129,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let name = name.unwrap_or_default();
     let changes = options.changes()?;
     ensure!(!changes.is_empty(), "--alter needs --add-config, --add-config-file or --delete-config");
+
     if is_quota {
         alter_quotas(&admin, &entities, &changes).await?;
     } else {
@@ -134,6 +139,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         };
         admin.alter_configs(&resource(kind, name)?, &changes.iter().map(change).collect::<Vec<_>>()).await?;
     }
+
     match name {
         "" => outln!("Completed updating default config for {kind} in the cluster."),
         _ => outln!("Completed updating config for {} {name}.", singular(kind)),
@@ -160,15 +166,16 @@ fn resource(kind: &str, name: &str) -> anyhow::Result<ConfigResource> {
     })
 }
 
-/// Returns the names of the entities of a type.
+/// Returns the names of the entities of a type. Those of `brokers` end with an empty one, for the default.
 async fn names(admin: &Admin, kind: &str) -> anyhow::Result<Vec<String>> {
     const CLIENT_METRICS: i8 = 16;
     const GROUP: i8 = 32;
     let with_configs = async |resource_type| {
         let request = ListConfigResourcesRequest { resource_types: vec![resource_type] };
         let resources = admin.client().send_to_any(&request).await?.config_resources;
-        anyhow::Ok(resources.into_iter().map(|it| it.resource_name).collect_set())
+        anyhow::Ok(resources.into_iter().map(|resource| resource.resource_name).collect_set())
     };
+
     let names = match kind {
         "topics" => admin.list_topics().await?.iter().map(|topic| topic.name.to_string()).collect_set(),
         "groups" => {
@@ -177,13 +184,15 @@ async fn names(admin: &Admin, kind: &str) -> anyhow::Result<Vec<String>> {
         }
         "client-metrics" => with_configs(CLIENT_METRICS).await?,
         _ => {
-            let ids = admin.describe_cluster().await?.brokers.into_iter().map(|it| it.id.to_string());
+            let ids = admin.describe_cluster().await?.brokers.into_iter().map(|broker| broker.id.to_string());
             return Ok(ids.chain((kind == "brokers").then(String::new)).collect());
         }
     };
     Ok(names.into_iter().collect())
 }
 
+/// Prints the configs of the entity `name`, or of all entities of the type `kind`. Unless `is_all`, it prints
+/// only those that are set on the entity itself.
 async fn describe(admin: &Admin, kind: &str, name: Option<&str>, is_all: bool) -> anyhow::Result<()> {
     let mut names = names(admin, kind).await?;
     if let Some(name) = name {
@@ -193,12 +202,14 @@ async fn describe(admin: &Admin, kind: &str, name: Option<&str>, is_all: bool) -
         }
         names = vec![name.to_owned()];
     }
+
     for name in names {
         match (&*name, is_all) {
             ("", _) => outln!("Default configs for {kind} in the cluster are:"),
             (_, true) => outln!("All configs for {} {name} are:", singular(kind)),
             (_, false) => outln!("Dynamic configs for {} {name} are:", singular(kind)),
         }
+
         let resource = resource(kind, &name)?;
         let own_source = match resource {
             ConfigResource::Topic(_) => ConfigSource::Topic,
@@ -208,13 +219,16 @@ async fn describe(admin: &Admin, kind: &str, name: Option<&str>, is_all: bool) -
             ConfigResource::ClientMetrics(_) => ConfigSource::ClientMetrics,
             ConfigResource::Group(_) => ConfigSource::Group,
         };
+
         let mut entries = admin.describe_configs(&resource).await?;
         entries.sort_by(|a, b| a.name.cmp(&b.name));
         let pair =
             |name: &str, value: &Option<String>| format!("{name}={}", value.as_deref().unwrap_or("null"));
         for entry in entries.iter().filter(|entry| is_all || entry.source == own_source) {
-            let synonyms =
-                entry.synonyms.iter().map(|it| format!("{}:{}", it.source.name(), pair(&it.name, &it.value)));
+            let synonyms = entry
+                .synonyms
+                .iter()
+                .map(|synonym| format!("{}:{}", synonym.source.name(), pair(&synonym.name, &synonym.value)));
             let own = pair(&entry.name, &entry.value);
             let is_sensitive = entry.is_sensitive;
             outln!("  {own} sensitive={is_sensitive} synonyms={{{}}}", join(synonyms, ", "));
@@ -229,14 +243,17 @@ fn by_quota_type<'a>(entities: &[Entity<'a>]) -> BTreeMap<&'static str, Option<&
     QUOTA_TYPES.into_iter().filter_map(find).collect_map()
 }
 
+/// Prints the quotas of the matching entities, and for users also their SCRAM credentials.
 async fn describe_quotas(admin: &Admin, entities: &[Entity<'_>]) -> anyhow::Result<()> {
     let wanted = by_quota_type(entities);
     for (entity, quotas) in admin.describe_client_quotas().await? {
+        // An entity must have exactly the wanted types, so a query for users omits the quotas of a user
+        // together with a client id. An empty name selects the default.
         let is_selected = entity.keys().eq(wanted.keys())
             && entity
                 .values()
                 .zip(wanted.values())
-                .all(|(own, name)| name.is_none_or(|it| it == own.as_deref().unwrap_or("")));
+                .all(|(own, name)| name.is_none_or(|name| name == own.as_deref().unwrap_or("")));
         let labels = QUOTA_TYPES.iter().filter_map(|(_, kind, label)| match entity.get(*kind)? {
             Some(name) => Some(format!("{label} '{name}'")),
             None => Some(format!("the default {label}")),
@@ -246,20 +263,16 @@ async fn describe_quotas(admin: &Admin, entities: &[Entity<'_>]) -> anyhow::Resu
             outln!("Quota configs for {} are {}", join(labels, ", "), join(quotas, ", "));
         }
     }
+
     if let [("users", name)] = entities {
         let mut by_user = BTreeMap::<_, BTreeSet<_>>::new();
-        for it in admin
-            .describe_scram_credentials()
-            .await?
-            .into_iter()
-            .filter(|it| name.is_none_or(|name| name == it.user))
-        {
-            by_user.entry(it.user).or_default().insert(format!(
-                "{}=iterations={}",
-                it.mechanism.name(),
-                it.iterations
-            ));
+        for credential in admin.describe_scram_credentials().await? {
+            if name.is_none_or(|name| name == credential.user) {
+                let text = format!("{}=iterations={}", credential.mechanism.name(), credential.iterations);
+                by_user.entry(credential.user).or_default().insert(text);
+            }
         }
+
         for (user, credentials) in by_user {
             outln!("SCRAM credential configs for user-principal '{user}' are {}", join(credentials, ", "));
         }
@@ -267,6 +280,7 @@ async fn describe_quotas(admin: &Admin, entities: &[Entity<'_>]) -> anyhow::Resu
     Ok(())
 }
 
+/// Applies `changes`, which are either all quotas or all SCRAM credentials. `None` deletes one.
 async fn alter_quotas(
     admin: &Admin,
     entities: &[Entity<'_>],
@@ -285,14 +299,20 @@ async fn alter_quotas(
         }
         return Ok(());
     }
+
     let name = |name: Option<&str>| name.filter(|name| !name.is_empty()).map(str::to_owned);
     let entity: QuotaEntity =
-        by_quota_type(entities).into_iter().map(|(kind, it)| (kind.to_owned(), name(it))).collect_map();
+        by_quota_type(entities).into_iter().map(|(kind, given)| (kind.to_owned(), name(given))).collect_map();
+
     let mut quotas = Vec::new();
     for (key, value) in changes {
+        // As in Kafka's tool, it is an error to delete a quota that is not set.
         if value.is_none() {
             let existing = admin.describe_client_quotas().await?;
-            ensure!(existing.get(&entity).is_some_and(|it| it.contains_key(key)), "Invalid config(s): {key}");
+            ensure!(
+                existing.get(&entity).is_some_and(|own| own.contains_key(key)),
+                "Invalid config(s): {key}"
+            );
         }
         let value = value.as_deref().map(str::parse).transpose();
         quotas.push((key.as_str(), value.with_context(|| format!("{key} must be a number"))?));
@@ -300,6 +320,7 @@ async fn alter_quotas(
     Ok(admin.alter_client_quotas(&entity, &quotas).await?)
 }
 
+/// Sets a credential from a `value` of the form `[iterations=N,]password=TEXT`, or deletes it for `None`.
 async fn alter_credential(
     admin: &Admin,
     user: &str,
@@ -308,8 +329,10 @@ async fn alter_credential(
 ) -> anyhow::Result<()> {
     const ITERATIONS_MIN: u32 = 4096;
     let Some(value) = value else { return Ok(admin.delete_scram_credential(user, mechanism).await?) };
+
+    // A count that is missing or -1 selects the minimum.
     let (count, password) =
-        value.strip_prefix("iterations=").and_then(|it| it.split_once(',')).unwrap_or(("-1", value));
+        value.strip_prefix("iterations=").and_then(|rest| rest.split_once(',')).unwrap_or(("-1", value));
     let iterations = if count == "-1" { Some(ITERATIONS_MIN) } else { count.parse().ok() };
     let (Some(iterations @ ITERATIONS_MIN..), Some(password)) =
         (iterations, password.strip_prefix("password="))
@@ -325,11 +348,15 @@ async fn alter_credential(
 }
 
 impl Options {
+    /// Returns the entities that the options name, in either form.
     fn entities(&self) -> Vec<Entity<'_>> {
+        // The names are paired with the types by position. For example, in `--entity-type users
+        // --entity-default --entity-type clients --entity-name app`, the default belongs to `users`.
         let mut names = [&self.entity_name, &self.entity_default];
         names.rotate_left(self.is_default_first.into());
         let mut names = names.into_iter().flatten().map(String::as_str);
         let long = self.entity_type.iter().map(|kind| (kind.as_str(), names.next()));
+
         let short = &self.short;
         let short = [
             ("topics", &short.topic, false),
@@ -354,13 +381,15 @@ impl Options {
                 parse_properties(&properties_text(text))?.into_iter().map(|(key, value)| (key, Some(value))),
             );
         }
+
+        // A comma separates two configs, except between brackets, as in `k1=v1,k2=[v2,v3]`.
         let mut is_in_brackets = false;
         let is_separator = |character| {
             is_in_brackets = character == '[' || (is_in_brackets && character != ']');
             character == ',' && !is_in_brackets
         };
         for item in
-            self.add_config.as_deref().unwrap_or_default().split(is_separator).filter(|it| !it.is_empty())
+            self.add_config.as_deref().unwrap_or_default().split(is_separator).filter(|item| !item.is_empty())
         {
             // The item may contain a password, so the error does not quote it.
             let (key, value) =

@@ -45,12 +45,18 @@ impl Brokers {
         let mut properties = Properties::new(self.command_config.as_deref(), &self.command_property)?;
         let list = properties.choose(self.bootstrap_server.as_deref(), "bootstrap.servers");
         let list = list.context("--bootstrap-server must be specified")?;
-        // In Java an empty host is the loopback address.
-        let list = list.split(',').map(|it| it.trim().replace("//:", "//localhost:"));
-        let list =
-            super::join(list.map(|it| if it.starts_with(':') { format!("localhost{it}") } else { it }), ",");
+
+        // In Java an empty host is the loopback address, as in `:9092` or `PLAINTEXT://:9092`.
+        let with_host = |address: &str| {
+            let address = address.trim().replace("//:", "//localhost:");
+            if address.starts_with(':') { format!("localhost{address}") } else { address }
+        };
+        let list = super::join(list.split(',').map(with_host), ",");
         let list = BootstrapList::parse(&list, BootstrapList::DEFAULT_PORT)?;
         properties.set("bootstrap.servers", &list.to_string());
+
+        // As in Java, a SASL login without `sasl.jaas.config` comes from the JAAS file that the JVM options
+        // name.
         let protocol = properties.choose(None, "security.protocol").unwrap_or_default();
         if protocol.to_uppercase().starts_with("SASL_")
             && !properties.has("sasl.jaas.config")
@@ -71,8 +77,10 @@ impl Brokers {
 /// Returns the section `KafkaClient` of a JAAS file as a value of `sasl.jaas.config`.
 fn client_entry(path: &str) -> anyhow::Result<String> {
     let sections = jaas::parse_file(&std::fs::read_to_string(path)?, jvm::of_process())?;
-    let module =
-        sections.get("KafkaClient").and_then(|it| it.first()).context("it has no section KafkaClient")?;
+    let module = sections
+        .get("KafkaClient")
+        .and_then(|modules| modules.first())
+        .context("it has no section KafkaClient")?;
     let quoted =
         |text: &str| format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"));
     let options = module.options.iter().map(|(key, value)| format!("{}={}", quoted(key), quoted(value)));
@@ -85,16 +93,23 @@ pub async fn connect(properties: &Properties, wait_max: Option<Duration>) -> any
     let list = properties.choose(None, "bootstrap.servers").unwrap_or_default();
     let api_timeout = properties.millis("default.api.timeout.ms")?.unwrap_or(API_TIMEOUT);
     let mut options = ClientOptions { api_timeout, ..ClientOptions::default() };
+
     let connection = &mut options.connection;
     connection.client_id = properties.choose(None, "client.id").unwrap_or_else(|| "ottla-cli".to_owned());
     connection.request_timeout =
         properties.millis("request.timeout.ms")?.unwrap_or(connection.request_timeout);
     connection.configure_security(properties)?;
+
+    // Kerberos may need environment variables that are not set. The process then restarts itself with them.
     match connection.sasl.as_ref().map_or(Ok(()), Sasl::check_environment) {
         Err(EnvironmentError::Missing(missing)) => return Err(missing.restart_process().into()),
         checked => checked?,
     }
-    properties.unused_keys().into_iter().for_each(|key| eprintln!("warning: {key} has no effect"));
+
+    for key in properties.unused_keys() {
+        eprintln!("warning: {key} has no effect");
+    }
+
     let start = Instant::now();
     let mut is_first = true;
     loop {
@@ -102,17 +117,21 @@ pub async fn connect(properties: &Properties, wait_max: Option<Duration>) -> any
             Ok(client) => return Ok(client),
             Err(error) => error,
         };
+
         if !last_cause(&error).is_retriable() || start.elapsed() >= wait_max.unwrap_or(api_timeout) {
+            // The explanation may suggest options of `ottla`, which the tools do not have.
             let error = explain_failure(&error, "Is a broker running there?");
-            let names_options = ["--sasl", "--tls"].iter().any(|it| error.to_string().contains(it));
+            let names_options = ["--sasl", "--tls"].iter().any(|option| error.to_string().contains(option));
             anyhow::ensure!(
                 !names_options,
                 "{error}\n  Kafka's tools take these settings only from --command-config."
             );
             return Err(error);
         }
-        if std::mem::take(&mut is_first) {
+
+        if is_first {
             eprintln!("warning: {error}; retrying");
+            is_first = false;
         }
         sleep(RETRY_INTERVAL).await;
     }

@@ -92,8 +92,12 @@ fn parse_offset(text: &str) -> Result<StartOffset, &'static str> {
     }
 }
 
+/// Runs the tool. As in Kafka, it exits with 0 after any failure while consuming, except an undecodable
+/// record.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let mut session = Session::new(&options)?;
+
+    // After a signal, the exit code is 128 plus its number, as for a JVM.
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let (result, code) = tokio::select! {
@@ -101,11 +105,15 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         _ = interrupt.recv() => (Ok(()), 130),
         _ = terminate.recv() => (Ok(()), 143),
     };
+
     if let Some(consumer) = session.consumer.take() {
         let _ = timeout(CLOSE_TIMEOUT, consumer.close()).await;
     }
+
     let is_unprintable = result.as_ref().is_err_and(|error| error.is::<Undecodable>());
-    result.err().into_iter().for_each(|error| eprintln!("error: {error:#}"));
+    if let Err(error) = result {
+        eprintln!("error: {error:#}");
+    }
     eprintln!("Processed a total of {} messages", session.count);
     Ok(ExitCode::from(if is_unprintable { 1 } else { code }))
 }
@@ -118,6 +126,8 @@ struct Session<'a> {
     group: Option<String>,
     offset_reset: OffsetReset,
     isolation_level: IsolationLevel,
+    /// `true` if the positions are committed. By default that is the case only for a group that the user has
+    /// named.
     commits: bool,
     consumer: Option<Consumer>,
     /// Number of processed records.
@@ -129,6 +139,7 @@ impl<'a> Session<'a> {
         let mut properties = options.brokers.properties()?;
         properties
             .set("client.id", &properties.choose(None, "client.id").unwrap_or("console-consumer".into()));
+
         let group = properties.choose(options.group.as_deref(), "group.id");
         let reset = options.from_beginning.then_some("earliest");
         Ok(Self {
@@ -158,12 +169,17 @@ impl<'a> Session<'a> {
         })
     }
 
+    /// Prints records until `--max-messages` is reached. Errors: among others, `--timeout-ms` has passed
+    /// without a record.
     async fn consume(&mut self) -> anyhow::Result<()> {
         let Options { topic, partition, max_messages, timeout_ms, .. } = self.options;
+
+        // A negative value of either limit means that there is none.
         let idle_max =
             timeout_ms.and_then(|ms| ms.try_into().ok()).map_or(Duration::MAX, Duration::from_millis);
         let count_max = max_messages.filter(|count| *count >= 0).unwrap_or(i64::MAX);
         topic.iter().try_for_each(|topic| topic_name::validate(topic).map_err(|reason| anyhow!(reason)))?;
+
         let client = connect(&self.properties, Some(idle_max)).await?;
         let builder = Consumer::builder(&client).isolation_level(self.isolation_level);
         let consumer = self.consumer.insert(builder.offset_reset(self.offset_reset).build());
@@ -173,6 +189,9 @@ impl<'a> Session<'a> {
             client.refresh(&[topic], AutoCreate::Allowed).await?;
             consumer.assign((topic.as_str(), *partition), self.options.offset.unwrap_or(default));
         }
+
+        // The consumer's own automatic commits are off, because they could include records that were not
+        // printed.
         let random = format!("console-consumer-{}", getrandom::u32().unwrap_or_default() % 100_000);
         let group =
             GroupOptions { auto_commit: None, ..GroupOptions::new(self.group.clone().unwrap_or(random)) };
@@ -181,19 +200,29 @@ impl<'a> Session<'a> {
         let mut active_at = Instant::now();
         let mut committed = BTreeMap::new();
         let mut out = terminal::for_records(BufWriter::new(io::stdout().lock()));
+
         while self.count < count_max {
+            // The subscription is renewed periodically, because new topics may match `--include`.
             if partition.is_none() && Instant::now() >= search_at {
                 search_at = Instant::now() + SEARCH_INTERVAL;
-                if let Some(topics) = topics(&client, self.options).await?.filter(|it| *it != subscribed) {
+                if let Some(topics) =
+                    topics(&client, self.options).await?.filter(|found| *found != subscribed)
+                {
                     consumer.subscribe(group.clone(), &topics).await;
                     subscribed = topics;
                 }
             }
+
             let records = match consumer.poll(POLL_WAIT).await {
                 Err(ConsumeError::Cluster(error)) if error.is_transient() => Vec::new(),
                 records => records?,
             };
-            let positions = consumer.assignment().filter_map(|it| Some((it.clone(), consumer.position(it)?)));
+
+            // A poll may return more records than `--max-messages` allows. The position to commit is then
+            // that of the first record which is not printed, in each partition.
+            let positions = consumer
+                .assignment()
+                .filter_map(|assigned| Some((assigned.clone(), consumer.position(assigned)?)));
             let mut positions = positions.collect_map();
             let wanted_count =
                 usize::try_from(count_max - self.count).unwrap_or(usize::MAX).min(records.len());
@@ -201,6 +230,7 @@ impl<'a> Session<'a> {
             for record in surplus.iter().rev() {
                 positions.insert(TopicPartition::new(&*record.topic, record.partition), record.offset);
             }
+
             for record in wanted {
                 self.count += 1;
                 match self.formatter.line(record) {
@@ -209,6 +239,7 @@ impl<'a> Session<'a> {
                     Err(error) => return Err(anyhow!(error)),
                 }
             }
+
             // A record is never committed before it is printed.
             out.flush()?;
             if self.commits && !positions.is_empty() && positions != committed {
@@ -217,7 +248,10 @@ impl<'a> Session<'a> {
                 }
                 committed = positions;
             }
-            active_at = if records.is_empty() { active_at } else { Instant::now() };
+
+            if !records.is_empty() {
+                active_at = Instant::now();
+            }
             ensure!(
                 !records.is_empty() || active_at.elapsed() < idle_max,
                 "no record has arrived within --timeout-ms (TimeoutException)"
@@ -247,11 +281,11 @@ fn deserializer(class: Option<&str>) -> anyhow::Result<Deserializer> {
     let name = class.map(|class| class.trim_start_matches("org.apache.kafka.common.serialization."));
     Ok(match name {
         None | Some("StringDeserializer" | "UUIDDeserializer") => |bytes| Some(bytes.into()),
-        Some("ShortDeserializer") => |bytes| text(bytes, |it| i16::from_be_bytes(it).to_string()),
-        Some("IntegerDeserializer") => |bytes| text(bytes, |it| i32::from_be_bytes(it).to_string()),
-        Some("LongDeserializer") => |bytes| text(bytes, |it| i64::from_be_bytes(it).to_string()),
-        Some("FloatDeserializer") => |bytes| text(bytes, |it| java::decimal(f32::from_be_bytes(it))),
-        Some("DoubleDeserializer") => |bytes| text(bytes, |it| java::decimal(f64::from_be_bytes(it))),
+        Some("ShortDeserializer") => |bytes| text(bytes, |raw| i16::from_be_bytes(raw).to_string()),
+        Some("IntegerDeserializer") => |bytes| text(bytes, |raw| i32::from_be_bytes(raw).to_string()),
+        Some("LongDeserializer") => |bytes| text(bytes, |raw| i64::from_be_bytes(raw).to_string()),
+        Some("FloatDeserializer") => |bytes| text(bytes, |raw| java::decimal(f32::from_be_bytes(raw))),
+        Some("DoubleDeserializer") => |bytes| text(bytes, |raw| java::decimal(f64::from_be_bytes(raw))),
         Some(class) => bail!(
             "only Kafka's deserializers for strings and numbers are supported, not {class}; see `ottla consume`"
         ),
@@ -281,18 +315,21 @@ struct Formatter {
 
 impl Formatter {
     fn new(options: &Options) -> anyhow::Result<Self> {
-        if let Some(class) = options.formatter.as_ref().filter(|it| !it.ends_with(".DefaultMessageFormatter"))
+        if let Some(class) =
+            options.formatter.as_ref().filter(|class| !class.ends_with(".DefaultMessageFormatter"))
         {
             bail!(
                 "the formatter {class} is not supported; see `ottla consume`, and `ottla log dump` for internal topics"
             );
         }
+
         let properties = Properties::new(options.formatter_config.as_deref(), &options.formatter_property)?;
         let text = |key, default: &str| properties.raw(key).unwrap_or_else(|| default.to_owned());
         let named = |key, option: &Option<String>| {
             deserializer(properties.choose(None, key).as_deref().or(option.as_deref()))
                 .with_context(|| format!("invalid {key}"))
         };
+
         let fields = ["timestamp", "partition", "offset", "epoch", "headers", "key", "value"].into_iter();
         let formatter = Self {
             fields: fields
@@ -308,16 +345,21 @@ impl Formatter {
                 named("headers.deserializer", &None)?,
             ],
         };
-        properties.unused_keys().into_iter().for_each(|key| eprintln!("warning: {key} has no effect"));
+
+        for key in properties.unused_keys() {
+            eprintln!("warning: {key} has no effect");
+        }
         Ok(formatter)
     }
 
+    /// Returns the selected fields of `record`, with their separators and the line's end.
     fn line(&self, record: &ConsumerRecord) -> Result<Vec<u8>, Undecodable> {
         let [key, value, header] = self.deserializers;
         let decode = |deserializer: Deserializer, bytes: &Option<Bytes>| match bytes {
             Some(bytes) => deserializer(bytes).map(Cow::into_owned),
             None => Some(self.null_literal.clone().into()),
         };
+
         let field = |name: &&str| match *name {
             "timestamp" if record.timestamp_type == TimestampType::LogAppendTime => {
                 Some(format!("LogAppendTime:{}", record.timestamp.0).into())
@@ -341,6 +383,7 @@ impl Formatter {
             "key" => decode(key, &record.key),
             _ => decode(value, &record.value),
         };
+
         let fields: Option<Vec<Vec<u8>>> = self.fields.iter().map(field).collect();
         let fields = fields.ok_or_else(|| {
             Undecodable(TopicPartition::new(&*record.topic, record.partition), record.offset)

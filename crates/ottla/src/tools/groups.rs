@@ -74,28 +74,44 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     ensure!(!options.delete_offsets || options.group.len() == 1, "--delete-offsets needs one --group");
     let states = selection(options.state.as_deref(), &STATES)?;
     let kinds = selection(options.kind.as_deref(), &["Classic", "Consumer"])?;
+
     let mut properties = options.brokers.properties()?;
-    options.timeout.iter().for_each(|ms| properties.set("default.api.timeout.ms", ms));
+    if let Some(timeout_ms) = &options.timeout {
+        properties.set("default.api.timeout.ms", timeout_ms);
+    }
+
     let executing = async {
         let admin = connect(&properties, None).await.map_err(|error| Failure(format!("{error:#}")))?.admin();
+
+        // Only consumer groups are listed. A group that only has committed offsets has an empty protocol
+        // type.
         let mut listed =
             if options.list || options.all_groups { admin.list_groups().await? } else { Vec::new() };
-        listed.retain(|it| ["", "consumer"].contains(&&*it.protocol_type) && kinds.contains(&kind(it)));
-        let groups =
-            options.group.iter().chain(listed.iter().map(|it| &it.id)).map(String::as_str).collect_set();
+        listed.retain(|group| {
+            ["", "consumer"].contains(&&*group.protocol_type) && kinds.contains(&kind(group))
+        });
+        let groups = options
+            .group
+            .iter()
+            .chain(listed.iter().map(|group| &group.id))
+            .map(String::as_str)
+            .collect_set();
         let groups = Vec::from_iter(groups);
+
         match &options {
-            Options { list: true, .. } => {
-                list(listed.iter().filter(|it| states.contains(&it.state) || it.state.is_empty()), &options)
-            }
+            Options { list: true, .. } => list(
+                listed.iter().filter(|group| states.contains(&group.state) || group.state.is_empty()),
+                &options,
+            ),
             Options { describe: true, .. } => describe::run(&admin, &groups, &options).await,
             Options { delete: true, .. } => delete(&admin, &groups).await,
             Options { delete_offsets: true, .. } => delete_offsets(&admin, groups[0], &options.topic).await,
             _ => reset::run(&admin, &groups, &options).await,
         }
     };
+
     match executing.await {
-        // Kafka's tool fails only for its arguments.
+        // Kafka's tool exits with 1 only for wrong arguments. It prints any other failure, and exits with 0.
         Err(error) if error.is::<Error>() || error.is::<Failure>() => {
             outln!("\nError: Executing consumer group command failed due to {}", java::message(&error));
         }
@@ -119,16 +135,19 @@ impl std::error::Error for Failure {}
 /// Returns the `known` names that a comma-separated `list` selects. An empty list selects all.
 fn selection(list: Option<&str>, known: &[&str]) -> anyhow::Result<Vec<String>> {
     let named: Vec<_> =
-        list.unwrap_or_default().split(',').map(str::trim).filter(|it| !it.is_empty()).collect();
+        list.unwrap_or_default().split(',').map(str::trim).filter(|name| !name.is_empty()).collect();
+
     for name in &named {
         ensure!(
-            known.iter().any(|it| it.eq_ignore_ascii_case(name)),
+            known.iter().any(|candidate| candidate.eq_ignore_ascii_case(name)),
             "`{name}` is not one of {}",
             known.join(", ")
         );
     }
-    let selected =
-        known.iter().filter(|it| named.is_empty() || named.iter().any(|name| it.eq_ignore_ascii_case(name)));
+
+    let selected = known.iter().filter(|candidate| {
+        named.is_empty() || named.iter().any(|name| candidate.eq_ignore_ascii_case(name))
+    });
     Ok(selected.map(ToString::to_string).collect())
 }
 
@@ -137,7 +156,7 @@ fn kind(group: &GroupListing) -> String {
 }
 
 fn list<'a>(groups: impl Iterator<Item = &'a GroupListing>, options: &Options) -> anyhow::Result<()> {
-    let mut rows: Vec<_> = groups.map(|it| [it.id.clone(), kind(it), it.state.clone()]).collect();
+    let mut rows: Vec<_> = groups.map(|group| [group.id.clone(), kind(group), group.state.clone()]).collect();
     rows.sort();
     if options.state.is_none() && options.kind.is_none() {
         for [id, ..] in rows {
@@ -145,6 +164,7 @@ fn list<'a>(groups: impl Iterator<Item = &'a GroupListing>, options: &Options) -
         }
         return Ok(());
     }
+
     let width = rows.iter().map(|[id, ..]| id.len()).fold(15, usize::max) + 10;
     let [kind, state] =
         [&options.kind, &options.state].map(|option| if option.is_some() { 20 } else { HIDDEN });
@@ -153,12 +173,14 @@ fn list<'a>(groups: impl Iterator<Item = &'a GroupListing>, options: &Options) -
 
 async fn delete(admin: &Admin, groups: &[&str]) -> anyhow::Result<()> {
     let (deleted, failed): (Vec<_>, _) =
-        admin.delete_groups(groups).await?.into_iter().partition(|(_, it)| it.is_ok());
+        admin.delete_groups(groups).await?.into_iter().partition(|(_, result)| result.is_ok());
     let deleted = join(deleted.iter().map(|(group, _)| format!("'{group}'")), ", ");
+
     if failed.is_empty() {
         outln!("Deletion of requested consumer groups ({deleted}) was successful.");
         return Ok(());
     }
+
     outln!("\nError: Deletion of some consumer groups failed:");
     for (group, result) in failed {
         outln!(
@@ -172,24 +194,30 @@ async fn delete(admin: &Admin, groups: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Deletes the offsets of `group` in `topics`, and prints the result for each partition.
 async fn delete_offsets(admin: &Admin, group: &str, topics: &[TopicPartitions]) -> anyhow::Result<()> {
     let status = |result: Result<(), Error>| {
-        result.map_or_else(|it| format!("Error: {}", java::exception(it)), |()| "Successful".into())
+        result.map_or_else(|error| format!("Error: {}", java::exception(error)), |()| "Successful".into())
     };
+
     let mut partitions = Vec::new();
     let mut rows = Vec::new();
     for TopicPartitions { topic, partitions: named } in topics {
+        // A topic without a list of partitions stands for all of them. A failed lookup becomes a row of the
+        // table.
         let all = if named.is_empty() {
-            admin.client().topic(topic).await.map(|it| it.partition_count())
+            admin.client().topic(topic).await.map(|found| found.partition_count())
         } else {
             Ok(0)
         };
         match all {
-            Ok(count) => partitions
-                .extend(named.iter().copied().chain(0..count).map(|it| TopicPartition::new(&**topic, it))),
+            Ok(count) => partitions.extend(
+                named.iter().copied().chain(0..count).map(|index| TopicPartition::new(&**topic, index)),
+            ),
             Err(error) => rows.push([topic.clone(), "-".to_owned(), status(Err(error))]),
         }
     }
+
     partitions.sort();
     let results = match admin.delete_group_offsets(group, &partitions).await {
         Ok(results) if results.iter().all(|(_, result)| result.is_ok()) => {
@@ -205,10 +233,11 @@ async fn delete_offsets(admin: &Admin, group: &str, topics: &[TopicPartitions]) 
             partitions.into_iter().map(|partition| (partition, Err(error.clone()))).collect()
         }
     };
+
     rows.extend(
         results
             .into_iter()
-            .map(|(it, result)| [it.topic.to_string(), it.partition.to_string(), status(result)]),
+            .map(|(key, result)| [key.topic.to_string(), key.partition.to_string(), status(result)]),
     );
     outln!("");
     print_table([("TOPIC", 15), ("PARTITION", 10), ("STATUS", 15)], &rows)
@@ -225,8 +254,9 @@ fn print_table<const N: usize>(columns: [(&str, usize); N], rows: &[[String; N]]
         min => (index, rows.iter().map(|row| row[index].chars().count()).fold(min, usize::max)),
     });
     let widths: Vec<_> = widths.collect();
+
     for row in [columns.map(|(title, _)| title.to_owned())].iter().chain(rows) {
-        // A width in a format string must not exceed 65,535.
+        // The cells are padded by hand, because a width in a format string must not exceed 65,535.
         let padded = |&(index, width): &(usize, usize)| {
             row[index].clone() + &" ".repeat(width.saturating_sub(row[index].chars().count()))
         };

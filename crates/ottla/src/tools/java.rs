@@ -9,7 +9,7 @@ pub fn message(error: &anyhow::Error) -> String {
         Some(Error::Api { error, .. }) => error
             .message
             .clone()
-            .filter(|it| !it.is_empty())
+            .filter(|message| !message.is_empty())
             .unwrap_or_else(|| error.code.message().to_owned()),
         _ => format!("{error:#}"),
     }
@@ -33,16 +33,20 @@ pub fn capitalized(word: &str) -> String {
 
 /// Formats a floating-point number. Source: `Double.toString`.
 pub fn decimal<T: Copy + Into<f64> + std::fmt::Debug + std::fmt::UpperExp>(number: T) -> String {
+    // Java uses an exponent outside this range, and always writes a fraction, as in `1.0E7`.
     let size = number.into().abs();
     if size == 0.0 || (1e-3..1e7).contains(&size) || size.is_nan() {
         return format!("{number:?}");
     }
+
     let text = format!("{number:E}").replace("inf", "Infinity");
     if text.contains('.') { text } else { text.replace('E', ".0E") }
 }
 
 /// Returns the bucket of `key` in a `HashMap` with `count` entries, which is the position in its output.
 pub fn bucket(key: &str, count: usize) -> usize {
+    // This is `String.hashCode`. The table's size is a power of two, at least 16, and at most 3/4 of it is
+    // used.
     let hash = key.encode_utf16().fold(0_u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
     (hash ^ hash >> 16) as usize % (count * 4).div_ceil(3).next_power_of_two().max(16)
 }

@@ -35,14 +35,18 @@ pub struct Options {
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let mut rules =
-        options.topic_partitions.iter().map(|it| parse_rule(it)).collect::<Result<Vec<_>, _>>()?;
+        options.topic_partitions.iter().map(|rule| parse_rule(rule)).collect::<Result<Vec<_>, _>>()?;
     if rules.is_empty() {
         rules.push((topic_pattern(options.topic.as_deref().unwrap_or(".*"))?, 0..i32::MAX));
     }
+
     let admin = options.brokers.connect().await?.admin();
     let mut partitions = Vec::new();
-    for topic in
-        admin.list_topics().await?.iter().filter(|it| !(options.exclude_internal_topics && it.is_internal))
+    for topic in admin
+        .list_topics()
+        .await?
+        .iter()
+        .filter(|topic| !(options.exclude_internal_topics && topic.is_internal))
     {
         let is_selected = |index: &i32| {
             rules.iter().any(|(pattern, range)| pattern.is_match(&topic.name) && range.contains(index))
@@ -52,7 +56,10 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         partitions.extend(selected.map(|index| (TopicPartition::new(&*topic.name, index), options.time)));
     }
     ensure!(!partitions.is_empty(), "Could not match any topic-partitions with the specified filters");
+
     let mut results = admin.list_offsets(&partitions, IsolationLevel::ReadUncommitted).await;
+
+    // The order is that of the text, so `orders-10` comes before `orders-2`.
     results.sort_by_cached_key(|(partition, _)| partition.to_string());
     for (partition, result) in results {
         match result.map(|listed| listed.offset) {
@@ -82,6 +89,7 @@ fn parse_time(text: &str) -> Result<OffsetSpec, &'static str> {
     })
 }
 
+/// Parses `TOPIC[:PARTITION]` or `TOPIC:[FIRST]-[END]` into a pattern for topics and a range of partitions.
 fn parse_rule(text: &str) -> anyhow::Result<(Regex, Range<i32>)> {
     let (topic, partitions) = text.split_once(':').unwrap_or((text, "-"));
     let number = |text: &str, default| if text.is_empty() { Some(default) } else { text.parse().ok() };
@@ -89,6 +97,7 @@ fn parse_rule(text: &str) -> anyhow::Result<(Regex, Range<i32>)> {
         Some((first, end)) => number(first, 0).zip(number(end, i32::MAX)),
         None => partitions.parse().ok().map(|index: i32| (index, index.saturating_add(1))),
     };
+
     let (first, end) = range.with_context(|| format!("invalid rule `{text}` in --topic-partitions"))?;
     Ok((topic_pattern(if topic.is_empty() { ".*" } else { topic })?, first..end))
 }

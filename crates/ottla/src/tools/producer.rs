@@ -61,6 +61,8 @@ pub struct Options {
     message_send_max_retries: Vec<u32>,
 }
 
+/// Runs the tool. Without `--sync`, a record that cannot be sent is reported, and does not change the exit
+/// code.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let reader =
         LineReader::new(&Properties::new(options.reader_config.as_deref(), &options.reader_property)?)?;
@@ -75,10 +77,12 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     if !options.message_send_max_retries.is_empty() {
         eprintln!("warning: the options for retries have no effect; delivery.timeout.ms limits them");
     }
+
     let client = connect(&properties, Some(settings.max_block)).await?;
     let producer = Producer::builder(&client).options(settings).start();
     let report =
         |error: ProduceError| eprintln!("error: cannot send a record to topic {}: {error}", options.topic);
+
     let mut lines = read_lines();
     let mut deliveries = FuturesUnordered::new();
     let mut number = 0_u64;
@@ -86,32 +90,41 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         let line = tokio::select! {
             biased;
             Some(result) = deliveries.next() => {
-                Result::err(result).into_iter().for_each(report);
+                if let Err(error) = result {
+                    report(error);
+                }
                 continue;
             }
             _ = tokio::signal::ctrl_c() => break Ok(ExitCode::from(130)),
             line = lines.recv() => line,
         };
+
         number += 1;
         let mut record = match line.map(|line| reader.parse(&options.topic, &line?, number)) {
             Some(Ok(record)) => record,
             Some(Err(error)) => break Err(error),
             None => break Ok(ExitCode::SUCCESS),
         };
+
         if is_round_robin && let Ok(topic) = client.find_topic(&options.topic, AutoCreate::Allowed).await {
             record.partition = number.checked_rem(topic.partitions.len() as u64).map(|index| index as i32);
         }
+
         match producer.send(record).await {
             delivery if options.sync => _ = delivery?.await?,
             Ok(delivery) => deliveries.push(delivery),
             Err(error) => report(error),
         }
     };
+
+    // The records that were read are delivered also after Ctrl-C or a malformed line.
     producer.flush().await;
     deliveries.collect::<Vec<_>>().await.into_iter().filter_map(Result::err).for_each(report);
     result
 }
 
+/// Returns the producer's settings. The tool's options are first written to `properties`, so that they
+/// override those of the file.
 fn producer_options(options: &Options, properties: &mut Properties) -> anyhow::Result<ProducerOptions> {
     for (key, value) in [
         ("compression.type", &options.compression_codec),
@@ -123,8 +136,11 @@ fn producer_options(options: &Options, properties: &mut Properties) -> anyhow::R
         ("max.block.ms", &options.max_block_ms),
         ("request.timeout.ms", &options.request_timeout_ms),
     ] {
-        value.iter().for_each(|value| properties.set(key, value));
+        if let Some(value) = value {
+            properties.set(key, value);
+        }
     }
+
     properties.set("client.id", &properties.choose(None, "client.id").unwrap_or("console-producer".into()));
     let acks = match properties.choose(None, "acks").as_deref() {
         None | Some("all" | "-1") => Acks::All,
@@ -132,6 +148,7 @@ fn producer_options(options: &Options, properties: &mut Properties) -> anyhow::R
         Some("0") => Acks::None,
         Some(other) => bail!("acks must be all, -1, 1 or 0, and not {other}"),
     };
+
     let codec = properties.choose(None, "compression.type");
     let default = ProducerOptions::default();
     Ok(ProducerOptions {
@@ -195,16 +212,21 @@ impl LineReader {
             null_marker: properties.raw("null.marker"),
             ignores_errors: properties.flag("ignore.error", false),
         };
+
         ensure!(!reader.headers_separator.is_empty(), "headers.separator must not be empty");
-        properties.unused_keys().into_iter().for_each(|key| eprintln!("warning: {key} has no effect"));
+        for key in properties.unused_keys() {
+            eprintln!("warning: {key} has no effect");
+        }
         Ok(reader)
     }
 
+    /// Parses a line. `number` counts the lines from 1, for the error messages.
     fn parse(&self, topic: &str, line: &str, number: u64) -> anyhow::Result<Record> {
+        // Each call of `field` takes the text before a separator from `rest`, which in the end is the value.
         let mut rest = line;
         let mut field = |separator: &Option<String>, name| match separator
             .as_ref()
-            .map(|it| rest.split_once(it))
+            .map(|separator| rest.split_once(separator))
         {
             Some(Some((field, after))) => {
                 rest = after;
@@ -213,8 +235,11 @@ impl LineReader {
             Some(None) if !self.ignores_errors => bail!("No {name} found on line number {number}: '{line}'"),
             _ => Ok(None),
         };
+
         let headers = field(&self.headers_delimiter, "headers delimiter")?;
         let key = field(&self.key_separator, "key separator")?;
+
+        // A key, a value or the headers that equal `null.marker` are null.
         let is_present = |text: &&str| Some(*text) != self.null_marker.as_deref();
         let bytes = |text: Option<&str>| text.filter(is_present).map(|text| text.to_owned().into());
         let mut record = Record { key: bytes(key), value: bytes(Some(rest)), ..Record::new(topic) };

@@ -86,6 +86,7 @@ pub struct Options {
     partition_size_limit_per_response: i32,
 }
 
+/// Runs the tool. As in Kafka, an error is printed to standard output.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let Err(error) = execute(&options).await else { return Ok(ExitCode::SUCCESS) };
     outln!("Error while executing topic command : {}", java::message(&error));
@@ -98,11 +99,14 @@ async fn execute(options: &Options) -> anyhow::Result<()> {
     if options.create {
         return create(&admin, name, options).await;
     }
+
+    // Except with `--create`, `--topic` is a pattern.
     let pattern = topic_pattern(name)?;
     let mut topics = admin.list_topics().await?;
     topics.retain(|topic| pattern.is_match(&topic.name) && !(options.exclude_internal && topic.is_internal));
     topics.sort_by(|a, b| a.name.cmp(&b.name));
     let names: Vec<_> = topics.iter().map(|topic| &*topic.name).collect();
+
     if options.list {
         outln!("{}", names.join("\n"));
     } else if topics.is_empty() {
@@ -110,8 +114,10 @@ async fn execute(options: &Options) -> anyhow::Result<()> {
     } else if options.delete {
         all_succeeded(admin.delete_topics(&names).await?)?;
     } else if let Some(total) = options.partitions {
+        // The action is `--alter`. An assignment lists all partitions, but the request takes only the new
+        // ones.
         for topic in &topics {
-            let assignment = options.replica_assignment.as_ref().map(|it| &it.0);
+            let assignment = options.replica_assignment.as_ref().map(|assignment| &assignment.0);
             let added = assignment.map(|all| all.iter().skip(topic.partitions.len()).cloned().collect());
             admin.create_assigned_partitions(&topic.name, total, added).await?;
         }
@@ -122,14 +128,18 @@ async fn execute(options: &Options) -> anyhow::Result<()> {
 }
 
 async fn create(admin: &Admin, name: &str, options: &Options) -> anyhow::Result<()> {
-    let mut topic =
-        options.config.iter().fold(NewTopic::new(name), |it, config| it.config(&config.key, &config.value));
-    for (index, brokers) in (0..).zip(options.replica_assignment.iter().flat_map(|it| &it.0)) {
+    let mut topic = options
+        .config
+        .iter()
+        .fold(NewTopic::new(name), |topic, config| topic.config(&config.key, &config.value));
+    for (index, brokers) in (0..).zip(options.replica_assignment.iter().flat_map(|assignment| &assignment.0))
+    {
         let repeated = brokers.iter().filter(|id| brokers.iter().filter(|other| other == id).count() > 1);
         let repeated = join(repeated.collect_set(), ",");
         ensure!(repeated.is_empty(), "Partition replica lists may not contain duplicate entries: {repeated}");
         topic = topic.assign(index, brokers.iter().copied().map(BrokerId));
     }
+
     if name.contains(['.', '_']) {
         outln!("{COLLISION_WARNING}");
     }
@@ -142,6 +152,7 @@ async fn create(admin: &Admin, name: &str, options: &Options) -> anyhow::Result<
         ensure!(count > 0, "The partitions must be greater than 0");
         topic = topic.partitions(count);
     }
+
     match admin.create_topic(&topic).await {
         Ok(_) => outln!("Created topic {name}."),
         Err(error) if options.if_not_exists && error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {}
@@ -150,37 +161,55 @@ async fn create(admin: &Admin, name: &str, options: &Options) -> anyhow::Result<
     Ok(())
 }
 
+/// Prints a line for each topic and a line for each of its partitions. With a filter for partitions, it
+/// prints only the partitions that pass one of the filters.
 async fn describe(admin: &Admin, topics: &[Arc<Topic>], options: &Options) -> anyhow::Result<()> {
     // As in Kafka, this needs a right that a user who may describe a topic can lack.
     let reassignments = admin.list_reassignments().await.unwrap_or_default();
     for topic in topics {
         let reassignment = |partition: &Partition| {
             let mut all = reassignments.iter();
-            all.find(|it| it.partition.topic == topic.name && it.partition.partition == partition.index)
+            all.find(|moving| {
+                moving.partition.topic == topic.name && moving.partition.partition == partition.index
+            })
         };
+
+        // During a reassignment, the replicas that are being added do not count towards the replication
+        // factor.
         let factor = |partition: &Partition| {
-            reassignment(partition).map_or(partition.replicas.len(), |it| it.replicas.len() - it.adding.len())
+            reassignment(partition)
+                .map_or(partition.replicas.len(), |moving| moving.replicas.len() - moving.adding.len())
         };
+
         let mut configs = admin.describe_configs(&ConfigResource::Topic(topic.name.to_string())).await?;
-        let min_isr = configs.iter().find(|it| it.name == "min.insync.replicas");
-        let min_isr: usize = min_isr.and_then(|it| it.value.as_ref()?.parse().ok()).unwrap_or(1);
+        let min_isr = configs.iter().find(|config| config.name == "min.insync.replicas");
+        let min_isr: usize = min_isr.and_then(|config| config.value.as_ref()?.parse().ok()).unwrap_or(1);
+
         // Each filter: whether it is selected, and whether the partition passes it.
-        let filters = |it: &Partition| {
+        let filters = |partition: &Partition| {
             [
-                (options.under_replicated_partitions, it.isr.len() < factor(it)),
-                (options.unavailable_partitions, it.leader.is_none()),
-                (options.at_min_isr_partitions, it.isr.len() == min_isr),
-                (options.under_min_isr_partitions, it.leader.is_none() || it.isr.len() < min_isr),
+                (options.under_replicated_partitions, partition.isr.len() < factor(partition)),
+                (options.unavailable_partitions, partition.leader.is_none()),
+                (options.at_min_isr_partitions, partition.isr.len() == min_isr),
+                (
+                    options.under_min_isr_partitions,
+                    partition.leader.is_none() || partition.isr.len() < min_isr,
+                ),
             ]
         };
+
         let Some(first) = topic.partitions.first() else { continue };
         let is_filtered = filters(first).iter().any(|(is_selected, _)| *is_selected);
+
+        // Kafka's tool prints the configs in the order of a `HashMap` that has all of them, including the
+        // defaults.
         let count = configs.len();
         configs.retain(|config| config.source != ConfigSource::Default);
         configs.sort_by_key(|config| java::bucket(&config.name, count));
         if !is_filtered && (!options.topics_with_overrides || !configs.is_empty()) {
-            let configs =
-                configs.iter().map(|it| format!("{}={}", it.name, it.value.as_deref().unwrap_or("null")));
+            let configs = configs
+                .iter()
+                .map(|config| format!("{}={}", config.name, config.value.as_deref().unwrap_or("null")));
             outln!(
                 "Topic: {}\tTopicId: {}\tPartitionCount: {}\tReplicationFactor: {}\tConfigs: {}",
                 topic.name,
@@ -190,13 +219,16 @@ async fn describe(admin: &Admin, topics: &[Arc<Topic>], options: &Options) -> an
                 join(configs, ",")
             );
         }
+
         if options.topics_with_overrides {
             continue;
         }
         let eligible =
             eligible_replicas(admin.client(), topic, options.partition_size_limit_per_response).await;
-        for partition in
-            topic.partitions.iter().filter(|it| !is_filtered || filters(it).contains(&(true, true)))
+        for partition in topic
+            .partitions
+            .iter()
+            .filter(|partition| !is_filtered || filters(partition).contains(&(true, true)))
         {
             let eligible =
                 eligible.get(&partition.index).map_or("Elr: N/A\tLastKnownElr: N/A", String::as_str);
@@ -210,11 +242,11 @@ fn columns(partition: &Partition, reassignment: Option<&Reassignment>) -> String
     let leader = partition.leader.map_or("none".to_owned(), |id| id.to_string());
     let replicas = join(&partition.replicas, ",");
     let isr = join(&partition.isr, ",");
-    let moves = reassignment.map(|it| {
+    let moves = reassignment.map(|moving| {
         format!(
             "\tAdding Replicas: {}\tRemoving Replicas: {}",
-            join(&it.adding, ","),
-            join(&it.removing, ",")
+            join(&moving.adding, ","),
+            join(&moving.removing, ",")
         )
     });
     let index = partition.index;
@@ -231,11 +263,12 @@ async fn eligible_replicas(client: &Client, topic: &Topic, page_size: i32) -> BT
         DescribeTopicPartitionsRequest { topics, response_partition_limit: page_size, cursor: None };
     let mut columns = BTreeMap::new();
     while let Ok(response) = client.send_to_any(&request).await {
-        for it in response.topics.into_iter().flat_map(|topic| topic.partitions) {
-            let [current, last] =
-                [it.eligible_leader_replicas, it.last_known_elr].map(|it| join(it.unwrap_or_default(), ","));
-            columns.insert(it.partition_index, format!("Elr: {current}\tLastKnownElr: {last}"));
+        for partition in response.topics.into_iter().flat_map(|topic| topic.partitions) {
+            let current = join(partition.eligible_leader_replicas.unwrap_or_default(), ",");
+            let last = join(partition.last_known_elr.unwrap_or_default(), ",");
+            columns.insert(partition.partition_index, format!("Elr: {current}\tLastKnownElr: {last}"));
         }
+
         let Some(next) = response.next_cursor else { break };
         request.cursor = Some(Cursor { topic_name: next.topic_name, partition_index: next.partition_index });
     }

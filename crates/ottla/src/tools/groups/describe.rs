@@ -8,6 +8,7 @@ use super::{Failure, HIDDEN, Options, print_table};
 use crate::tools::join;
 
 pub async fn run(admin: &Admin, ids: &[&str], options: &Options) -> anyhow::Result<()> {
+    // All groups are described first, so that nothing is printed if one of them does not exist.
     let mut groups = Vec::new();
     for id in ids {
         match admin.describe_group(id).await {
@@ -21,12 +22,14 @@ pub async fn run(admin: &Admin, ids: &[&str], options: &Options) -> anyhow::Resu
             }
         }
     }
+
     for mut group in groups {
         match group.state.as_str() {
             "Empty" => eprintln!("\nConsumer group '{}' has no active members.", group.id),
             "Stable" => {}
             _ => eprintln!("\nWarning: Consumer group '{}' is rebalancing.", group.id),
         }
+
         group.members.iter_mut().for_each(|member| member.assignment.sort());
         match options {
             Options { members: true, .. } => print_members(&group, options.verbose)?,
@@ -38,35 +41,41 @@ pub async fn run(admin: &Admin, ids: &[&str], options: &Options) -> anyhow::Resu
 }
 
 fn or_dash(value: Option<impl ToString>) -> String {
-    value.map(|it| it.to_string()).filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned())
+    value.map(|value| value.to_string()).filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned())
 }
 
+/// Prints a row for each partition that is assigned to a member or has a committed offset.
 async fn print_offsets(admin: &Admin, group: &GroupDescription, is_verbose: bool) -> anyhow::Result<()> {
     let committed = admin.list_group_offsets(&group.id).await?;
-    let assigned =
-        group.members.iter().flat_map(|member| member.assignment.iter().map(move |it| (it, member)));
+    let assigned = group
+        .members
+        .iter()
+        .flat_map(|member| member.assignment.iter().map(move |partition| (partition, member)));
     let owners = assigned.collect_map();
     let partitions = owners.keys().copied().chain(committed.keys()).collect_set();
-    let queries: Vec<_> = partitions.into_iter().map(|it| (it.clone(), OffsetSpec::Latest)).collect();
+    let queries: Vec<_> =
+        partitions.into_iter().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
     let ends = admin.list_offsets(&queries, IsolationLevel::ReadUncommitted).await.into_iter().collect_map();
+
     let rows = ends.into_iter().map(|(partition, end)| {
         let own = committed.get(&partition);
         let owner = owners.get(&partition);
-        let offset = own.map(|it| it.offset.0);
-        let end = end.ok().and_then(|it| it.offset).map(|it| it.0);
+        let offset = own.map(|own| own.offset.0);
+        let end = end.ok().and_then(|listed| listed.offset).map(|offset| offset.0);
         [
             group.id.clone(),
             partition.topic.to_string(),
             partition.partition.to_string(),
-            or_dash(own.map(|it| it.leader_epoch.0).filter(|epoch| *epoch >= 0)),
+            or_dash(own.map(|own| own.leader_epoch.0).filter(|epoch| *epoch >= 0)),
             or_dash(offset),
             or_dash(end),
             or_dash(offset.zip(end).map(|(offset, end)| end - offset)),
-            or_dash(owner.map(|it| &it.id)),
-            or_dash(owner.map(|it| &it.host)),
-            or_dash(owner.map(|it| &it.client_id)),
+            or_dash(owner.map(|member| &member.id)),
+            or_dash(owner.map(|member| &member.host)),
+            or_dash(owner.map(|member| &member.client_id)),
         ]
     });
+
     let columns = [
         ("GROUP", 15),
         ("TOPIC", 15),
@@ -86,11 +95,14 @@ async fn print_offsets(admin: &Admin, group: &GroupDescription, is_verbose: bool
     Ok(())
 }
 
+/// Prints a row for each member, whose assignment must be sorted. The epochs and the target assignment are
+/// not known, and are printed as `-`.
 fn print_members(group: &GroupDescription, is_verbose: bool) -> anyhow::Result<()> {
     let row = |member: &GroupMember| {
         let topics = member.assignment.chunk_by(|a, b| a.topic == b.topic);
-        let topics =
-            topics.map(|all| format!("{}:{}", all[0].topic, join(all.iter().map(|it| it.partition), ",")));
+        let topics = topics.map(|all| {
+            format!("{}:{}", all[0].topic, join(all.iter().map(|assigned| assigned.partition), ","))
+        });
         [
             group.id.clone(),
             member.id.clone(),
@@ -104,11 +116,12 @@ fn print_members(group: &GroupDescription, is_verbose: bool) -> anyhow::Result<(
             "-".to_owned(),
         ]
     };
+
     let width = |is_shown, width| if is_shown { width } else { HIDDEN };
     let columns = [
         ("GROUP", 15),
         ("CONSUMER-ID", 15),
-        ("GROUP-INSTANCE-ID", width(group.members.iter().any(|it| it.instance_id.is_some()), 17)),
+        ("GROUP-INSTANCE-ID", width(group.members.iter().any(|member| member.instance_id.is_some()), 17)),
         ("HOST", 15),
         ("CLIENT-ID", 15),
         ("#PARTITIONS", if is_verbose { 15 } else { 16 }),
@@ -122,7 +135,8 @@ fn print_members(group: &GroupDescription, is_verbose: bool) -> anyhow::Result<(
 }
 
 fn print_state(admin: &Admin, group: &GroupDescription) -> anyhow::Result<()> {
-    let address = or_dash(admin.client().cluster().brokers.get(&group.coordinator).map(|it| &it.address));
+    let address =
+        or_dash(admin.client().cluster().brokers.get(&group.coordinator).map(|broker| &broker.address));
     let row = [
         group.id.clone(),
         format!("{address}  ({})", group.coordinator),

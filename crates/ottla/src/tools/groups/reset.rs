@@ -55,11 +55,16 @@ pub struct Options {
     export: bool,
 }
 
-/// Java also writes the offset from UTC as `+01` or `+0100`.
+/// Parses a time in RFC 3339. Java also accepts the offset from UTC as `+01` or `+0100`, which become
+/// `+01:00`.
 fn parse_time(text: &str) -> Result<Instant, String> {
-    let offset =
-        text.rfind(['+', '-']).filter(|index| text[..*index].contains('T')).map(|index| text.len() - index);
-    match offset.filter(|_| text.is_ascii()) {
+    if !text.is_ascii() {
+        return text.parse();
+    }
+
+    // A sign before the `T` is a hyphen of the date.
+    let sign_index = text.rfind(['+', '-']).filter(|index| text[..*index].contains('T'));
+    match sign_index.map(|index| text.len() - index) {
         Some(3) => format!("{text}:00").parse(),
         Some(5) => format!("{}:{}", &text[..text.len() - 2], &text[text.len() - 2..]).parse(),
         _ => text.parse(),
@@ -75,6 +80,7 @@ fn read_file(
     let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
     let mut offsets = BTreeMap::new();
     for line in text.lines().filter(|line| !line.trim().is_empty()) {
+        // The fields are counted from the end, because the name of a group may contain commas.
         let (owner, rest) = match line.rmatch_indices(',').nth(2) {
             Some((index, _)) => (Some(line[..index].trim_matches('"')), &line[index + 1..]),
             None => (None, line),
@@ -88,6 +94,7 @@ fn read_file(
     Ok(offsets)
 }
 
+/// Resets the offsets of `groups`, and prints the new ones. A group with members is reported and skipped.
 pub async fn run(admin: &Admin, groups: &[&str], all: &super::Options) -> anyhow::Result<()> {
     let topics = &all.topic;
     let options = &all.reset;
@@ -97,6 +104,7 @@ pub async fn run(admin: &Admin, groups: &[&str], all: &super::Options) -> anyhow
     if !options.execute && !options.dry_run {
         eprintln!("warning: nothing is changed, because --execute is missing");
     }
+
     let mut rows = Vec::new();
     for group in groups {
         let is_only_group = groups.len() == 1 && !is_all_groups;
@@ -106,6 +114,7 @@ pub async fn run(admin: &Admin, groups: &[&str], all: &super::Options) -> anyhow
             outln!("\nError: No reset plan for group {group} found");
             continue;
         }
+
         let plan = match reset(admin, group, topics, listed, options).await.map_err(anyhow::Error::downcast) {
             Ok(plan) => plan,
             Err(Ok(ResetError::HasMembers { state, .. })) => {
@@ -121,20 +130,26 @@ pub async fn run(admin: &Admin, groups: &[&str], all: &super::Options) -> anyhow
             Err(Ok(error)) => return Err(error.into()),
             Err(Err(error)) => return Err(error),
         };
-        let row = |(it, offset): (TopicPartition, Offset)| {
-            [(*group).to_owned(), it.topic.to_string(), it.partition.to_string(), offset.to_string()]
+
+        let row = |(key, offset): (TopicPartition, Offset)| {
+            [(*group).to_owned(), key.topic.to_string(), key.partition.to_string(), offset.to_string()]
         };
         rows.extend(plan.into_iter().map(row));
     }
+
     if options.export {
+        // With a single `--group`, the lines omit the group's name.
         let lines = rows.iter().map(|row| row[usize::from(all.group.len() == 1)..].join(",") + "\n");
         outln!("{}", lines.collect::<String>());
         return Ok(());
     }
+
     outln!("");
     print_table([("GROUP", 15), ("TOPIC", 15), ("PARTITION", 10), ("NEW-OFFSET", 0)], &rows)
 }
 
+/// Returns the new offsets of one group, and commits them with `--execute`. `listed` has those of
+/// `--from-file`.
 async fn reset(
     admin: &Admin,
     group: &str,
@@ -147,6 +162,7 @@ async fn reset(
     for TopicPartitions { topic, partitions: indexes } in topics {
         partitions.extend(reset.partitions_of(topic, indexes).await?);
     }
+
     let &Options {
         to_earliest, to_latest, to_current, to_offset, shift_by, to_datetime, by_duration, ..
     } = options;
@@ -166,6 +182,7 @@ async fn reset(
             partitions.into_iter().map(|partition| (partition, to)).collect_map()
         }
     };
+
     let plan = reset.plan(&targets).await?.into_iter();
     let offsets: Vec<_> = plan.map(|PlannedOffset { partition, new, .. }| (partition, new)).collect();
     if options.execute {
