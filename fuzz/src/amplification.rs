@@ -86,6 +86,7 @@ fn check(api: ApiKey, message: &Message, seed: u64) -> Result<bool, String> {
 
 /// Returns a request frame without its length, and a description of it.
 fn generate(api: ApiKey, message: &Message, seed: u64) -> (Vec<u8>, String) {
+    // `seed` itself has chosen the API. Its complement keeps these choices independent of that one.
     let mut random = Random::new(!seed);
     let version =
         random.choose(&(api.min_version()..=api.max_stable_version()).collect::<Vec<_>>()).to_owned();
@@ -251,6 +252,7 @@ fn number(name: &str, distinct: Option<usize>, random: &mut Random) -> i64 {
         _ if has(&["LeaderEpoch", "ReplicaId"]) => *random.choose(&[-1, -1, 0]),
         _ if has(&["Epoch", "ProducerId", "Wait"]) => 0,
         _ if has(&["Timeout", "Bytes", "Records"]) => 60_000,
+        // The types of config resources: topic, broker, client metrics and group.
         _ if has(&["ResourceType"]) => *random.choose(&[2, 2, 4, 16, 32]),
         _ if has(&["Pattern", "Permission"]) || name == "Operation" => 3,
         _ if has(&["Broker", "Replica", "NumPartitions", "Acks", "Mechanism"]) => 1,
@@ -261,6 +263,10 @@ fn number(name: &str, distinct: Option<usize>, random: &mut Random) -> i64 {
 }
 
 /// Returns a plausible string for the field `name`, which is mostly the name of something in the fixture.
+///
+/// The fixture has one group of each type, named after the type, and the first is the classic one. `MEMBER`
+/// is both a member id and the existing transactional id, and `/data` is the log directory. Of the config
+/// names, `retention.ms` is valid for a topic, and `metrics` for a subscription to client metrics.
 fn text(message: &Message, name: &str, random: &mut Random) -> &'static str {
     let has = |parts: &[&str]| parts.iter().any(|part| name.contains(part));
     let group =

@@ -214,6 +214,8 @@ impl Balancer {
         let cluster = &step.image.cluster;
         let now = step.now;
 
+        // A broker's time as down ends when it is active again, or when it has neither a registration nor a
+        // replica in the survey.
         self.down_since.retain(|id, _| {
             !cluster.is_active(*id) && (cluster.broker(*id).is_some() || step.survey.down.contains_key(id))
         });
@@ -256,8 +258,9 @@ impl Balancer {
             !left.is_empty()
         });
 
-        // A broker is listed when all its disks are above `DISK_FULL_RATIO`, and stays listed until one of
-        // them is down to `DISK_SHED_RATIO`. Without a measurement, its entry stays as it is.
+        // The controller reads the list from `ottla.balancer.full.brokers`, so that new partitions avoid
+        // those brokers. A broker is listed when all its disks are above `DISK_FULL_RATIO`, and stays listed
+        // until one of them is down to `DISK_SHED_RATIO`. Without a measurement, its entry stays as it is.
         let listed = NumberSet::parse(&step.config.full_brokers);
         let is_full = |id: &&BrokerId| match self.usage.brokers.get(id) {
             None => listed.contains(id.0),
@@ -457,6 +460,8 @@ impl Balancer {
             self.rebuild_obstacle = None;
         }
 
+        // Balancing needs a measurement of a cluster at rest, so it waits for an interval without an
+        // obstacle.
         let obstacle = self.obstacle_to_balancing(step);
         if obstacle.is_some() {
             self.next_balancing = step.now + step.interval;
@@ -475,12 +480,17 @@ impl Balancer {
 
         self.drop_moves_without_room(step);
         self.start_moves(step, requests);
+
+        // Preferred leaders are elected only in a cluster at rest. `Uneven` is not among the goals while a
+        // broker is in maintenance, or down but not yet dead.
         if obstacle.is_none() && !is_rebuild && goals.contains(&Reason::Uneven) {
             let is_wanted =
                 |partition: &&TopicPartition| self.elects_all || self.history.contains_key(partition);
             requests.elect(step.survey.misled.iter().filter(is_wanted).take(ELECTIONS_MAX));
         }
 
+        // The lack of a plan shows that there is nothing to move only if the last planning has tried all of
+        // the current goals. Until then, the status is `Measuring`.
         let is_undecided = self.plan.is_none() && self.planned_for != goals;
         self.rebuild_obstacle.clone().or(is_undecided.then_some(Obstacle::Measuring))
     }

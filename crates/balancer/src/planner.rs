@@ -288,7 +288,8 @@ pub fn drain(
             continue;
         }
 
-        // The replication factor of a node-owned topic follows the number of brokers.
+        // The nodes keep their own state in the node-owned topics, such as the usage history. The replication
+        // factor of those follows the number of brokers.
         let kept_min =
             if ottla_metadata::topic_name::is_node_owned(&partition.topic) { Some(1) } else { replicas_min };
         match planner.best_target(index, Some(node)) {
@@ -298,6 +299,8 @@ pub fn drain(
         }
     }
 
+    // Report the partition that would keep the fewest replicas. The command suggests that number as
+    // `--replicas`, so it must suffice for all other partitions too.
     match errors.into_iter().min_by_key(|error| error.possible) {
         Some(error) => Err(error),
         None => Ok(planner.finish()),

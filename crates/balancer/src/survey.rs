@@ -11,7 +11,8 @@ use ottla_protocol::types::{BrokerId, TopicPartition};
 pub struct Survey<'a> {
     /// Number of partitions of all topics.
     pub partition_count: usize,
-    /// The brokers that have replicas and are not active, with the number of those. They may be unregistered.
+    /// The brokers that are not active, each with its number of replicas that are out of sync or have no
+    /// leader. A broker without such a replica is not listed. The brokers may be unregistered.
     pub down: BTreeMap<BrokerId, usize>,
     /// The replicas of each active broker that are behind a leader, and are not being added.
     pub lagging: BTreeMap<BrokerId, Vec<(TopicPartition, &'a PartitionRegistration)>>,
@@ -30,6 +31,9 @@ impl<'a> Survey<'a> {
                 survey.partition_count += 1;
 
                 for id in &partition.replicas {
+                    // A replica that is in sync with a leader is neither down nor lagging, even if its broker
+                    // is not active, as in a controlled shutdown. Without a leader, the ISR may still name a
+                    // broker that is down.
                     if partition.has_leader() && partition.isr.contains(id) {
                         continue;
                     }

@@ -397,6 +397,9 @@ impl Users {
             |user: &User| format!(" {}={}", quoted(&format!("user_{}", user.name)), quoted(&user.password));
         let users: String = clients.iter().chain(own).map(entry).collect();
 
+        // The source decides what an entry replaces. One that is built from the password's variable ranks as
+        // that variable, and so overrides the configuration file. One without a password is only a default,
+        // and yields to every entry of the operator.
         for mechanism in enabled.split(',').map(str::trim) {
             let config = match mechanism {
                 "plain" => format!("{PLAIN_MODULE} required{login}{users};"),

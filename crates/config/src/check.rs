@@ -23,14 +23,16 @@ impl Configuration {
         Ok(ConfigLayers::of_static(Arc::new(at_start)))
     }
 
-    /// Checks that all directories belong to this node.
+    /// Checks that all directories belong to this node, which means that they store its cluster id and node
+    /// id. It predicts the errors of a start without starting the node, and writes nothing.
     ///
     /// Errors: a directory is of another node or cluster, is not formatted, or has a second metadata log.
     pub fn check_identities(&self, config: &BrokerConfig) -> anyhow::Result<()> {
         let metadata_dir = &config.node.metadata_log_dir;
         ensure!(is_writable(metadata_dir.as_ref()), "{metadata_dir} is not a writable directory");
 
-        // The first directory is that of the metadata log. All others must have its identity.
+        // The first directory is that of the metadata log. All others must have its identity, except those
+        // that are not writable: unlike the metadata directory, the node can start without them.
         let mut first: Option<format::StoredIdentity> = None;
         for (index, dir) in directories(config).enumerate().filter(|(_, dir)| is_writable(dir)) {
             let path = dir.display();

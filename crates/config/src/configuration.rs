@@ -59,6 +59,7 @@ pub struct Configuration {
     /// The flags with which `ottla storage format` builds the same configuration.
     pub(super) format_flags: Vec<String>,
     pub(super) cluster_id: Option<Given<String>>,
+    /// `OTTLA_DEFAULT_CLUSTER_ID`. It applies only to a Kafka configuration without ZooKeeper.
     pub(super) default_cluster_id: Option<Given<String>>,
     pub(super) initial_controllers: Vec<InitialController>,
     pub(super) scram_users: Vec<(ScramMechanism, User)>,

@@ -130,8 +130,10 @@ impl Configuration {
             return Ok(());
         }
 
-        // A directory is formatted without a given cluster id only if the configuration is partial, and the
-        // node does not have to agree on a new id with others: it is the only voter, or it has a stored id.
+        // A directory is formatted without a given cluster id only if the configuration is partial (it sets
+        // neither `process.roles` nor `zookeeper.connect`), and the node does not have to agree on a new id
+        // with others. `is_alone` covers both cases of that: a new node is the only voter, or the node has a
+        // stored id.
         let quorum = if is_new(config) { self.initial_quorum(config) } else { Ok(InitialQuorum::Unknown) };
         let is_alone = match &quorum {
             Ok(InitialQuorum::Standalone(_)) => true,
@@ -224,6 +226,8 @@ impl Configuration {
         self.seeds.is_some() || self.zookeeper().is_some()
     }
 
+    /// Returns the cluster id with which empty directories are formatted: the given one, or else
+    /// `OTTLA_DEFAULT_CLUSTER_ID`, which the container image sets.
     fn format_id(&self) -> Option<&str> {
         self.cluster_id.as_ref().or(self.default_cluster_id.as_ref()).map(|given| given.value.as_str())
     }

@@ -149,6 +149,10 @@ pub(super) fn is_selected(settings: &Settings) -> bool {
 }
 
 /// Rejects the options that contradict the presence or the absence of ZooKeeper.
+///
+/// Secure mode, which a join file implies, only completes a partial configuration, and a ZooKeeper
+/// configuration counts as complete. Beside `process.roles`, `zookeeper.connect` has no effect: it is
+/// tolerated as a leftover in a file or a variable, but rejected as a flag.
 pub(super) fn check_options(settings: &Settings, flags: &Flags) -> anyhow::Result<()> {
     let Some(source) = settings.source(CONNECT) else { return Ok(()) };
     if is_selected(settings) {

@@ -185,6 +185,9 @@ impl Matcher<'_> {
         let mut stack = state.threads.to_vec();
         let mut next = Vec::new();
         self.generation += 1;
+
+        // Each new transition is charged a fixed number of steps besides those for its instructions, because
+        // even one with few threads allocates a state and adds to the cache.
         self.spend(4 * CACHE_ENTRY_SIZE)?;
 
         while let Some(at) = stack.pop() {

@@ -22,7 +22,10 @@ pub struct Transfer {
 /// Returns a chain from some broker to one whose count is at least two lower. `find` returns the index of a
 /// partition that allows a transfer between two brokers.
 ///
-/// The chain is a shortest one, so its transfers stay valid together even if two have the same partition.
+/// `find` sees only the state before the chain, so two transfers may have the same partition. The chain is a
+/// shortest one, which rules out a conflict between them wherever the conflict implies a shortcut. For
+/// example, if A → B and a later C → D both brought a partition into the same new rack, the racks would allow
+/// A → D too. That holds only if `find` does not reject the shortcut for another reason.
 pub fn find_chain(
     counts: &BTreeMap<BrokerId, usize>,
     find: impl Fn(BrokerId, BrokerId) -> Option<usize>,

@@ -324,6 +324,8 @@ impl RemoteLogManager {
                 let barrier = barrier.unwrap_or_else(|| (leader_epoch, self.consumer.barrier(id)));
                 self.follower_barriers.insert(id, barrier);
             } else if !is_leader {
+                // The follower has passed its barrier. If its log has lost the leader epochs of the offsets
+                // that are only remote, the segments supply them.
                 expiration::complete_epochs(replica);
             }
         }

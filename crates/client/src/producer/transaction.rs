@@ -310,7 +310,9 @@ impl TransactionalProducer {
         let had_failed = self.state().failure().is_some() || !committed;
         match result {
             Err(error) => {
-                // The outcome is unknown. The next InitProducerId resolves it and bumps the epoch.
+                // The outcome is unknown. The next InitProducerId resolves it and bumps the epoch. A `Fenced`
+                // error, which a timed-out transaction gets too, is treated alike: if the application calls
+                // `begin` again, it takes the transactional id back from any successor.
                 self.identity = None;
                 Err(error)
             }

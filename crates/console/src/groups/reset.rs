@@ -122,6 +122,7 @@ pub(super) async fn preview(cluster: &Cluster, options: &Options) -> Result<Plan
         let partitions = if options.topic.is_empty() {
             reset.committed_partitions()
         } else {
+            // The partitions are not known yet, so this checks only the length of the name before it is sent.
             check_size([options.topic.as_str()].into_iter())?;
             reset.partitions_of(&options.topic, &indexes).await?
         };

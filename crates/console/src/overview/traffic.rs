@@ -46,9 +46,12 @@ fn slowest(a: Option<Latency>, b: Option<Latency>) -> Option<Latency> {
     a.into_iter().chain(b).reduce(max)
 }
 
-/// Returns the charts of throughput, latency and errors.
+/// Returns the charts of throughput, latency and errors. *Ordinary* errors are those of normal operation,
+/// such as that of a leader change, and do not count as failed requests.
 pub(super) fn charts(history: &[Sample]) -> Markup {
     let line = |value: fn(&Sample) -> f64| history.iter().map(move |sample| (sample.at, value(sample)));
+
+    // A sample without a latency becomes NaN, which the chart draws as a gap.
     let latency = |title: &str, select: fn(&Sample) -> Option<&Latency>| {
         let line = |value: fn(&Latency) -> f64| {
             history.iter().map(move |sample| (sample.at, select(sample).map_or(f64::NAN, value)))

@@ -56,7 +56,8 @@ impl Stranded {
 /// The result of [`visit_committed`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Visited {
-    /// The first offset that was not visited.
+    /// The offset at which the next read continues: the end of the last batch read, or the first record that
+    /// was left out because of `size_max`. It is beyond the end of a range that ends inside a batch.
     pub end: Offset,
     /// The leader epoch of the last visited batch.
     pub leader_epoch: LeaderEpoch,
@@ -70,6 +71,9 @@ pub(super) struct Visited {
 /// Calls `visit` for the committed records in `range`, until their size has reached `size_max`, which may
 /// be inside a batch. It stops early if `reader` is busy, or has decompressed much. Returns `None` if it has
 /// read no batch.
+///
+/// The scan of a delay topic passes the size of a block as `size_max`, which bounds the memory for the
+/// records of one read. Control batches have no records to visit.
 pub(super) fn visit_committed(
     data: &PartitionData,
     reader: &RecordReader,

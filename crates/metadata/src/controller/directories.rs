@@ -73,6 +73,10 @@ impl Controller {
             directories.push(DirectoryData { id: requested.id, topics });
         }
 
+        // The replicas in offline directories leave the ISR and give up their leaderships. These records too
+        // are computed from the state before the request. They do not undo the assignments, because a record
+        // has only the fields that it changes, and these change no directory. That state has the old
+        // directories, so the transition names the broker as removed.
         if !offline.is_empty() {
             let transition = BrokerTransition { removed: Some(id), ..Default::default() };
             records

@@ -221,6 +221,9 @@ impl<'a> Compiler<'a> {
         let start = self.group.operand_start.ok_or("missing argument to repetition operator")?;
         let operand = self.group.sequence.split_off(start);
         let size = operand.len();
+
+        // Charge for the copies before making them, because nested repetitions multiply. Each copy needs at
+        // most two more instructions.
         self.spend((size + 2) * max.unwrap_or(min).max(1))?;
 
         let sequence = &mut self.group.sequence;

@@ -120,7 +120,9 @@ impl MetadataWriter {
         let mut next_run = self.acknowledged.front().map_or(Monotonic::NEVER, |(_, due)| *due);
         self.next_run = Some(next_run);
 
-        // Sort the new events into the outboxes of their metadata partitions.
+        // Sort the new events into the outboxes of their metadata partitions. While the topic or a
+        // partition's leader is missing, the events wait without a timer, because `RemoteLogManager` calls
+        // `wake` when the metadata changes.
         let image = Arc::clone(&cx.image);
         let Some(topic) = image.topics.by_name(REMOTE_LOG_METADATA) else { return };
         let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX).max(1);

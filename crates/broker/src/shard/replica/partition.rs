@@ -319,6 +319,8 @@ impl Partition {
             self.cleanup_allowed_until = Monotonic(0);
         }
 
+        // An operator who lowers `retention.bytes` far below the log's size on a full disk wants to empty the
+        // log. With this flag, the `LogManager` then deletes the oldest segment, which retention would keep.
         let limit = |config: &EffectiveTopicConfig| config.log.retention_bytes.unwrap_or(u64::MAX);
         self.has_lowered_retention |= limit(topic_config) < limit(&self.topic_config);
 

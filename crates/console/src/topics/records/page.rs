@@ -56,6 +56,11 @@ pub(super) async fn page(
     Ok(frame::render(&session, &topic, "Records", &content))
 }
 
+/// Returns the controls that select the start, the end and the partitions of a scan, filled from the URL.
+///
+/// The page's script shows and submits a `data-when` part only while the named field has that value, so a
+/// hidden `required` input does not block the form. It fills a `data-instant` field with that Unix time in
+/// milliseconds, in the browser's time zone. [`crate::view`] lists all such attributes.
 fn range_controls(params: &ScanParams, partition_count: usize) -> Markup {
     let starts = [
         ("", "Newest first"),
@@ -127,6 +132,7 @@ fn search_controls(params: &ScanParams) -> Markup {
     }
 }
 
+/// Returns a list of the partitions, or a text field if they are too many or `selected` is a range.
 fn partition_control(selected: &str, count: usize) -> Markup {
     if count > PARTITION_OPTIONS_MAX || selected.contains('-') {
         let all = format!("Partitions 0-{}", count.min(PARTITION_COUNT_MAX).saturating_sub(1));

@@ -127,7 +127,8 @@ fn check(
 
     let epoch = request.member_epoch;
 
-    // In version 0 the coordinator generates the id, so a joining member has none.
+    // In version 0 the coordinator generates the id, so a joining member has none. Like Kafka, that version
+    // does not require it for a static member's temporary leave (`LEAVE_STATIC_EPOCH`) either.
     let needs_id = api_version >= MEMBER_ID_REQUIRED_FROM || epoch > JOIN_EPOCH || epoch == LEAVE_EPOCH;
     if needs_id && is_blank(Some(&request.member_id)) {
         return invalid("MemberId can't be empty.");

@@ -231,7 +231,8 @@ fn equalize<'a>(
     } else if fixed.is_empty() {
         repartition.values().copied().max()
     } else {
-        // All fixed topics of the topology count, including those outside this group.
+        // All fixed topics of the topology count, including those outside this group. As in Kafka, the error
+        // lists the topics of this group, even if the conflict is between others.
         common_count(&repartition, fixed_counts.iter().copied())?
     };
     // A group without topics imposes no constraint.

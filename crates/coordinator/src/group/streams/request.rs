@@ -104,6 +104,7 @@ fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
     reject_if(is_late, "Topology can only be provided when (re-)joining.")
 }
 
+/// Rejects a changelog topic with a partition count, because it gets one partition per task.
 fn check_changelogs(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
     let subtopologies = request.topology.iter().flat_map(|topology| &topology.subtopologies);
     let sized = subtopologies
