@@ -127,7 +127,9 @@ pub struct Options {
 }
 
 impl Options {
-    /// Returns `true` if the figures are not those of the standard cases with this checkout's release build.
+    /// Returns `true` if the figures are not those of the standard cases with an optimized build of this
+    /// checkout. `--release` is such a build, which the page then mentions, and `--baseline` only adds
+    /// figures.
     fn is_experiment(&self) -> bool {
         env::var_os("OTTLA_BIN").is_some()
             || self.kinds != [Kind::Ottla, Kind::Kafka]
@@ -174,8 +176,12 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
         }
     }
 
+    // Once all suites of a run are complete, it replaces the published page even without `--publish`.
     let published = crate::root().join("bench");
     run.write_page(&published, if options.publish { Publish::Sections } else { Publish::CompleteRun })?;
+
+    // The suites leave directories with very many files in the trash, because deleting them would delay the
+    // following suites.
     trash::empty()?;
     ensure!(failed.is_empty(), "cases failed in {}; repeat these suites with --resume", failed.join(", "));
     Ok(())

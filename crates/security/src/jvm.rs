@@ -176,6 +176,8 @@ fn built_in(name: &str) -> Option<String> {
         ("user.name", _) => return account_field(0).or_else(|| env::var("USER").ok()),
         ("user.home", _) => return account_field(5).or_else(|| env::var("HOME").ok()),
         ("java.home", _) => return env::var("JAVA_HOME").ok().or_else(java_home),
+
+        // Kafka's start script sets this property from the variable, with a `-D` option of its own.
         ("kafka.logs.dir", _) => return env::var("LOG_DIR").ok(),
         _ => return None,
     };

@@ -409,6 +409,9 @@ impl Service {
             // An older state can confirm that something exists, but not that it is missing.
             let Decision { response, records, is_fallback } = decide(&known).await?;
             if response.status == 200 && records.is_empty() {
+                // A fallback is a response from another subject, such as one of the same name in another
+                // context, because the requested subject lacks the schema. A newer state may have it, so the
+                // request waits for a refresh, unless it has done so above.
                 if is_fallback && needs != Needs::CurrentState {
                     snapshot = timeout(STALE_READ_AFTER, &mut refreshing).await.ok();
                 }
@@ -428,6 +431,7 @@ impl Service {
             return Ok(decision.response);
         }
 
+        // The request is charged once, however often it is decided again.
         let mut turn = Arc::new(self.writes.take(&requester.tenant).await);
         self.charge(requester, &decision.records)?;
         loop {

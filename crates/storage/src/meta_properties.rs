@@ -92,6 +92,10 @@ impl MetaProperties {
         replace_file(disk, path, self.format().as_bytes())
     }
 
+    /// Parses the file's content. Version 0 is that of a broker with ZooKeeper, and may lack every id.
+    ///
+    /// Errors: the reason why it is malformed. A file without a version, such as an empty one, is malformed
+    /// here, whereas Kafka takes it for version 0.
     fn parse(bytes: &[u8]) -> Result<Self, String> {
         let properties = parse_properties(bytes);
         let version = match properties.get("version").map(String::as_str) {

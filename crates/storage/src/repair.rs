@@ -72,6 +72,9 @@ pub(crate) fn splice(
 }
 
 /// Writes the repaired form of the segment at `path` to the new file `to`, and syncs it.
+///
+/// Each of `staged` is a file in which a patch has collected the first batches that replace one range. The
+/// range's `intact_batches` are in memory, and follow them.
 fn write_spliced(
     disk: &dyn Disk,
     path: &Path,
@@ -87,7 +90,8 @@ fn write_spliced(
     for range in ranges {
         repaired.copy_from(&original, from, range.from)?;
         if range.is_epoch_only {
-            // The records are intact, so only the epoch is replaced.
+            // The range is a batch whose records are intact, so only the epoch is replaced. The CRC does not
+            // cover it.
             let position = repaired.end + LEADER_EPOCH_OFFSET as u64;
             repaired.copy_from(&original, range.from, range.to)?;
             repaired.file.write_at(&[IoSlice::new(&range.epoch.0.to_be_bytes())], position)?;
@@ -97,6 +101,8 @@ fn write_spliced(
             let mut next = range.offset;
             let mut epoch = range.epoch;
 
+            // `resumes_at` is `None` if the range extends to the end of the log. No later batch has to be
+            // reached then, so no placeholder follows the last one.
             let offsets = range.offset..range.resumes_at.unwrap_or(range.offset);
             if let Some(first) = staged.iter().find(|staged| offsets.contains(&staged.offsets.start)) {
                 repaired.write(&placeholder(next..first.offsets.start, epoch))?;

@@ -150,6 +150,10 @@ impl Cursor {
         Self { position, is_verified: true, found_break: None, sends_epoch: true }
     }
 
+    /// Returns the break that a partition's response shows at the position. `None` means that it shows none,
+    /// which confirms the position only if the cursor no longer needs verification.
+    ///
+    /// Errors: the partition is unavailable.
     async fn compare(
         &mut self,
         data: &PartitionData,
@@ -179,6 +183,9 @@ impl Cursor {
             self.sends_epoch = false;
             return Ok(None);
         }
+
+        // If an earlier epoch ends below the position, the log has lost records that were read. Without a
+        // divergence, the offset is -1.
         if diverging_offset >= 0 {
             return Ok(Some(Break::Truncated));
         }

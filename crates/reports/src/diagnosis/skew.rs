@@ -71,6 +71,8 @@ fn finding(load: &TopicLoad) -> Option<Finding> {
         return None;
     }
 
+    // The rates are measured in two windows. `busiest_mean_rate` is the mean of both, like the rates in
+    // `total_rate`. `busiest_rate` is the lower of the two, so a burst in one window causes no finding.
     let other_count = load.partition_count - 1;
     let other_rate = (load.total_rate - busiest_mean_rate).max(0.0) / other_count as f64;
     let is_skewed = load.busiest_rate >= RATE_MIN.max(RATIO_MIN * other_rate);

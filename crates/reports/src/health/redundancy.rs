@@ -43,6 +43,7 @@ fn single_replica(cluster: &Snapshot<'_>, is_internal: bool) -> Option<Finding> 
         partition.has_single_replica()
     })?;
 
+    // The remedy must be possible. Only open brokers accept new replicas: those that are up and not cordoned.
     let factor = cluster.open_broker_count().min(3);
     let remedy = match factor {
         0 | 1 => "Add brokers, and then run `ottla cluster rebalance --replicas 3`.".to_owned(),

@@ -11,7 +11,8 @@ use serde::Serialize;
 use super::Traffic;
 use crate::report::{OTHER_USERS, UsageKey, UsageRole};
 
-/// The words in which the client ids of one application differ. Source: Kafka Streams `ClientUtils`.
+/// The words in which the client ids of one application differ. Source: Kafka Streams `ClientUtils`. The
+/// usage rows have `*` in place of each generated part of an id, as in `checkout-*`.
 const ROLE_WORDS: [&str; 6] = ["consumer", "producer", "restore", "global", "StreamThread", "*"];
 /// The prefixes of the client ids that libraries use by default.
 const DEFAULT_ID_PREFIXES: [&str; 8] =

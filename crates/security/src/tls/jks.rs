@@ -24,7 +24,8 @@ pub(super) fn parse(
     let entries = reader.entries().ok_or_else(corrupt)?;
     let content = &bytes[..bytes.len() - reader.rest.len()];
 
-    // The store ends with a digest of the password and of all bytes before it.
+    // The store ends with a digest of the password and of all bytes before it. Without the password, the
+    // store's integrity is not checked, as in Java.
     if let Some(password) = passwords.store {
         let stored = reader.take(SHA1_OUTPUT_LEN).ok_or_else(corrupt)?;
         let computed = sha1(&[&utf16(password), INTEGRITY_SALT, content]);

@@ -261,7 +261,11 @@ fn check_usage(leaf: &X509Certificate<'_>, role: Role) -> Result<(), Certificate
     if is_allowed { Ok(()) } else { Err(CertificateError::InvalidPurpose) }
 }
 
-/// Rejects a critical extension that is not evaluated, and an evaluated one that is malformed or repeated.
+/// Checks the extensions of a certificate. The other checks read only parsed extensions, so they would take a
+/// malformed restriction for a missing one.
+///
+/// Errors: any extension is repeated, one in `evaluated` is malformed, or one outside it is critical. The
+/// Netscape certificate type is outside it, so it is accepted only if it is not critical.
 fn check_extensions(certificate: &X509Certificate<'_>) -> Result<(), CertificateError> {
     let evaluated = [
         oids::OID_X509_EXT_BASIC_CONSTRAINTS,

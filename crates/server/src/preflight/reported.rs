@@ -83,11 +83,13 @@ pub fn review_dynamic(
     is_per_broker: bool,
     has_zookeeper: bool,
 ) -> Vec<Problem> {
+    // The only static config that counts here is the one with which a start tolerates unsupported dynamic
+    // configs.
     let ignore = file.get(IGNORE_DYNAMIC).cloned().flatten().map(|value| (IGNORE_DYNAMIC, value));
     let base = ConfigLayers::of_static(Arc::new(ignore.into_iter().collect()));
 
     let review = |(key, value): (&String, &Option<String>)| {
-        // A node takes its own SASL configs from ZooKeeper.
+        // The static-only keys are the SASL configs. A node takes its own from ZooKeeper.
         if has_zookeeper && is_per_broker && support::why_static_only(key).is_some() {
             return None;
         }
@@ -96,9 +98,14 @@ pub fn review_dynamic(
             return Some(Problem::warning(key, reason));
         }
 
+        // Each key is checked alone, so that one rejected key does not hide the others. A hidden value counts
+        // as empty.
         let configs = [(key.as_str(), value.as_deref().unwrap_or_default())].into_iter().collect();
         match support::check(&base.with_dynamic(configs, is_per_broker)) {
             Err(error) => Some(Problem::blocker(key, error.to_string())),
+
+            // An empty value counts as the default of an unsupported key, such as `principal.builder.class`.
+            // So a key of that kind gets no warning if the check tolerates it.
             Ok(()) if support::why_ignored(ConfigResourceType::Broker, key, "").is_none() => None,
             Ok(()) => no_effect(key, value.as_deref()),
         }

@@ -147,6 +147,9 @@ impl Store {
         size: u64,
         read: Read<'_>,
     ) -> Result<(), RemoteError> {
+        // The marker comes first, so that the upload can be found and aborted if this process dies. In a
+        // store that is a directory, `prepare_parts` creates the file that collects the parts, and needs the
+        // parent directory that the marker has created. A bucket needs no preparation.
         self.write(&marker_of(key), id.clone().into(), PutOptions::default()).await?;
         self.call(key, async |path| self.backend.prepare_parts(&path).await).await?;
 

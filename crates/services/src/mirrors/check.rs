@@ -149,6 +149,8 @@ async fn check_access(
     selection: &MirrorSelection,
     SourceCheck { group_count, problems, notes, .. }: &mut SourceCheck,
 ) -> anyhow::Result<()> {
+    // The groups in which nodes keep the progress of delay topics and mirrors do not count. Of the others,
+    // `select` keeps those that match the first pattern; the second, empty one excludes none.
     let mut groups = source.admin().list_groups().await?;
     groups.retain(|group| !is_service_id(&group.id));
     *group_count =

@@ -218,7 +218,8 @@ impl Host<'_> {
         let mut idle = self.idle.borrow_mut();
 
         // A connection to any broker is not kept: a broker that is cut off from its cluster would return the
-        // same stale metadata forever.
+        // same stale metadata forever. No connection is kept if the mirror's definition has changed during
+        // the call, because it may lead to the former source.
         if broker.is_some() && idle.len() < CHECKS_MAX && self.mirror.definition()? == definition {
             idle.insert(broker, connection);
         }

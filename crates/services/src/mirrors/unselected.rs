@@ -93,6 +93,8 @@ async fn add_configs(
     Ok(())
 }
 
+/// Adds remarks about the source's groups that the mirror does not select, for each kind of state that they
+/// have.
 async fn add_groups(
     host: &dyn Host,
     settings: &MirrorSettings,
@@ -101,8 +103,12 @@ async fn add_groups(
     let mut groups = Cluster::new(host, Side::Source).list_groups().await?;
     groups.retain(|group| !is_service_id(&group.id));
 
-    // The group with the progress of a redrive follows with its share group.
+    // `select` keeps the names that match the first pattern and not the second, so this leaves the groups
+    // that the mirror's pattern does not match.
     let others = select(host, groups, |group| &group.id, [".*", &settings.groups]).await?;
+
+    // The group with the progress of a redrive follows with its share group, whose id is its own without the
+    // suffix. So it does not stay behind if that id matches.
     let others = select(
         host,
         others,

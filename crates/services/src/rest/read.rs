@@ -59,6 +59,8 @@ impl Call<'_> {
 
     /// Describes a topic or its partitions. `path` is the part of the request's path after the topic's name.
     pub(super) async fn describe(&self, name: &str, path: &[&str]) -> Result<Value, ApiError> {
+        // The first lookup rejects an invalid or unknown name with the proxy's own error. It may use cached
+        // metadata, whose leaders and ISRs can be outdated, so the topic is looked up again after a refresh.
         self.topic(name).await?;
         self.client.refresh(&[name], AutoCreate::Forbidden).await.map_err(|error| from_client(&error))?;
         let topic = self.topic(name).await?;

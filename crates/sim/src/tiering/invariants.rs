@@ -320,7 +320,9 @@ impl TieringChecker {
             );
         }
 
-        // The snapshot may lack a producer only if its last batch is a marker.
+        // The snapshot may lack a producer only if its last batch is a marker: a log may evict a producer of
+        // which it knows no data batch. The snapshot of a tiered log has an entry for each recent batch of a
+        // producer, and the last entry has its state.
         for (producer_id, (epoch, last_offset, open)) in expected {
             let entry = entries.iter().rfind(|entry| entry.producer_id == producer_id);
             let is_same = entry.map_or(last_offset.is_none(), |entry| {

@@ -252,7 +252,9 @@ impl FlushTicket {
     pub fn run(self) -> Result<Flushed, StorageError> {
         self.untrusted_snapshots.remove(&*self.disk, &self.dir)?;
 
-        // Sync the oldest first, so that a power loss leaves no gap before synced data.
+        // Sync each list from its oldest file, so that a power loss rarely leaves a gap before synced data.
+        // That order is no guarantee: a segment in `paths` may be newer than one in `files`, and `run_all`
+        // may sync in any order. Recovery checks for such a gap.
         for path in self.paths.iter().rev() {
             match self.disk.open(path, OpenMode::Existing) {
                 Ok(file) => file.sync_data()?,
@@ -289,7 +291,9 @@ impl FlushTicket {
             self.disk.sync_dir(parent)?;
         }
 
-        // Markers are removed last, once everything that makes them obsolete is durable.
+        // Markers are removed last, once everything that makes them obsolete is durable. A log start marker
+        // is replaced by the newer one. A truncation marker makes recovery scan the offsets that were written
+        // again after a truncation, which is needed only until they are synced.
         if let Some(offset) = self.log_start_marker {
             log_start::remove_older_markers(&*self.disk, &self.dir, offset)?;
         }

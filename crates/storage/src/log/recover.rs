@@ -134,7 +134,10 @@ impl Log {
     ) -> Result<(), OpenError> {
         let last = self.segments.len() - 1;
 
-        // A segment that is marked as unreplayed must be scanned, even if it is synced.
+        // A segment is marked as unreplayed if the producer state or a transaction index was derived without
+        // some of its batches, such as those of a corrupt range. That state must be derived again, so the
+        // segment is scanned even if it is synced. After a crash, the scan also includes the last record
+        // before the recovery point, whose epoch the checkpoint may lack (see `lacks_epoch_before`).
         if let Some(segment) = self.corrupt.first_unreplayed()
             && extent != Extent::Whole
         {

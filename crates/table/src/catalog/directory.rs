@@ -21,6 +21,8 @@ const EARLIER_COUNT: usize = 20;
 /// Maximum size in bytes of a hint.
 const HINT_SIZE_MAX: usize = 1 << 10;
 
+/// Returns the current version, or `None` if the table does not exist. It also corrects a missing or outdated
+/// hint.
 pub(super) async fn load(catalog: &Catalog, host: &dyn Host) -> anyhow::Result<Option<Table>> {
     let directory = format!("{}/metadata/", catalog.key());
     let keys = host.list(&directory).await.context("cannot list the warehouse")?;
@@ -56,6 +58,8 @@ pub(super) async fn load(catalog: &Catalog, host: &dyn Host) -> anyhow::Result<O
     Ok(Some(table))
 }
 
+/// Writes version 1 of an empty table, unless it exists. The caller then loads the table, which writes the
+/// hint.
 pub(super) async fn create(catalog: &Catalog, table: &NewTable, host: &dyn Host) -> anyhow::Result<()> {
     let document = json!({
         "format-version": 2,
@@ -77,13 +81,17 @@ pub(super) async fn create(catalog: &Catalog, table: &NewTable, host: &dyn Host)
         "snapshot-log": [],
         "metadata-log": [],
     });
+
+    // The schema is already JSON text, which `set` inserts unchanged.
     let mut document = Document::parse(document.to_string().as_bytes())?;
     document.set("schemas", &[table.schema.to_json()]);
 
+    // If another writer has created the file first, its table is used.
     host.create(&version_key(catalog, 1), document.into_bytes()).await.context("cannot create the table")?;
     Ok(())
 }
 
+/// Writes the version after `stored`, and returns it. Fails if another writer has changed the table.
 pub(super) async fn commit(
     catalog: &Catalog,
     base: &Table,

@@ -254,6 +254,9 @@ impl Run {
         let partition = data.partition_index as usize;
         let mut next_offset = self.source.position(partition).offset;
 
+        // The status shows the time of the oldest batch that the table lacks. In this partition, that is the
+        // first fetched batch only if nothing has been read since the last commit. A negative timestamp means
+        // none.
         if let Some(first) = batches.first()
             && next_offset == self.committed(partition)
             && first.header.max_timestamp().0 >= 0
@@ -263,6 +266,7 @@ impl Run {
             *oldest = timestamp.min(*oldest);
         }
 
+        // The status also has the average number of bytes that an offset takes in the log.
         if let Some(last) = batches.last() {
             let size: usize = batches.iter().map(|batch| batch.bytes.len()).sum();
             reading.status.offset_size =

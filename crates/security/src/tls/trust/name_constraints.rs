@@ -107,7 +107,8 @@ fn names(certificate: &Certificate<'_>, role: Option<Role>) -> Result<Vec<Name>,
         }
     }
 
-    // The common name stands in for a missing host name, so it must not escape the constraints.
+    // The common name stands in for a missing host name, so it must not escape the constraints. Of several
+    // common names, the check of the host name also takes the last.
     let common_name = subject.iter_common_name().last().and_then(|attribute| attribute.as_str().ok());
     let fallback = common_name.zip(role).and_then(|(name, role)| match name.parse() {
         Ok(IpAddr::V4(address)) => Some(Name::Ip(address.octets().into())),

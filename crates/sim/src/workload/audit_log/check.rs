@@ -124,6 +124,8 @@ fn replay(states: &[(Offset, State)], events: &[(Offset, &Event)], end: Offset) 
     let mut count = 0;
 
     for (state_end, state) in states.iter().filter(|(state_end, _)| *state_end <= end) {
+        // Apply the events up to this state. A gap is taken as soon as it is next, whatever its offset,
+        // because the changes that it stands for may begin right after the previous event.
         while let Some((_, event)) =
             events.next_if(|(at, event)| at <= state_end || event.action == Action::Gap)
         {

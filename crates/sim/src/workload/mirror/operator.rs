@@ -222,6 +222,7 @@ impl Operator {
         }
 
         // The source is read before and after the copies, so that the verdict shows whether it still changes.
+        // The pause is the default of the command's `--quiet-time`, for which the source must get no record.
         let earlier = self.read_source().await;
         self.sim.sleep(2 * SECOND).await;
         let mut copies = Vec::new();
