@@ -108,18 +108,22 @@ pub fn compare(
     result
 }
 
-/// Returns `true` if the records that both batches have are equal.
+/// Returns `true` if the records that both batches have are equal. The source and the copy compact their logs
+/// independently, so each may have kept other records of the same batch.
 fn have_same_records(
     one: BatchView<'_>,
     other: BatchView<'_>,
     reader: &RecordReader,
 ) -> Result<bool, ReadError> {
+    // The reader does not verify checksums, and a corrupt batch must not pass for a compacted one.
     if one.verify_crc().is_err() || other.verify_crc().is_err() {
         return Ok(false);
     }
+
     let one = reader.open(one.bytes())?;
     let other = reader.open(other.bytes())?;
 
+    // The offsets ascend in both batches, so one pass finds all pairs.
     let mut others = other.records();
     let mut candidate = others.next().transpose()?;
     for record in one.records() {

@@ -481,8 +481,9 @@ impl Partition {
         let age_max = self.tombstone_retention_ms().map_or(i64::MAX, |ms| ms / 4);
         let age = self.complete_at.map_or(0, |at| at.0.saturating_sub(state.complete_at.unwrap_or(0)));
 
-        // The failure of an earlier attempt is forgotten once the copy is complete. But a log that was
-        // unverifiable stays so until it has a new batch.
+        // The failure of an earlier attempt is forgotten once the copy is complete. But `Unverifiable` is
+        // kept until the log has a new batch: `--skip-gap` waives only a stored failure, so without it the
+        // next pass would fail at the same last batch again.
         let is_over = |failure: &Failure| failure.kind != FailureKind::Unverifiable || failure.offset < end.0;
         let is_complete = caught_up_at.is_some() && !state.has_unaudited_gap;
         if is_complete && self.is_active() && state.failure.as_ref().is_some_and(is_over) {

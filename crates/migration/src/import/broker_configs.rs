@@ -100,10 +100,12 @@ impl Importer<'_> {
             self.result.brokers_needing_secret.extend(id);
         }
 
-        // Four kinds of config get no record. An own password that cannot be decrypted is a blocker. A
-        // broker's SASL config is kept by that broker itself. A key that is only read from the file, or a
-        // value with a placeholder, must be in the file. Another broker's password with another secret is set
-        // by that broker.
+        // Four kinds of config get no record, in the order of the arms:
+        // * An own password that cannot be decrypted is a blocker.
+        // * A broker's SASL config, which `why_static_only` recognizes, is kept by that broker itself.
+        // * A key that is only read from the file must be in the file. So must a value with a placeholder,
+        //   because Ottla resolves placeholders only there.
+        // * Another broker's password with another secret is set by that broker.
         let has_placeholder = value.as_ref().is_ok_and(|value| placeholders(value).next().is_some());
         let mut value = match (value, id) {
             (Err(error), _) if is_own => return self.block(path, format!("cannot decrypt {key}: {error}")),
@@ -130,6 +132,8 @@ impl Importer<'_> {
             value = SEGMENT_SIZE_MIN.to_string();
         }
 
+        // `is_ignored_by_kafka` has checked that the key is allowed in this znode. So only the value is left
+        // to check, and the rules for a single broker apply to both kinds of znode.
         if let Err(error) = validate::dynamic_broker_configs(&[(key.clone(), value.clone())].into(), true) {
             // An old Kafka may accept the value, and Ottla would ignore it.
             return self.block(path, format!("{}. Correct it with kafka-configs.sh", error.text()));
@@ -143,6 +147,8 @@ impl Importer<'_> {
             self.warn(path, format!("{key} has no effect: {reason}"));
         }
 
+        // If the node that claims the takeover cannot decrypt these passwords, this broker sends them to the
+        // controller itself.
         if is_own && is_password {
             self.result.own_passwords.insert(key.clone(), value.clone());
         }

@@ -15,6 +15,7 @@ const NO_TOPIC_ID: &str = "the topic uses tiered storage, but ZooKeeper has no i
      inter.broker.protocol.version 2.8 or later, which assigns one";
 
 impl Importer<'_> {
+    /// Imports the configs of the topics in `result.topics`, so the topics must be imported first.
     pub(super) fn import_topic_configs(&mut self) {
         let tree = self.tree;
 

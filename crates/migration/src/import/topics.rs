@@ -197,6 +197,8 @@ fn partition_record(
         }
     }
 
+    // The znodes do not say which log directory holds a replica. `MIGRATING` stands for such an unknown
+    // directory, which counts as online.
     Ok(PartitionRecord {
         partition_id: index,
         topic_id: topic_id.0,

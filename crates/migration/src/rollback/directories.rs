@@ -49,7 +49,7 @@ pub(super) fn review(node: &LocalNode) -> Result<Vec<Problem>, StorageError> {
     Ok(problems)
 }
 
-/// Checks that Kafka will find every acknowledged record. It does not read the journal.
+/// Checks that Kafka, which does not read Ottla's journal, will find every acknowledged record.
 ///
 /// Errors: after a power loss, a log lacks records that the journal has; or the journal is corrupt.
 pub(super) fn check_journals(node: &LocalNode) -> anyhow::Result<()> {
@@ -70,7 +70,8 @@ pub(super) fn check_journals(node: &LocalNode) -> anyhow::Result<()> {
             }
 
             // Inspect the log as a start after a power loss would open it. If that would replay bytes from
-            // the journal, the log's own files lack them.
+            // the journal, the log's own files lack them. The inspection changes no file. With `Truncate`,
+            // corruption does not fail the opening, so the replayed bytes are still reported.
             let context = OpenContext {
                 topic_id: None,
                 recovery_point: recovery_points.get(&name.topic_partition).copied().unwrap_or(Offset::ZERO),

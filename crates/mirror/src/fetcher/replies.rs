@@ -199,6 +199,8 @@ impl Fetcher {
 
         let stream_count =
             if brokers.len() * STREAMS_PER_BROKER > SHARED_STREAMS_MAX { 1 } else { STREAMS_PER_BROKER };
+
+        // The streams of earlier lookups remain while they have members, so their number needs the limit too.
         if brokers.len().max(self.streams.len()) > BROKERS_MAX {
             return self.retry(members, &format!("the source has more than {BROKERS_MAX} brokers"), now);
         }
@@ -223,6 +225,9 @@ impl Fetcher {
                 Some(Leader { stream, epoch: LeaderEpoch(found.leader_epoch) })
             });
 
+            // A topic that the response omits gets the code -1, UNKNOWN_SERVER_ERROR, and the lookup is
+            // repeated. UNKNOWN_TOPIC_OR_PARTITION would count as a deletion at the source, and fail the
+            // partition if it lasts.
             let lookup = Lookup {
                 cluster_id: response.cluster_id.as_deref().unwrap_or_default(),
                 topic_id: topic.map_or(TopicId::ZERO, |topic| TopicId(topic.topic_id)),

@@ -59,6 +59,8 @@ pub(super) fn warnings(
         ));
     }
 
+    // A promotion runs a round with the extent `Everything`, and the links take effect after it. If the
+    // mirror does not copy ACLs, the user of a link may then lack its rights in this cluster.
     if round.extent == Extent::Everything
         && !round.settings.has_acls
         && let Some(user) = wanted.get(FLOW_USER).and_then(|text| FlowUser::parse(text))

@@ -87,7 +87,8 @@ impl WayBack {
             for result in response.results {
                 let code = ErrorCode(result.error_code);
 
-                // An error is ignored for a topic or a group, but not for a broker.
+                // An error is ignored for a topic or a group, but not for a broker. A roll has its own check
+                // for topics that the user may not describe.
                 ensure!(
                     code == ErrorCode::NONE || result.resource_type != BROKER_RESOURCE,
                     "cannot describe the configs of broker {id}: {}\n  The user needs the operation \
@@ -103,7 +104,8 @@ impl WayBack {
             let query = serde_json::to_vec(&AnyQuery::from(CorruptRangesQuery {}))?.into();
             let response = surveyor.send(broker, &OttlaQueryRequest { query }).await;
             let response = response.with_context(|| format!("cannot query the logs of broker {id}"))?;
-            // An older Ottla does not know the query, and keeps no corrupt ranges.
+            // An older Ottla does not know the query, and keeps no corrupt ranges. Unlike the query for
+            // mirrors, this one is never denied: it omits the topics that the user may not describe.
             found
                 .corrupt_ranges
                 .extend(serde_json::from_slice::<Vec<_>>(&response.result).unwrap_or_default());

@@ -165,7 +165,9 @@ impl RemoteAdmin<'_> {
             let is_served =
                 |id| matches!(state(id), Some(SegmentState::CopyFinished | SegmentState::DeleteStarted));
 
-            // Find the finished segments whose objects are gone.
+            // Find the finished segments whose objects are gone. A plug-in's custom metadata may give a
+            // segment other keys, so its absence from the listing proves nothing. The missing segments matter
+            // only where an adopted segment replaces them.
             let listed_ids = listed.segments.iter().map(|segment| segment.id).collect_set();
             let missing = records.values().filter(|(segment, state)| {
                 *state == SegmentState::CopyFinished
@@ -175,8 +177,8 @@ impl RemoteAdmin<'_> {
             let missing: Vec<_> = missing.map(|(segment, _)| Arc::clone(segment)).collect();
 
             // Of an existing partition, keep only the segments that it does not serve. Its leader removes the
-            // leftovers of failed uploads and deletions itself. A partition with nothing but uploads in
-            // progress is not reported.
+            // leftovers of failed uploads and deletions itself. A partition is not reported if no segment
+            // remains, or only uploads in progress.
             listed
                 .segments
                 .retain(|segment| metadata.is_none() || !(is_served(segment.id) || segment.is_leftover()));

@@ -292,7 +292,11 @@ impl Plan {
 
         // The arms with `Some` are topics that the backup has, with the same id. If such a topic is not
         // tiered there but has segments, tiering was enabled later, unless its segments were meant to be
-        // deleted.
+        // deleted. The arms with `None` are topics that the backup lacks. The third arm drops a topic of
+        // either kind that has no segments.
+        //
+        // Where the backup does not have a topic as a tiered one, its last retention is unknown. Retention is
+        // then disabled, because a shorter one would delete restored segments.
         listing.retain(|(name, id), partitions| {
             let is_name_taken = self.topics.contains_key(name);
             let (is_restored, warning) = match self.topics.get_mut(name).filter(|topic| topic.id == *id) {
