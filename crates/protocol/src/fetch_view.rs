@@ -81,7 +81,9 @@ impl<'a> FetchView<'a> {
         };
 
         // The arrays do not declare their size in bytes, so only a pass over the elements finds the next
-        // field. That pass also validates and measures them.
+        // field. That pass also validates and measures them. The footprint estimates the cost of handling the
+        // request. A handler may copy or compare a topic's name for each of its partitions, so `add_text`
+        // also gets their number.
         let footprint = &mut view.footprint;
         let mut reader =
             view.topics.end(|entry| footprint.add_text(entry.topic.len(), entry.partitions.len()))?;
@@ -98,8 +100,8 @@ impl<'a> FetchView<'a> {
         }
         view.read_tagged_fields(&mut reader, version)?;
 
-        // The rack and the cluster id belong to the request itself, so all elements count as nested in their
-        // struct.
+        // In the same way, the rack and the cluster id count once for each array element of the request,
+        // because they are fields of the outermost struct.
         view.footprint.elements = reader.element_count();
         let text_bytes = view.rack_id.len() + view.cluster_id.as_deref().map_or(0, str::len);
         view.footprint.add_text(text_bytes, reader.element_count());

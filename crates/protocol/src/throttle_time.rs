@@ -93,6 +93,8 @@ fn first_version(api: ApiKey) -> Option<i16> {
         | ApiKey::ListGroups => Some(1),
         ApiKey::ListOffsets | ApiKey::JoinGroup => Some(2),
         ApiKey::Metadata | ApiKey::OffsetCommit | ApiKey::OffsetFetch => Some(3),
+        // The others have it in every supported version. For example, Produce gained it in version 1, but its
+        // oldest supported version is 3.
         _ => Some(0),
     }
 }

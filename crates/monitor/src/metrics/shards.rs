@@ -20,6 +20,8 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
         for (metric, count) in topic_series(&counters) {
             out.add(metric, &[&topic], count);
         }
+
+        // A topic gets the remote series only once it has used the remote storage.
         if counters.remote != RemoteCounters::default() {
             for (metric, count) in remote_series(&counters.remote) {
                 out.add(metric, &[&topic], count);
@@ -42,6 +44,8 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
         (Metric::ScrubbedBytes, total.scrubbed_bytes),
         (Metric::ScrubberCorruptSegments, total.scrubber_corrupt_segments),
         (Metric::FailedIsrUpdates, total.failed_isr_updates),
+        // Kafka has these two queues. A shard has neither, because it reads a request, handles it and sends
+        // the response on one thread.
         (Metric::RequestQueueSize, 0),
         (Metric::ResponseQueueSize, 0),
     ] {
@@ -68,6 +72,7 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
     out.add_quantiles(Metric::LogFlushRateAndTimeMs, &[], &total.flush_time, &window_start.total.flush_time);
     out.add_histogram(Metric::LogFlushDuration, &[], &total.flush_time);
 
+    // Kafka has network threads and request handlers. The shards are both, so the two series are equal.
     let idle_ratio = 1.0 - monitor.traffic.busy_ratio();
     out.add(Metric::NetworkProcessorIdle, &[], idle_ratio);
     out.add(Metric::RequestHandlerIdle, &[], idle_ratio);
@@ -143,7 +148,9 @@ fn write_api(out: &mut Writer, name: &str, now: &ApiMetrics, window_start: &ApiM
     out.add_quantiles(Metric::RemoteTimeMs, &[&name], &now.remote_time, &window_start.remote_time);
     out.add_quantiles(Metric::ThrottleTimeMs, &[&name], &now.throttle_time, &window_start.throttle_time);
 
-    // With equal start and end, the quantiles are 0 and the counter has the number of responses.
+    // A request passes no queue here, and the time to send its response is not measured, but Kafka has these
+    // series. With the same histogram as the start and the end of the window, the quantiles are 0 and the
+    // counter has the number of responses.
     for absent in [Metric::RequestQueueTimeMs, Metric::ResponseQueueTimeMs, Metric::ResponseSendTimeMs] {
         out.add_quantiles(absent, &[&name], &now.total_time, &now.total_time);
     }

@@ -107,6 +107,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::FAILURE)
 }
 
+/// Returns the operations, other than ALL, that an ACL may have on a resource of this type.
 /// Source: Kafka `AclEntry.supportedOperations`.
 fn valid_operations(resource_type: ResourceType) -> &'static [AclOperation] {
     use AclOperation as Op;
@@ -133,6 +134,7 @@ fn valid_operations(resource_type: ResourceType) -> &'static [AclOperation] {
         ],
         ResourceType::TRANSACTIONAL_ID => &[Op::DESCRIBE, Op::WRITE, Op::TWO_PHASE_COMMIT],
         ResourceType::USER => &[Op::CREATE_TOKENS, Op::DESCRIBE_TOKENS],
+        // The only other type that the options can select is the delegation token.
         _ => &[Op::DESCRIBE],
     }
 }

@@ -183,7 +183,8 @@ impl Worker {
         entries.into_iter().map(wire::parse_result).collect()
     }
 
-    /// Ends the worker after an error of its pipes, and returns the cause.
+    /// Returns the cause of an error of the worker's pipes. If the worker has closed them, this waits for the
+    /// end of its process. The caller must drop the worker in any case.
     fn end_after(&mut self, error: &io::Error) -> Failure {
         // After any other error, such as a timeout, the worker may still run. Dropping it ends it.
         let has_ended = matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::BrokenPipe);

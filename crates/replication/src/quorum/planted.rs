@@ -119,6 +119,8 @@ fn is_planted_on_thread(bug: Bug) -> bool {
 
 /// Faulty variants of the commit rule and of the leader's other duties.
 impl Quorum {
+    /// Returns `Some` with the faulty result of `commit_offset`, in which `None` means that nothing can be
+    /// committed. Only the planted bug differs from the real rule.
     pub(super) fn faulty_commit_offset(&self, leader: &Leader) -> Option<Option<Offset>> {
         let bug = [
             Bug::LeaderCountsUnsynced,
@@ -137,15 +139,22 @@ impl Quorum {
             if counts_unsynced { Some(log_end) } else { voter.end_offset }
         };
         let mut ends: Vec<_> = leader.voters().map(end_of).collect();
+
+        // In descending order, a majority has reached the end at the index `len / 2`: for five voters, the
+        // third. The index is computed before the observers are added, so they count without enlarging the
+        // majority.
         let index = (ends.len() / 2).saturating_sub(usize::from(bug == Bug::MinorityCommits));
         if bug == Bug::ObserversCount {
             ends.extend(leader.observers.values().map(|observer| observer.end_offset));
         }
         ends.sort_by_key(|end| Reverse(*end));
+
         let mut offset = ends.get(index).copied().flatten();
         if bug == Bug::HighWatermarkOneTooFar {
             offset = offset.map(|offset| offset.next().min(log_end));
         }
+
+        // The real rule also requires that the offset includes a record of the leader's own epoch.
         Some(offset.filter(|offset| *offset > leader.epoch_start_offset || bug == Bug::CommitOlderEpoch))
     }
 
@@ -172,6 +181,7 @@ impl Quorum {
             .then_some(Validity::Valid)
     }
 
+    /// Allows a voter change, whether or not the previous one is committed.
     pub(super) fn faulty_check_no_pending_change(&self) -> Option<Result<Offset, Rejection>> {
         self.has_bug(Bug::ConcurrentVoterChanges).then(|| Ok(self.log.end_offset()))
     }
@@ -179,6 +189,7 @@ impl Quorum {
 
 /// Faulty variants of the election rules.
 impl Quorum {
+    /// Sends the response at once, without waiting for the election state to be durable.
     pub(super) fn faulty_respond(&mut self, effect: &Effect) -> Option<()> {
         self.has_bug(Bug::RespondBeforePersisting).then(|| self.outbox.push(effect.clone()))
     }
@@ -191,6 +202,7 @@ impl Quorum {
         self.has_bug(Bug::VoteForShorterLog).then_some(true)
     }
 
+    /// Takes the local node id for the local voter, whatever the directory.
     pub(super) fn faulty_is_local_voter_key(&self, voter_id: i32) -> Option<bool> {
         (self.has_bug(Bug::AnyDirectoryCounts) && voter_id == self.config.local.key.id.0).then_some(true)
     }
@@ -210,11 +222,13 @@ impl Quorum {
 
 /// Faulty variants of epoch fencing.
 impl Quorum {
+    /// Treats a request of another epoch as one of the current epoch.
     pub(super) fn faulty_check_is_leader(&self, epoch: LeaderEpoch) -> Option<Result<(), ErrorCode>> {
         (self.has_bug(Bug::IgnoreFencing) && epoch != self.election.epoch)
             .then(|| self.check_is_leader(self.election.epoch))
     }
 
+    /// Makes a leader ignore a higher epoch. `Some(())` skips the real transition.
     pub(super) fn faulty_enter_higher_epoch(&self) -> Option<()> {
         (self.has_bug(Bug::IgnoreFencing) && self.is_leader()).then_some(())
     }

@@ -59,6 +59,9 @@ impl Quorum {
         if version < current {
             return Err(UpgradeError::Downgrade { from: current.level(), to: version.level() });
         }
+
+        // The only upgrade starts at version 0, under which nothing else writes a Voters record. So a pending
+        // record is this same upgrade, which must not be appended twice.
         if version == current || leader.voter_changes.is_record_pending() {
             return Ok(false);
         }

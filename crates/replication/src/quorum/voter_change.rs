@@ -254,6 +254,8 @@ impl Quorum {
             ));
         };
 
+        // The change counts as in progress from now on, which excludes any other. Like a removal, it is
+        // limited by `controller.quorum.request.timeout.ms`. The request's own `timeout_ms` is not used.
         let new_voter = NewVoter { key, endpoints, ack_when_committed: request.ack_when_committed };
         self.begin_voter_change(VoterChange {
             request: Some(context.id),

@@ -29,8 +29,12 @@ enum Problem {
 }
 
 /// Returns a finding if the broker writes nothing to the store, because another cluster owns the prefix.
+/// It is about the whole cluster, so the caller shows it only to a viewer that may describe the cluster.
 pub(super) fn foreign_prefix(config: &BrokerConfig, replicas: &Replicas) -> Option<Finding> {
     let conflict = replicas.shards.iter().find_map(|shard| shard.remote_storage.claim_conflict.as_ref())?;
+
+    // A cluster that is set up for a restore is expected to find the prefix of the lost one. Any other
+    // cluster has stopped its uploads and backups unexpectedly.
     let (severity, remedy) = if config.remote_storage.is_restore_enabled {
         let remedy = "Run `ottla restore URL` with the `ottla.remote.storage.url` of the nodes. It takes the prefix \
                       over.";
@@ -59,7 +63,8 @@ pub(super) fn foreign_prefix(config: &BrokerConfig, replicas: &Replicas) -> Opti
     })
 }
 
-/// Returns the finding of a broker whose services wait for the end of a restore.
+/// Returns the finding of a broker whose services wait for the end of a restore. The caller shows it only to
+/// a viewer that may describe the cluster.
 pub(super) fn services_held(config: &BrokerConfig, reason: HoldReason) -> Finding {
     let node = config.node.id;
     let (evidence, remedy) = match reason {

@@ -137,7 +137,10 @@ impl<'a> ZstdReader<'a> {
         self.is_decoder_small &= base.min(1 << useful_log) <= CACHED_WINDOW_SIZE_MAX;
 
         // A decoder accepts any match that its buffer still holds, even beyond the declared window. With the
-        // larger buffer of an earlier batch, it would accept a frame that no consumer can read.
+        // larger buffer of an earlier batch, it would accept a frame that no consumer can read. A single
+        // block is never larger than the window (RFC 8878, 3.1.1.2.4), so only a frame of several blocks can
+        // have such a match. One replacement is enough, because the new decoder sees only the frames of this
+        // batch.
         let may_exceed_window = block_count > 1 && base < useful_size;
         if may_exceed_window && !self.is_decoder_new {
             self.decoder = Decoder::new().ok();

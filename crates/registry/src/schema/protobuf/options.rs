@@ -189,6 +189,7 @@ impl Constant {
 
     /// Converts the decoded value of an option in a descriptor. `kind` is that of its field.
     fn from_value(value: &Value, kind: &Kind) -> Self {
+        // `Debug` keeps the fraction of `1.0`, which `Display` drops. Protobuf writes `NaN` as `nan`.
         let literal = |text: &dyn fmt::Debug| Self::Literal(format!("{text:?}").to_lowercase());
 
         match value {
@@ -201,6 +202,7 @@ impl Constant {
             Value::F64(number) => literal(number),
             Value::String(text) => Self::String(text.clone().into_bytes()),
             Value::Bytes(bytes) => Self::String(bytes.to_vec()),
+            // Linking prefixes a value's name with that of its enum, which `value_name` removes again.
             Value::EnumNumber(number) => match kind.as_enum().and_then(|values| values.get_value(*number)) {
                 Some(named) => Self::Literal(value_name(&named).to_owned()),
                 None => literal(number),

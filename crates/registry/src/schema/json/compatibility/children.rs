@@ -116,12 +116,16 @@ impl<'a> Comparison<'a> {
         parents: &Parents<'a, '_>,
     ) -> Problems {
         let problems = self.compare(schema, &self.written_values(slot, parents.written))?;
+
+        // The exception below is only for the properties of objects, and not for the items of arrays.
         if problems.is_empty() || slot.is_item() {
             return Ok(problems);
         }
 
-        // The property may be new: the writer neither declares it nor restricts its other properties. The
-        // lenient rules allow that, and the strict ones give a message with the remedy.
+        // The property may be new: the writer neither declares it nor restricts its other properties. Such a
+        // writer allows any value under that name, so the comparison has failed. But gaining a property is
+        // what the setting `compatibilityPolicy=LENIENT` allows an open object. The strict rules give a
+        // message with the remedy.
         let is_open = |node: &&Node| {
             let rest = slot.additional(node).or_else(|| slot.unevaluated(node));
             !slot.may_be_declared(node) && rest.is_none_or(|rest| rest == ANYTHING)
