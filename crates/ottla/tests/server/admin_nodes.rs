@@ -1,10 +1,13 @@
 //! The commands that move leaders, replicas and votes between nodes.
 
+use std::process::Stdio;
+
 use ottla_protocol::types::BrokerId;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::admin::{Cluster, column, node};
+use crate::command::Process;
 
 #[tokio::test]
 async fn node_is_replaced_by_following_the_error_messages() {
@@ -124,4 +127,56 @@ async fn unclean_election_prefers_stale_replica_to_emptied_one() {
     cluster.shell.prints(&format!("{election} --dry-run"), "", "), broker 3 (0").await;
     assert_eq!(cluster.json(election)[0]["new_leader"], 2);
     cluster.shell.prints("consume orders", "", "kept").await;
+}
+
+#[tokio::test]
+async fn signal_ends_a_drain_that_waits_after_its_first_plan() {
+    let (cluster, mut drain) = drain_with_a_second_round().await;
+    cluster.reassign("late", 0, &[1]).await;
+    cluster.run("topic delete first");
+    drain.wait_for_stderr("already in progress").await;
+
+    drain.signal(Signal::TERM);
+    assert_eq!(drain.exit_code().await, Some(1));
+    assert!(drain.stderr().contains("run it again to resume"));
+}
+
+#[tokio::test]
+async fn signal_during_the_last_move_of_a_plan_ends_a_drain() {
+    let (cluster, mut drain) = drain_with_a_second_round().await;
+    drain.signal(Signal::INT);
+    drain.wait_for_stderr("Ctrl-C cancels them").await;
+    cluster.run("topic delete first");
+
+    assert_eq!(drain.exit_code().await, Some(1));
+    cluster.prints("cluster reassignments", "no reassignments");
+}
+
+/// Starts a drain of broker 2, whose first plan lasts until the topic `first` is deleted. The broker also has
+/// the topic `late`, which is not in that plan.
+async fn drain_with_a_second_round() -> (Cluster, Process) {
+    let cluster = Cluster::start([node(), node()]).await;
+
+    // Each broker gets its own rates, because a drain removes cluster-wide ones as those of an earlier run.
+    let rates = "--set leader.replication.throttled.rate=1 --set follower.replication.throttled.rate=1";
+    for id in [1, 2] {
+        cluster.run(&format!("broker alter {id} {rates}"));
+    }
+
+    create_throttled_topic(&cluster, "first").await;
+    let drain = cluster.shell.spawn("cluster drain 2", Stdio::null());
+    cluster.shell.prints("cluster reassignments", "", "first").await;
+
+    cluster.run("cluster uncordon 2");
+    cluster.wait_for("cluster", |status| status["brokers"][1]["state"] == "up").await;
+    create_throttled_topic(&cluster, "late").await;
+    (cluster, drain)
+}
+
+/// Creates a topic on broker 2 that is too large to be moved under a throttle.
+async fn create_throttled_topic(cluster: &Cluster, topic: &str) {
+    let throttles =
+        "--config leader.replication.throttled.replicas=* --config follower.replication.throttled.replicas=*";
+    cluster.create(topic, &format!("--replica-assignment 2 {throttles}")).await;
+    cluster.shell.run(&format!("produce {topic}"), &format!("{}\n", "x".repeat(500_000)).repeat(8)).unwrap();
 }

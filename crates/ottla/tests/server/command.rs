@@ -1,7 +1,10 @@
 //! Runs the client commands of the `ottla` binary.
 
 use std::io::Write;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::NamedTempFile;
 
 use crate::harness::eventually;
 
@@ -18,8 +21,7 @@ impl Shell {
     /// Runs `ottla` with the words of `line`, and `input` as its standard input. Returns standard output
     /// followed by standard error, as an error if the command fails.
     pub fn run(&self, line: &str, input: &str) -> Result<String, String> {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
-        command.args(line.split_whitespace()).env_clear().envs(self.0.iter().cloned());
+        let mut command = self.command(line);
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         // A command that fails early does not read its input.
@@ -29,6 +31,14 @@ impl Shell {
         // The notices about slow operations depend on the machine's load.
         let text = text.split_inclusive('\n').filter(|line| !line.starts_with("waiting: ")).collect();
         if output.status.success() { Ok(text) } else { Err(text) }
+    }
+
+    /// Starts `ottla` with the words of `line` and without input, and does not wait for it.
+    pub fn spawn(&self, line: &str, stdout: Stdio) -> Process {
+        let stderr = NamedTempFile::new().unwrap();
+        let mut command = self.command(line);
+        command.stdin(Stdio::null()).stdout(stdout).stderr(stderr.reopen().unwrap());
+        Process { child: command.spawn().unwrap(), stderr }
     }
 
     /// Runs a command that must fail with a message that contains `expected`.
@@ -47,5 +57,50 @@ impl Shell {
             result.ok().filter(|output| output.contains(expected))
         };
         eventually(&format!("`{line}` prints `{expected}`"), is_printed).await;
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+        command.args(line.split_whitespace()).env_clear().envs(self.0.iter().cloned());
+        command
+    }
+}
+
+/// A command that runs in the background. Dropping it kills the process.
+pub struct Process {
+    child: Child,
+    stderr: NamedTempFile,
+}
+
+impl Process {
+    /// Returns what the command has printed to standard error so far.
+    pub fn stderr(&self) -> String {
+        String::from_utf8_lossy(&std::fs::read(self.stderr.path()).unwrap()).into_owned()
+    }
+
+    /// Waits until standard error contains `expected`.
+    pub async fn wait_for_stderr(&self, expected: &str) {
+        let is_printed = async || self.stderr().contains(expected).then_some(());
+        eventually(&format!("the command prints `{expected}`"), is_printed).await;
+    }
+
+    /// Sends `signal` to the process and returns without waiting.
+    pub fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).unwrap();
+    }
+
+    /// Waits for the process to exit. Returns `None` if a signal has killed it.
+    pub async fn exit_code(&mut self) -> Option<i32> {
+        eventually("the command exits", async || self.child.try_wait().unwrap()).await.code()
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        if std::thread::panicking() {
+            eprintln!("--- standard error of the command\n{}", self.stderr());
+        }
     }
 }

@@ -5,18 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
 use ottla_balancer::planner::Move;
 use ottla_client::{Admin, ElectionType, Reassignment, Topic, TopicPartition};
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::format::{counted, plural};
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::SignalKind;
 
 use super::outcome::Outcome;
 use super::progress::Progress;
 use super::{bandwidth, elections, find_partition, wait_for_metadata};
 use crate::cli::MoveOptions;
+use crate::commands::consume::signals::Signals;
 
 /// Maximum number of partitions in one request. Only moves that copy nothing reach it.
 const BATCH_MAX: usize = 500;
@@ -26,6 +28,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Time for which a broker may be down before reassignments to it are canceled. It may only be restarting.
 const DOWN_MAX: Duration = Duration::from_secs(30);
+
+/// The signals that stop a plan.
+pub const STOP_SIGNALS: [SignalKind; 3] =
+    [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
 
 /// Waits for reassignments that are already in progress, because a new plan depends on their result. A dry
 /// run only warns.
@@ -164,6 +170,10 @@ pub async fn run(
     options: MoveOptions,
     is_json: bool,
 ) -> anyhow::Result<Outcome> {
+    // This precedes the first wait, because a drain has already replaced the default action of the signals.
+    // Otherwise a signal during the preparation would have no effect on this plan.
+    let mut signals = Signals::install_for(&STOP_SIGNALS)?;
+
     // Moves that copy nothing come first, so that `execute` can start them in large batches.
     let (elections, mut plan): (Vec<_>, Vec<_>) = plan.into_iter().partition(|step| step.from == step.to);
     plan.sort_by_key(|step| step.copies() > 0);
@@ -176,7 +186,7 @@ pub async fn run(
     }
 
     // An error is returned only after the throttles have been removed.
-    let executed = execute(admin, &plan, usize::from(options.at_a_time), &mut progress).await;
+    let executed = execute(admin, &plan, usize::from(options.at_a_time), &mut progress, &mut signals).await;
     if bandwidth.is_some() {
         bandwidth::remove_throttles(admin, &copying).await?;
     }
@@ -213,15 +223,15 @@ async fn execute<'a>(
     plan: &'a [Move],
     at_a_time: usize,
     progress: &mut Progress,
+    signals: &mut Signals,
 ) -> anyhow::Result<Executed<'a>> {
     let mut waiting = plan.iter().peekable();
     let mut moving: Vec<&Move> = Vec::new();
     let mut ended = Vec::new();
     let mut failed = 0;
 
-    let [mut interrupt, mut terminate, mut hangup] =
-        [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?];
-    let mut is_interrupted = false;
+    // After a signal during the preparation, no move starts.
+    let mut is_interrupted = signals.receive().now_or_never().is_some();
     let mut down_brokers = DownBrokers::default();
 
     loop {
@@ -241,11 +251,8 @@ async fn execute<'a>(
 
         // Wait until the next poll. The first signal only stops new moves, and the second cancels those in
         // progress.
-        let stop = async {
-            tokio::select! { _ = interrupt.recv() => {}, _ = terminate.recv() => {}, _ = hangup.recv() => {} }
-        };
         tokio::select! {
-            () = stop => {
+            () = signals.receive() => {
                 if std::mem::replace(&mut is_interrupted, true) {
                     let targets: Vec<_> = moving.drain(..).map(|step| (step.partition.clone(), None)).collect();
                     admin.reassign_partitions(&targets).await?;

@@ -22,6 +22,8 @@ pub struct Outcome {
     pub left: usize,
     /// `true` if the state of some partitions prevented a part of the work.
     pub is_blocked: bool,
+    /// `true` if a signal stopped a drain between two plans, when the remaining moves were not known.
+    pub is_interrupted: bool,
     /// Size in bytes of the copied replicas.
     pub copied_bytes: u64,
     /// Duration of the execution.
@@ -31,7 +33,7 @@ pub struct Outcome {
 impl Outcome {
     /// Returns `true` if nothing remains to be done.
     pub fn is_complete(&self) -> bool {
-        self.failed == 0 && self.left == 0 && !self.is_blocked
+        self.failed == 0 && self.left == 0 && !self.is_blocked && !self.is_interrupted
     }
 
     /// Adds the result of executing another plan.
@@ -41,6 +43,7 @@ impl Outcome {
         self.failed += other.failed;
         self.left += other.left;
         self.is_blocked |= other.is_blocked;
+        self.is_interrupted |= other.is_interrupted;
         self.copied_bytes += other.copied_bytes;
         self.elapsed += other.elapsed;
     }

@@ -17,6 +17,7 @@ use super::status::loads;
 use super::{ClusterAdmin, cordon, elections, moves, targets};
 use crate::cli::MoveOptions;
 use crate::commands::broker::status::{self, BrokerState, BrokerStatus};
+use crate::commands::consume::signals::Signals;
 use crate::commands::output::{print_json, print_table, table};
 
 impl ClusterAdmin {
@@ -137,12 +138,28 @@ impl ClusterAdmin {
         if let Some(broker) = broker {
             self.print_message(&cordon::cordon(&self.admin, broker, &brokers).await?)?;
         }
+
+        // The first plan replaces the default action of the signals for good, so the waits between the plans
+        // must handle them too. These handlers also keep a signal that arrives during a plan. So no other
+        // plan follows, even if that one had already started all its moves, and is therefore complete.
+        let mut signals = Signals::install_for(&moves::STOP_SIGNALS)?;
         let mut outcome = Outcome::default();
         while outcome.is_complete() {
-            moves::settle_existing(&self.admin, node).await?;
-
             // Plan again, because new partitions may have been assigned to the broker meanwhile.
-            let plan = self.plan_drain(node, &brokers, replicas).await?;
+            let next_plan = async {
+                moves::settle_existing(&self.admin, node).await?;
+                self.plan_drain(node, &brokers, replicas).await
+            };
+            let plan = tokio::select! {
+                biased;
+                () = signals.receive() => {
+                    eprintln!("stopped; broker {node} may still have replicas: run it again to resume");
+                    outcome.is_interrupted = true;
+                    break;
+                }
+                plan = next_plan => plan?,
+            };
+
             if plan.is_empty() {
                 // A move of the balancer or of another client may still be taking a replica off the broker.
                 if loads(&self.admin.list_topics().await?).contains_key(&node) {
