@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -230,4 +231,33 @@ async fn overdue_pass_is_a_finding_until_its_remedy_raises_the_rate() {
     };
     cluster.wait_for("broker scrubber", is_complete).await;
     eventually("the finding has ended", async || (!is_overdue(&diagnose())).then_some(())).await;
+}
+
+#[tokio::test]
+async fn skip_corrupt_fails_if_the_broker_with_the_range_crashes() {
+    let mut cluster = Cluster::start([node(), node(), node()]).await;
+    cluster.create(TOPIC, "--replica-assignment 3 --config segment.ms=1").await;
+
+    // The startup reads the last segment, so the damage is in an earlier one.
+    eventually("the log has three segments", async || {
+        cluster.shell.run("produce orders", "a\n").unwrap();
+        (segments(&cluster.nodes[VICTIM], 0).len() >= 3).then_some(())
+    })
+    .await;
+    let victim = &mut cluster.nodes[VICTIM];
+    victim.stop(Signal::TERM).await;
+    let segment = File::options().write(true).open(&segments(victim, 0)[0]).unwrap();
+    segment.write_all_at(b"XXXX", 14).unwrap();
+    victim.start().await;
+
+    cluster.shell.fails("consume orders", "CORRUPT_MESSAGE");
+    cluster.shell.prints("topic skip-corrupt orders --dry-run", "", "would skip").await;
+
+    // The broker reports a rewrite only with the next sample of its monitor, which is seconds away.
+    let mut skip = cluster.shell.spawn("topic skip-corrupt orders --force", Stdio::null());
+    skip.wait_for_stderr("orders-0 is corrupt").await;
+    cluster.nodes[VICTIM].stop(Signal::KILL).await;
+
+    assert_eq!(skip.exit_code().await, Some(1));
+    assert!(skip.stderr().contains("broker 3 is unavailable"));
 }

@@ -49,7 +49,7 @@ impl Topics {
         let is_selected = |range: &CorruptRangeReport| {
             selected.contains(&TopicPartition::new(&*range.topic, range.partition))
         };
-        let ranges = poll(&cluster, SAMPLE_DELAY_MAX, &is_selected, false).await?;
+        let ranges = find_ranges(&cluster, &is_selected).await?;
         if ranges.is_empty() {
             bail!(
                 "no corrupt records are known in these partitions\n  A broker finds them when they are read, and \
@@ -76,15 +76,14 @@ impl Topics {
         confirmation.confirm("Give up these records forever?")?;
 
         if !mode.is_dry_run {
-            // The request is an entry in a list that is a cluster-wide config. The brokers have finished when
-            // they no longer report the ranges.
+            // The request is an entry in a list that is a cluster-wide config.
             let names = ranges.iter().map(|(_, range)| name_of(range)).collect_set();
             let name = KEY.to_owned();
             let value = Vec::from_iter(names.iter().cloned()).join(",");
             let resource = ConfigResource::BrokerDefault;
             let request = ConfigChange::Append { name: name.clone(), value: value.clone() };
             self.admin.alter_configs(&resource, &[request]).await?;
-            let left = poll(&cluster, REWRITE_TIMEOUT, &|range| names.contains(&name_of(range)), true).await;
+            let rewritten = wait_for_rewrites(&cluster, &ranges).await;
 
             // The entries are withdrawn even if the wait has failed. The config itself is deleted only if it
             // has no entries of another command.
@@ -96,11 +95,7 @@ impl Topics {
                 self.admin.alter_configs(&resource, &[ConfigChange::delete(KEY)]).await?;
             }
 
-            ensure!(
-                left?.is_empty(),
-                "a broker has not rewritten its segment\n  It needs free space for a copy of the segment, and \
-                 for a tiered topic access to the bucket. Its log has the reason."
-            );
+            rewritten?;
         }
 
         if self.is_json {
@@ -143,27 +138,58 @@ fn name_of(range: &CorruptRangeReport) -> String {
     format!("{}-{}@{}", range.topic, range.partition, range.offset)
 }
 
-/// Returns the selected ranges of all brokers, once there are none (if `awaits_none`) or some, or after
-/// `timeout`.
-async fn poll(
+/// Returns the selected ranges of all brokers, as soon as there are any, or none after [`SAMPLE_DELAY_MAX`].
+async fn find_ranges(
     cluster: &Cluster,
-    timeout: Duration,
     is_selected: &dyn Fn(&CorruptRangeReport) -> bool,
-    awaits_none: bool,
 ) -> anyhow::Result<Ranges> {
     let started = Instant::now();
     loop {
         let all = cluster.query_all(&CorruptRangesQuery {}).await?;
-        let is_complete = all.unavailable.iter().all(|broker| broker.is_apache_kafka);
-
         let ranges =
             all.results.into_iter().flat_map(|(id, ranges)| ranges.into_iter().map(move |range| (id, range)));
         let ranges: Ranges = ranges.filter(|(_, range)| is_selected(range)).collect();
 
-        let is_done = if awaits_none { ranges.is_empty() && is_complete } else { !ranges.is_empty() };
-        if is_done || started.elapsed() > timeout {
+        if !ranges.is_empty() || started.elapsed() > SAMPLE_DELAY_MAX {
             return Ok(ranges);
         }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Waits until each broker of `ranges` responds, and no broker reports one of the ranges.
+///
+/// Errors: a broker of `ranges` is fenced or unreachable, or [`REWRITE_TIMEOUT`] has passed.
+async fn wait_for_rewrites(cluster: &Cluster, ranges: &Ranges) -> anyhow::Result<()> {
+    let brokers = ranges.iter().map(|(broker, _)| *broker).collect_set();
+    let names = ranges.iter().map(|(_, range)| name_of(range)).collect_set();
+
+    let started = Instant::now();
+    loop {
+        let all = cluster.query_all(&CorruptRangesQuery {}).await?;
+        let has_responded = |broker: &BrokerId| all.results.iter().any(|(id, _)| id == broker);
+
+        // A broker that is only slow may still finish. One that has stopped is not awaited, because after a
+        // restart it may report no range until the records are read again, and so would seem to be done.
+        for broker in &brokers {
+            let is_slow = all.unavailable.iter().any(|other| other.node == broker.0 && other.has_timed_out);
+            ensure!(
+                has_responded(broker) || is_slow,
+                "broker {broker} is unavailable, and may not have rewritten its segment\n  Once it is up, \
+                 read the records, and run this command again if they are still corrupt."
+            );
+        }
+
+        let mut reported = all.results.iter().flat_map(|(_, reported)| reported);
+        if brokers.iter().all(has_responded) && !reported.any(|range| names.contains(&name_of(range))) {
+            return Ok(());
+        }
+
+        ensure!(
+            started.elapsed() <= REWRITE_TIMEOUT,
+            "a broker has not rewritten its segment\n  It needs free space for a copy of the segment, and \
+             for a tiered topic access to the bucket. Its log has the reason."
+        );
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
