@@ -199,6 +199,7 @@ impl<'a> Session<'a> {
         let mut search_at = Instant::now();
         let mut active_at = Instant::now();
         let mut committed = BTreeMap::new();
+        let mut has_commit_failed = false;
         let mut out = terminal::for_records(BufWriter::new(io::stdout().lock()));
 
         while self.count < count_max {
@@ -243,10 +244,14 @@ impl<'a> Session<'a> {
             // A record is never committed before it is printed.
             out.flush()?;
             if self.commits && !positions.is_empty() && positions != committed {
-                if let Err(error) = consumer.commit_offsets(positions.clone()).await {
-                    eprintln!("warning: cannot commit the offsets: {error}");
+                // A failed commit is repeated after each poll, so only the first in a row is reported.
+                let result = consumer.commit_offsets(positions.clone()).await;
+                match &result {
+                    Ok(()) => committed = positions,
+                    Err(_) if has_commit_failed => {}
+                    Err(error) => eprintln!("warning: cannot commit the offsets: {error}"),
                 }
-                committed = positions;
+                has_commit_failed = result.is_err();
             }
 
             if !records.is_empty() {

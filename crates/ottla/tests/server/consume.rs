@@ -1,9 +1,12 @@
 //! The ranges, filters and formats of `ottla consume`.
 
+use std::process::Stdio;
+
 use ottla_reports::format::now;
 use serde_json::json;
 
 use crate::admin::{Cluster, node};
+use crate::harness::eventually;
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -79,4 +82,36 @@ async fn format_is_json_or_a_template_with_a_field() {
     cluster.shell.fails(r"consume t --format %k:%s\n", r"Write --format '{key}:{value}\n'");
     cluster.shell.fails("consume t --format yaml", "it has no field");
     assert_eq!(cluster.run("consume t --count 1 --format {value}%s"), "0%s");
+}
+
+#[tokio::test]
+async fn console_consumer_repeats_a_failed_commit_without_new_records() {
+    let cluster = Cluster::start([node()]).await;
+    cluster.create("t", "--partitions 1").await;
+    cluster.shell.run("produce t", "a\n").unwrap();
+    let wait_for_commit = async |offset: i64| {
+        let is_committed =
+            |groups: &serde_json::Value| groups[0]["partitions"][0]["committed_offset"] == offset;
+        cluster.wait_for("group describe g", is_committed).await;
+    };
+
+    let address = cluster.nodes[0].address();
+    let line =
+        format!("kafka-console-consumer --bootstrap-server {address} --topic t --group g --from-beginning");
+    let consumer = cluster.shell.spawn(&line, Stdio::null());
+    wait_for_commit(1).await;
+
+    // The broker applies the limit asynchronously, so the first commits after the change may still succeed.
+    cluster.run("topic alter __consumer_offsets --set max.message.bytes=1");
+    let mut end_offset = 1;
+    eventually("a commit fails", async || {
+        cluster.shell.run("produce t", "b\n").unwrap();
+        end_offset += 1;
+        consumer.stderr().contains("cannot commit").then_some(())
+    })
+    .await;
+
+    cluster.run("topic alter __consumer_offsets --delete max.message.bytes");
+    wait_for_commit(end_offset).await;
+    assert_eq!(consumer.stderr().matches("cannot commit").count(), 1);
 }
