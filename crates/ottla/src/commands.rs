@@ -56,13 +56,14 @@ use anyhow::anyhow;
 use ottla_client::Error;
 
 use self::connection::{close, connect};
+use self::output::or_broken_pipe;
 use crate::cli::Command;
 
 /// Runs a command to completion. The caller handles [`Command::Serve`] itself.
 ///
 /// Returns exit code 0 on success, and 1 after a partial failure whose reason has already been printed.
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {
-    output::or_broken_pipe(dispatch(command)).map_err(explain::with_remedy)
+    dispatch(command).map_err(explain::with_remedy)
 }
 
 fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
@@ -71,7 +72,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Topic(args) => block_on(topic::run(args)),
         Command::Trash(args) => block_on(trash::run(args)),
         Command::Produce(options) => block_on(produce::run(options)),
-        Command::Consume(options) => block_on(consume::run(options)),
+        Command::Consume(options) => or_broken_pipe(block_on(consume::run(options))),
         Command::Group(args) => block_on(group::run(args)),
         Command::Queue(args) => block_on(queue::run(args)),
         Command::Mirror(args) => block_on(mirror::run(args)),
@@ -83,7 +84,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Client(args) => block_on(client::run(args)),
         Command::Diagnose(options) => block_on(diagnose::run(options)),
         Command::Events(options) => block_on(events::run(options)),
-        Command::Audit(options) => block_on(audit::run(options)),
+        Command::Audit(options) => or_broken_pipe(block_on(audit::run(options))),
         Command::Undo(options) => block_on(undo::run(options)),
         Command::Health(options) => health::run(&options),
         Command::SupportBundle(options) => block_on(support_bundle::run(options)),
@@ -92,7 +93,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Quota(args) => block_on(quota::run(args)),
         Command::Usage(options) => block_on(usage::run(options)),
         Command::Profile(args) => profile::run(args),
-        Command::Log(args) => log::run(&args),
+        Command::Log(args) => or_broken_pipe(log::run(&args)),
         Command::Doctor(options) => doctor::run(&options),
         Command::Perf(args) => block_on(perf::run(args)),
         Command::Config(args) => config::run(*args),

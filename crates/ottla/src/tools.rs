@@ -33,7 +33,7 @@ use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser};
 use ottla_client::EachResult;
 use regex::Regex;
 
-use crate::commands::{block_on, output};
+use crate::commands::block_on;
 
 /// The release of Kafka whose tools are imitated.
 const KAFKA_VERSION: &str = "4.3.1";
@@ -96,11 +96,11 @@ pub fn run(arguments: &[OsString]) -> Option<anyhow::Result<ExitCode>> {
         Some(tool) => block_on(dispatch(tool)),
         None => Ok(ExitCode::SUCCESS),
     });
-    Some(output::or_broken_pipe(result))
+    Some(result)
 }
 
-/// Parses the `arguments` of the tool `name`. Returns `None` if it has printed the help or the version. A
-/// usage error is returned, so that the exit code is 1 as in Kafka, and not the parser's 2.
+/// Parses the `arguments` of the tool `name`. Returns `None` if it has printed the version, and exits with 0
+/// after the help. A usage error is returned, so that the exit code is 1 as in Kafka, and not the parser's 2.
 fn parse(name: &str, equivalent: &str, arguments: &[OsString]) -> anyhow::Result<Option<Tool>> {
     if arguments.iter().any(|word| word == "--version") {
         outln!("{KAFKA_VERSION} (Ottla {})", env!("CARGO_PKG_VERSION"));
@@ -145,7 +145,7 @@ fn parse(name: &str, equivalent: &str, arguments: &[OsString]) -> anyhow::Result
     // The error names Ottla's own command, because the option may exist in Kafka but not in this version.
     let unknown = error.get(ContextKind::InvalidArg).or(error.get(ContextKind::InvalidSubcommand));
     Err(match (error.kind(), unknown.map(ToString::to_string).as_deref()) {
-        (ErrorKind::DisplayHelp, _) => return Ok(error.print().map(|()| None)?),
+        (ErrorKind::DisplayHelp, _) => error.exit(),
         (ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand, _) => anyhow!("options are missing\n\n{error}"),
         (_, Some("--zookeeper" | "-z")) => anyhow!(
             "--zookeeper is not supported, as in Kafka 3.0 and later: use --bootstrap-server with the address \

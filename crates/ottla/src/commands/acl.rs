@@ -19,7 +19,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_reports::json;
 use serde_json::json;
 
-use super::output::{or_broken_pipe, print, print_json, print_table, table};
+use super::output::{print, print_json, print_table, table};
 use super::{lookup, terminal};
 use crate::cli::{AccessOptions, AclArgs, AclCommand, AclOptions, ResourceOptions};
 use crate::commands::output::Table;
@@ -38,7 +38,7 @@ pub async fn run(args: AclArgs) -> anyhow::Result<ExitCode> {
         });
 
     super::close(&client).await;
-    or_broken_pipe(result)
+    result
 }
 
 struct Acls {

@@ -76,7 +76,7 @@ struct Printer {
 
 impl Printer {
     fn print(&mut self, entries: &[Entry]) -> io::Result<()> {
-        let mut out = terminal::stdout();
+        let mut out = terminal::for_stream();
         if self.output.json {
             return entries.iter().try_for_each(|entry| writeln!(out, "{}", entry.to_json()));
         }

@@ -94,7 +94,7 @@ impl ClusterAdmin {
     /// Prints a human-readable line: to standard error if standard output carries JSON.
     pub fn print_message(&self, line: &str) -> std::io::Result<()> {
         if self.is_json {
-            writeln!(std::io::stderr(), "{line}")
+            writeln!(terminal::stderr(), "{line}")
         } else {
             writeln!(terminal::stdout(), "{line}")
         }

@@ -8,7 +8,7 @@ use ottla_server::load_configuration;
 use ottla_server::logging::{self, LogFormat};
 use serde_json::json;
 
-use super::output::{or_broken_pipe, print_json};
+use super::output::print_json;
 use crate::cli::{ConfigArgs, ConfigCommand};
 use crate::commands::terminal;
 
@@ -32,28 +32,26 @@ pub fn run(args: ConfigArgs) -> anyhow::Result<ExitCode> {
         Err(error) => (Vec::new(), Vec::new(), Err(error)),
     };
 
-    let printed = if options.output.json {
+    if options.output.json {
         let error = result.as_ref().err().map(|error| format!("{error:#}"));
         print_json(&json!({
             "valid": result.is_ok(),
             "error": error.as_deref().map(ottla_protocol::passwords::hide_passwords),
             "warnings": warnings.iter().map(warning_json).collect::<Vec<_>>(),
             "configs": values.iter().map(value_json).collect::<Vec<_>>(),
-        }))
+        }))?;
     } else {
-        let printed = print_values(&values);
+        print_values(&values)?;
         for warning in &warnings {
             eprintln!("warning: {warning}");
         }
-        match result {
-            Ok(()) => printed.and_then(|()| writeln!(terminal::stdout(), "# The configuration is valid.")),
-            Err(_) => printed,
+        if result.is_ok() {
+            writeln!(terminal::stdout(), "# The configuration is valid.")?;
         }
-    };
+    }
 
-    // An invalid configuration takes precedence over a failure to print, such as a closed pipe.
     result?;
-    or_broken_pipe(printed.map(|()| ExitCode::SUCCESS).map_err(Into::into))
+    Ok(ExitCode::SUCCESS)
 }
 
 fn print_values(values: &[EffectiveValue]) -> std::io::Result<()> {

@@ -33,22 +33,18 @@ pub async fn run(options: DiagnoseOptions) -> anyhow::Result<ExitCode> {
         result => result?,
     };
 
-    let printed = if options.output.json {
+    if options.output.json {
         let mut json = serde_json::to_value(&diagnosis)?;
         if !tiered.is_empty() {
             json["tiered_topics"] = serde_json::to_value(&tiered)?;
         }
-        print_json(&json)
+        print_json(&json)?;
     } else {
-        print_tiered(&tiered).and_then(|()| write_text(&mut terminal::stdout(), &diagnosis))
-    };
-
-    match printed {
-        // The exit code reports the diagnosis, also if a reader such as `head` has closed the pipe.
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),
-        _ if diagnosis.health.has_problems() => Ok(ExitCode::FAILURE),
-        _ => Ok(ExitCode::SUCCESS),
+        print_tiered(&tiered)?;
+        write_text(&mut terminal::stdout(), &diagnosis)?;
     }
+
+    Ok(if diagnosis.health.has_problems() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
 /// Prints the tiered topics with the largest upload lag, and then those with the largest remote size.

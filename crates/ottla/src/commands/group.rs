@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use super::change::Effect;
 use super::explain::print_error;
 use super::lookup;
-use super::output::{error_json, or_broken_pipe, print_json};
+use super::output::{error_json, print_json};
 use crate::cli::{Confirmation, GroupArgs, GroupCommand, KeyValue, Mode, TopicPartitions};
 use crate::commands::terminal;
 
@@ -28,7 +28,7 @@ pub async fn run(args: GroupArgs) -> anyhow::Result<ExitCode> {
     let groups = Groups { admin: client.admin(), is_json: args.output.json };
     let result = groups.run(args.command).await;
     super::close(&client).await;
-    or_broken_pipe(result)
+    result
 }
 
 struct Groups {

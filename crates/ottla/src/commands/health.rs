@@ -48,8 +48,8 @@ pub fn run(options: &HealthOptions) -> anyhow::Result<ExitCode> {
         health = probe(&url, &endpoint);
     }
 
-    let printed = if options.output.json {
-        output::print_json(&serde_json::to_value(&health)?)
+    if options.output.json {
+        output::print_json(&serde_json::to_value(&health)?)?;
     } else {
         let verdict = match (health.is_ok, health.warnings.is_empty()) {
             (false, _) => format!("not {state}"),
@@ -59,11 +59,9 @@ pub fn run(options: &HealthOptions) -> anyhow::Result<ExitCode> {
         };
         let reasons = health.reasons.iter().chain(&health.warnings);
         let reasons: String = reasons.map(|reason| format!("\n  {}", reason.message)).collect();
-        output::print(&format_args!("{verdict}{reasons}\n"))
-    };
+        output::print(&format_args!("{verdict}{reasons}\n"))?;
+    }
 
-    // The exit code is the result, also if the output is closed.
-    drop(printed);
     Ok(if health.is_ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 

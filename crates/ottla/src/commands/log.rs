@@ -11,14 +11,13 @@ use ottla_storage::io::posix::PosixDisk;
 use ottla_storage::layout::{CHECKPOINT_SUFFIX, FileName, LEADER_EPOCH_CHECKPOINT};
 use serde_json::json;
 
-use super::output::or_broken_pipe;
 use crate::cli::{DumpOptions, LogArgs, LogCommand};
 use crate::commands::terminal;
 
 /// Runs `ottla log`.
 pub fn run(args: &LogArgs) -> anyhow::Result<ExitCode> {
     match &args.command {
-        LogCommand::Dump(options) => or_broken_pipe(dump_all(options)),
+        LogCommand::Dump(options) => dump_all(options),
     }
 }
 

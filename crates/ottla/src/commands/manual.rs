@@ -11,6 +11,7 @@ use clap::{Command, CommandFactory};
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
 
+use super::terminal;
 use crate::cli::{Cli, CompletionOptions, ManOptions};
 
 /// Prints the completion script. Errors: standard output cannot be written.
@@ -18,10 +19,8 @@ pub fn print_completion(options: &CompletionOptions) -> anyhow::Result<ExitCode>
     // The generator panics if a write fails, so it gets a buffer.
     let mut script = Vec::new();
     clap_complete::generate(options.shell, &mut Cli::command(), "ottla", &mut script);
-    match io::stdout().write_all(&script) {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),
-        _ => Ok(ExitCode::SUCCESS),
-    }
+    terminal::stdout().write_all(&script)?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Writes one page for each command that is not hidden. Errors: the directory cannot be written.

@@ -17,7 +17,7 @@ use serde_json::json;
 
 use self::schemas::Ending;
 use super::lookup;
-use super::output::{or_broken_pipe, print, print_json};
+use super::output::{print, print_json};
 use crate::cli::{Confirmation, MirrorArgs, MirrorCommand, MirrorTopics, Span};
 
 /// Runs `ottla mirror`.
@@ -52,7 +52,7 @@ pub async fn run(args: MirrorArgs) -> anyhow::Result<ExitCode> {
 
     let result = running.await;
     super::close(&client).await;
-    or_broken_pipe(result.map(|is_sound| if is_sound { ExitCode::SUCCESS } else { ExitCode::FAILURE }))
+    result.map(|is_sound| if is_sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 fn control<'a>(cluster: &'a Cluster, name: &'a str) -> anyhow::Result<Control<'a>> {

@@ -76,7 +76,8 @@ pub fn print(text: &impl fmt::Display) -> io::Result<()> {
 }
 
 /// Treats a broken pipe as success, because it only means that the reader has exited (`ottla consume t |
-/// head`).
+/// head`). This is only for commands whose whole purpose is a long or endless output. All others print to
+/// [`terminal::stdout`], which does not return this error.
 pub fn or_broken_pipe(result: anyhow::Result<ExitCode>) -> anyhow::Result<ExitCode> {
     match result {
         Err(error) if is_broken_pipe(&error) => Ok(ExitCode::SUCCESS),

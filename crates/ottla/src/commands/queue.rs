@@ -17,7 +17,7 @@ use ottla_reports::queues::{self, DeadLetter, DeadLetters, Queues};
 use serde_json::{Value, json};
 
 use self::topics::TopicPlan;
-use super::output::{align_right, or_broken_pipe, print_json, print_table, table};
+use super::output::{align_right, print_json, print_table, table};
 use super::time::format_rfc3339;
 use super::{json_record, lookup, terminal};
 use crate::cli::{Confirmation, DelayOptions, KeyValue, QueueArgs, QueueCommand};
@@ -53,7 +53,7 @@ pub async fn run(args: QueueArgs) -> anyhow::Result<ExitCode> {
     };
 
     super::close(&client).await;
-    or_broken_pipe(result.map(|()| ExitCode::SUCCESS))
+    result.map(|()| ExitCode::SUCCESS)
 }
 
 /// Warns of the queue headers among `headers` that `topic` ignores, or whose time is not in milliseconds.

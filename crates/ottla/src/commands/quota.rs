@@ -10,7 +10,7 @@ use ottla_reports::json;
 use serde_json::{Value, json};
 
 use super::change::Effect;
-use super::output::{align_right, bytes, or_broken_pipe, print_json, print_table, table};
+use super::output::{align_right, bytes, print_json, print_table, table};
 use crate::cli::{EntityOptions, Mode, QuotaArgs, QuotaCommand, QuotaKind};
 use crate::commands::terminal;
 
@@ -29,7 +29,7 @@ pub async fn run(args: QuotaArgs) -> anyhow::Result<ExitCode> {
     let quotas = Quotas { admin: client.admin(), is_json: args.output.json };
     let result = quotas.run(args.command).await.map_err(super::explain_timeout);
     super::close(&client).await;
-    or_broken_pipe(result.map(|()| ExitCode::SUCCESS))
+    result.map(|()| ExitCode::SUCCESS)
 }
 
 struct Quotas {

@@ -1,8 +1,10 @@
-//! The escaping of control characters. Clients choose their ids and their records, and must not be able to
-//! clear the operator's screen, forge lines, or set the clipboard.
+//! The writers for standard output and standard error.
+//!
+//! They escape control characters. Clients choose their ids and their records, and must not be able to clear
+//! the operator's screen, forge lines, or set the clipboard.
 
 use std::borrow::Cow;
-use std::io::{self, IsTerminal, Stdout, Write};
+use std::io::{self, ErrorKind, IsTerminal, Write};
 
 /// A writer that escapes control characters other than line breaks and tabs, and bytes that are not UTF-8.
 pub struct Escaping<W> {
@@ -10,17 +12,24 @@ pub struct Escaping<W> {
     is_enabled: bool,
 }
 
-/// Returns standard output, for text.
-pub fn stdout() -> Escaping<Stdout> {
+/// Returns standard output, for text. It discards the text once the reader has exited, so that a command
+/// still runs to its true result. For example, `ottla cluster drain 3 | head -1` empties the broker.
+pub fn stdout() -> impl Write {
+    Escaping { inner: IgnoreBrokenPipe(io::stdout()), is_enabled: true }
+}
+
+/// Returns standard error, for text. Like [`stdout`], it discards the text once the reader has exited.
+pub fn stderr() -> impl Write {
+    Escaping { inner: IgnoreBrokenPipe(io::stderr()), is_enabled: true }
+}
+
+/// Returns standard output, for text without an end. A write fails once the reader has exited.
+pub fn for_stream() -> impl Write {
     Escaping { inner: io::stdout(), is_enabled: true }
 }
 
-/// Returns standard error, for text.
-pub fn stderr() -> impl Write {
-    Escaping { inner: io::stderr(), is_enabled: true }
-}
-
-/// Wraps a writer of records to standard output. A pipe or a file gets their bytes unchanged.
+/// Wraps a writer of records to standard output. A pipe or a file gets their bytes unchanged. A write fails
+/// once the reader has exited, so that a consumer stops, and does not commit records that it has discarded.
 pub fn for_records<W: Write>(inner: W) -> Escaping<W> {
     Escaping { inner, is_enabled: io::stdout().is_terminal() }
 }
@@ -64,6 +73,25 @@ impl<W: Write> Write for Escaping<W> {
 
     fn flush(&mut self) -> io::Result<()> {
         self.inner.flush()
+    }
+}
+
+/// A writer that reports success if the reader of its pipe has exited.
+struct IgnoreBrokenPipe<W>(W);
+
+impl<W: Write> Write for IgnoreBrokenPipe<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match self.0.write(bytes) {
+            Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(bytes.len()),
+            result => result,
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        match self.0.flush() {
+            Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
+            result => result,
+        }
     }
 }
 

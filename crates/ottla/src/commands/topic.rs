@@ -31,7 +31,7 @@ use self::table_reader::{TableOfTopic, TableReader};
 use super::explain::print_error;
 use super::lookup;
 use super::offsets::OffsetReader;
-use super::output::{align_right, config_value, error_json, or_broken_pipe, print_json, print_table, table};
+use super::output::{align_right, config_value, error_json, print_json, print_table, table};
 use super::tiering::{self, TieringReader, Tiers};
 use crate::cli::{Mode, PartitionFilter, TopicArgs, TopicCommand};
 use crate::commands::terminal;
@@ -41,7 +41,7 @@ pub async fn run(args: TopicArgs) -> anyhow::Result<ExitCode> {
     let client = super::connect(&args.cluster, super::BRIEF_WAIT).await?;
     let topics = Topics { admin: client.admin(), is_json: args.output.json };
     // The client is not closed, because that would wait for the responses to requests that timed out.
-    or_broken_pipe(topics.run(args.command).await).map_err(super::explain_timeout)
+    topics.run(args.command).await.map_err(super::explain_timeout)
 }
 
 struct Topics {

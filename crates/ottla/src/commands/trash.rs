@@ -13,7 +13,7 @@ use ottla_reports::trash::{self, Restore, Restored};
 use serde_json::json;
 
 use super::explain::print_error;
-use super::output::{Table, align_right, error_json, or_broken_pipe, print_json, print_table, table};
+use super::output::{Table, align_right, error_json, print_json, print_table, table};
 use super::terminal;
 use crate::cli::{Confirmation, TrashArgs, TrashCommand, TrashRestoreOptions};
 
@@ -29,7 +29,7 @@ pub async fn run(args: TrashArgs) -> anyhow::Result<ExitCode> {
             trash.empty(topic.as_deref(), id.as_deref(), confirmation).await
         }
     };
-    or_broken_pipe(result).map_err(super::explain_timeout)
+    result.map_err(super::explain_timeout)
 }
 
 struct Trash {

@@ -14,7 +14,7 @@ use ottla_reports::json::{OpenTransaction, Transaction, TransactionListing};
 use serde_json::json;
 
 use super::explain::print_error;
-use super::output::{align_right, error_json, or_broken_pipe, print_json, print_table, table};
+use super::output::{align_right, error_json, print_json, print_table, table};
 use super::time::format_rfc3339;
 use super::{listing, lookup};
 use crate::cli::{Confirmation, TxnArgs, TxnCommand};
@@ -26,7 +26,7 @@ pub async fn run(args: TxnArgs) -> anyhow::Result<ExitCode> {
     let transactions = Transactions { admin: client.admin(), is_json: args.output.json };
     let result = transactions.run(args.command).await;
     super::close(&client).await;
-    or_broken_pipe(result)
+    result
 }
 
 struct Transactions {

@@ -12,7 +12,7 @@ use ottla_client::{AclFilter, Admin, ScramCredential, ScramMechanism};
 use ottla_reports::json::Credential;
 use serde_json::json;
 
-use super::output::{align_right, or_broken_pipe, print_json, print_table, table};
+use super::output::{align_right, print_json, print_table, table};
 use super::{lookup, password};
 use crate::cli::{ClusterOptions, PasswordOptions, UserArgs, UserCommand};
 use crate::commands::terminal;
@@ -23,7 +23,7 @@ pub async fn run(args: UserArgs) -> anyhow::Result<ExitCode> {
     let users = Users { admin: client.admin(), cluster: args.cluster, is_json: args.output.json };
     let result = users.run(args.command).await.map_err(super::explain_timeout);
     super::close(&client).await;
-    or_broken_pipe(result.map(|()| ExitCode::SUCCESS))
+    result.map(|()| ExitCode::SUCCESS)
 }
 
 struct Users {

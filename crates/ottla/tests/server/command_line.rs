@@ -3,6 +3,10 @@
 use std::io::Read;
 use std::process::{Command, Stdio};
 
+use ottla_protocol::types::BrokerId;
+use rustix::process::Signal;
+
+use crate::admin::{Cluster, node};
 use crate::command::Shell;
 use crate::harness::{Server, free_ports};
 
@@ -209,10 +213,41 @@ async fn closed_pipe_is_quiet() {
         "profile list",
         "storage random-uuid",
         "completion bash",
+        "kafka-topics --help",
         &dump,
     ] {
         assert_eq!(run(line, false), (Some(0), String::new()), "{line}");
     }
     assert_eq!(run("produce orders", true).0, Some(0));
     assert_eq!(run("consume missing", true).0, Some(1));
+}
+
+/// Returns a pipe whose reader has exited.
+fn closed_pipe() -> Stdio {
+    let (_, writer) = std::io::pipe().unwrap();
+    writer.into()
+}
+
+#[tokio::test]
+async fn closed_pipe_neither_stops_a_change_nor_hides_a_failed_check() {
+    let mut cluster = Cluster::start([node(), node(), node()]).await;
+    cluster.create("orders", "--replica-assignment 3,3,3").await;
+
+    let mut drain = cluster.shell.spawn("cluster drain 3 --at-a-time 1", closed_pipe());
+    assert_eq!(drain.exit_code().await, Some(0), "{}", drain.stderr());
+    cluster.wait_for_partitions("orders", |partition| !partition.replicas.contains(&BrokerId(3))).await;
+
+    cluster.nodes[2].stop(Signal::TERM).await;
+    cluster.wait_for("cluster", |status| status["brokers"][2]["state"] == "fenced").await;
+    assert_eq!(cluster.shell.spawn("cluster", closed_pipe()).exit_code().await, Some(1));
+}
+
+#[tokio::test]
+async fn closed_pipe_ends_a_command_that_follows() {
+    let (_node, shell) = node_with_orders(Server::new(2).set("ottla.audit.enable", "true")).await;
+    shell.prints("audit", "", "orders").await;
+
+    for line in ["consume orders --from beginning --follow", "audit --follow"] {
+        assert_eq!(shell.spawn(line, closed_pipe()).exit_code().await, Some(0), "{line}");
+    }
 }

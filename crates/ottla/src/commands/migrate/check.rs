@@ -37,7 +37,7 @@ use crate::cli::migrate::check::CheckOptions;
 use crate::cli::{ClusterOptions, ServeOptions};
 use crate::commands::block_on;
 use crate::commands::connection::{close, has_credentials, names_brokers};
-use crate::commands::output::{or_broken_pipe, print, print_json};
+use crate::commands::output::{print, print_json};
 
 /// Maximum number of names in one problem.
 const LISTED_MAX: usize = 8;
@@ -70,9 +70,11 @@ pub fn run(options: CheckOptions) -> anyhow::Result<ExitCode> {
         connection_options(&cluster, node, live.as_ref().and_then(|live| live.as_ref().ok()));
     let report = assessment::assess(&Facts { local, live, node_options, connection_options });
 
-    let printed = if output.json { print_json(&serde_json::to_value(&report)?) } else { print(&report) };
-    // A closed pipe must not turn a blocker into a success.
-    or_broken_pipe(printed.map(|()| ExitCode::SUCCESS).map_err(Into::into))?;
+    if output.json {
+        print_json(&serde_json::to_value(&report)?)?;
+    } else {
+        print(&report)?;
+    }
     Ok(if report.verdict == Verdict::Unsafe { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 

@@ -78,7 +78,7 @@ pub async fn run(options: RollOptions) -> anyhow::Result<ExitCode> {
             "seconds": started.elapsed().as_secs_f64(),
             "error": result.as_ref().err().map(|error| json!({ "message": format!("{error:#}") })),
         }));
-        // A closed output counts as success, so it must not replace the error of the roll.
+        // A failure to print, such as a full disk, must not replace the error of the roll.
         if result.is_ok() {
             printed?;
         }
@@ -234,8 +234,8 @@ fn way_out(plan: &Plan, survey: &Survey) -> String {
     lines.join("\n")
 }
 
-/// Prints a line of progress: to standard error if standard output carries JSON. A closed output is ignored,
-/// because it must not end a roll while a node is stopped.
+/// Prints a line of progress: to standard error if standard output carries JSON. A failure to print is
+/// ignored, because it must not end a roll while a node is stopped.
 fn report(options: &RollOptions, line: &str) {
     if options.output.json {
         eprintln!("{line}");

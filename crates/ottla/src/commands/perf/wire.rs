@@ -103,8 +103,7 @@ impl Wire {
     }
 }
 
-/// Hides the kind of `error`. Otherwise a broken pipe to the broker would be mistaken for a closed standard
-/// output, which ends a command quietly.
+/// Adds to `error` that it occurred while sending to the broker.
 fn send_error(error: &io::Error) -> io::Error {
     io::Error::other(format!("cannot send to the broker: {error}"))
 }
