@@ -16,12 +16,12 @@ use super::{Log, OpenContext};
 use crate::config::LogConfig;
 use crate::error::StorageError;
 use crate::io::{Disk, OpenMode};
-use crate::layout::{FileKind, LOSS_MARKER, PARTITION_METADATA};
+use crate::layout::{FileKind, FileName, LOSS_MARKER, PARTITION_METADATA};
 use crate::recovery::{OpenError, RecoveryReport};
-use crate::segment::Segment;
 
-/// The modification time of a new log's segment, 2000-01-01. Any write or truncation replaces it.
-pub(super) const NEVER_WRITTEN: Timestamp = Timestamp(946_684_800_000);
+/// The modification time of a segment that the log itself has left empty, 2000-01-01. Any write or truncation
+/// replaces it.
+pub(super) const LEFT_EMPTY: Timestamp = Timestamp(946_684_800_000);
 
 impl Log {
     /// Like [`Self::open`], but looks for signs that records were removed while the log was closed, such as
@@ -35,11 +35,14 @@ impl Log {
         end_min: Offset,
     ) -> Result<(Self, RecoveryReport), OpenError> {
         // After a kill, the checkpoints are seconds old, and may cover none of the log's records. An empty
-        // log is then suspect, unless its segment has never been written.
-        let may_be_empty = context.had_clean_shutdown || was_never_written(&*disk, dir, context)?;
+        // log is then suspect, unless the broker itself has left it empty.
+        let may_be_empty =
+            context.had_clean_shutdown || was_left_empty(&*disk, dir, context.log_start_offset)?;
         let (log, mut report) = Self::open_reading(disk, dir, config, context, Extent::of(context), true)?;
 
-        let is_empty = log.log_end_offset <= context.log_start_offset || report.started_over;
+        // A log that still has the batches below its start offset was emptied by DeleteRecords, not by hand.
+        let has_no_records = log.log_end_offset <= context.log_start_offset;
+        let is_empty = (has_no_records && log.size() == 0) || report.started_over;
         // If the journal had to restore synced records, the unsynced ones after them may be gone.
         let is_incomplete =
             report.lacks_newest_segments || report.corrupt_range_count > 0 || report.bytes_replayed > 0;
@@ -58,6 +61,28 @@ impl Log {
         Ok((log, report))
     }
 
+    /// If the log has no batch, records that it is meant to be empty, so that [`Self::open_checked`] does not
+    /// suspect it after a kill. Blocks on disk I/O.
+    ///
+    /// Some file systems refuse to set a time. The log is then suspect, and gives way to another replica.
+    pub fn mark_if_empty(&self) {
+        if self.segments.len() > 1 || self.active().size > 0 {
+            return;
+        }
+
+        let base_offset = self.active().base_offset;
+        if was_left_empty(&*self.disk, &self.dir, base_offset).unwrap_or(false) {
+            return;
+        }
+
+        let segment = self.active().path(&self.dir, FileKind::Log);
+        if self.disk.set_modified(&segment, LEFT_EMPTY).is_ok()
+            && let Some(changed) = change_time(&*self.disk, &segment)
+        {
+            let _ = self.disk.set_modified(&self.dir.join(PARTITION_METADATA), changed);
+        }
+    }
+
     pub(super) fn add_loss_marker(&self) -> Result<(), StorageError> {
         self.disk.open(&self.dir.join(LOSS_MARKER), OpenMode::Create).map(drop)
     }
@@ -68,20 +93,21 @@ impl Log {
     }
 }
 
-/// Returns `true` if the first segment is the file that [`Log::create`] made, and is unchanged.
-pub(super) fn was_never_written(
-    disk: &dyn Disk,
-    dir: &Path,
-    context: &OpenContext,
-) -> Result<bool, StorageError> {
-    let segment = Segment::new(context.log_start_offset, context.now.wall, 0).path(dir, FileKind::Log);
-    if disk.stat(&segment)?.is_none_or(|stat| stat.modified != NEVER_WRITTEN) {
+/// Returns `true` if the segment at `base_offset` is as [`Log::create`] or [`Log::mark_if_empty`] has left it.
+pub(super) fn was_left_empty(disk: &dyn Disk, dir: &Path, base_offset: Offset) -> Result<bool, StorageError> {
+    let segment = FileName::live(base_offset, FileKind::Log).in_dir(dir);
+    if disk.stat(&segment)?.is_none_or(|stat| stat.modified != LEFT_EMPTY) {
         return Ok(false);
     }
 
-    // `partition.metadata` is written just after the segment is created. A segment that was restored from a
-    // backup keeps its modification time, but its change time is later than that of this write.
-    let metadata = disk.stat(&dir.join(PARTITION_METADATA))?;
-    let changed = disk.origin(&segment).map(|origin| Timestamp(origin.changed_ns / 1_000_000));
-    Ok(changed.zip(metadata).is_some_and(|(changed, metadata)| changed <= metadata.modified))
+    // A segment that was restored from a backup keeps its modification time, but gets a new change time. The
+    // modification time of `partition.metadata` is that of the marking, so a later change shows a restore.
+    let Some(metadata) = disk.stat(&dir.join(PARTITION_METADATA))? else { return Ok(false) };
+    Ok(change_time(disk, &segment).is_some_and(|changed| changed <= metadata.modified))
+}
+
+/// Returns the time at which the inode of `path` last changed. Unlike the modification time, no program can
+/// set it.
+fn change_time(disk: &dyn Disk, path: &Path) -> Option<Timestamp> {
+    disk.origin(path).map(|origin| Timestamp(origin.changed_ns / 1_000_000))
 }

@@ -8,7 +8,7 @@
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 
-use super::loss_marker::was_never_written;
+use super::loss_marker::was_left_empty;
 use super::seals::UNKNOWN_SIZE;
 use super::{Log, OpenContext};
 use crate::error::StorageError;
@@ -57,7 +57,8 @@ impl Log {
         // The checkpoint goes by name, so it may be that of a deleted topic with the same name. Only the
         // log's own files show that this log has ever had records.
         let may_be_new = self.epochs.entries().is_empty()
-            && (context.may_have_lost_writes || was_never_written(&*self.disk, &self.dir, context)?);
+            && (context.may_have_lost_writes
+                || was_left_empty(&*self.disk, &self.dir, context.log_start_offset)?);
         if may_be_new { Ok(None) } else { Ok(Some(former_end)) }
     }
 

@@ -17,7 +17,7 @@ use super::fence::FencedDisk;
 use super::flush::SyncState;
 use super::gap_evidence::GapEvidence;
 use super::kept_ranges::KeptRanges;
-use super::loss_marker::NEVER_WRITTEN;
+use super::loss_marker::LEFT_EMPTY;
 use super::lost_end::LOST_ENDS_MAX;
 use super::nonblocking::Deferral;
 use super::recent_batches::RecentBatches;
@@ -122,7 +122,7 @@ impl Log {
         drop(file);
 
         // Some file systems refuse this. The empty log then counts as emptied after a kill, which is safe.
-        let _ = log.disk.set_modified(&path, NEVER_WRITTEN);
+        let _ = log.disk.set_modified(&path, LEFT_EMPTY);
         segment.release();
         log.segments.push_back(segment);
 

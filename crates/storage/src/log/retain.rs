@@ -202,6 +202,8 @@ impl Log {
             self.drop_segment(0, &mut unlink)?;
             dropped.push((base_offset, reason));
         }
+
+        self.mark_if_empty();
         Ok(Retained { dropped, unlink, awaited_copy_end })
     }
 

@@ -84,6 +84,7 @@ impl Log {
             self.epochs.assign(epoch, offset);
         }
 
+        self.mark_if_empty();
         self.lacks_producers = true;
         self.complete_truncation().map(|()| unlink)
     }
@@ -215,13 +216,13 @@ impl Log {
             self.sync.on_deletion(self.log_start_offset);
         }
 
-        match error {
-            None => self.disk.sync_dir(&self.dir).map(|()| unlink),
-            Some(error) => {
-                self.has_failed = true;
-                Err(error)
-            }
+        if let Some(error) = error {
+            self.has_failed = true;
+            return Err(error);
         }
+
+        self.mark_if_empty();
+        self.disk.sync_dir(&self.dir).map(|()| unlink)
     }
 
     /// Leaves the log without a segment, possibly also after an error. The caller must add one.

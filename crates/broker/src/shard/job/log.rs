@@ -204,6 +204,8 @@ impl OpenTask {
             log.remove_loss_marker()?;
         }
 
+        // The log is accepted as it is. Apache Kafka may have left it empty, or it was a suspect before.
+        log.mark_if_empty();
         Ok(Opened { log: Some(Box::new(log)), end_offset, report })
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ottla_protocol::types::Offset;
 
+use crate::config::LogConfig;
 use crate::io::{Disk, OpenMode};
 use crate::layout::PARTITION_METADATA;
 use crate::log::Log;
@@ -61,4 +62,47 @@ fn shortened_log_is_reported_after_its_checkpoint_is_lowered() {
     let mut log = Fixture::new(small_segments(1 << 20));
     log.append(&batch(0, &["a"]));
     assert_eq!([1, 2, 1].map(|end_min| may_lack_records(&mut log, end_min)), [false, true, true]);
+}
+
+/// Seed 9000065: a killed broker left the ELR with such a log, and a replica that had lost power was elected.
+#[test]
+fn log_that_has_emptied_itself_is_not_marked() {
+    let ways: [(&str, fn(&mut Log)); 5] = [
+        ("retention", |log| drop(log.delete_old_segments(Offset(1), at(1 << 50).wall).unwrap())),
+        ("deleted records", |log| _ = log.delete_records_before(Offset(1))),
+        ("deleted records and segment", |log| {
+            log.delete_records_before(Offset(1));
+            drop(log.delete_old_segments(Offset(1), at(0).wall).unwrap());
+        }),
+        ("truncation", |log| drop(log.truncate_to(Offset(0), at(0).wall).unwrap())),
+        ("full truncation", |log| {
+            drop(log.truncate_fully_and_start_at(Offset(7), None, at(0).wall).unwrap())
+        }),
+    ];
+
+    let mut marked = Vec::new();
+    for (name, empty) in ways {
+        let mut log = Fixture::new(LogConfig { retention_ms: Some(1), ..small_segments(1 << 20) });
+        log.append(&batch(1, &["a"]));
+        empty(log.log());
+
+        let start = log.log().log_start_offset();
+        assert_eq!(log.log().log_end_offset(), start, "{name}");
+        log.open.log_start_offset = start;
+        if may_lack_records(&mut log, 0) {
+            marked.push(name);
+        }
+    }
+    assert_eq!(marked, [""; 0]);
+}
+
+#[test]
+fn log_that_is_emptied_by_hand_after_it_has_emptied_itself_is_marked() {
+    let mut log = Fixture::new(small_segments(1 << 20));
+    log.append(&batch(0, &["a"]));
+    drop(log.log().truncate_to(Offset(0), at(0).wall).unwrap());
+
+    log.append(&batch(0, &["b"]));
+    log.disk.open(&Path::new(DIR).join(LOG_0), OpenMode::Truncate).unwrap();
+    assert!(may_lack_records(&mut log, 0));
 }
