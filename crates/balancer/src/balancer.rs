@@ -52,6 +52,10 @@ const STALL_TIME_MIN: Duration = Duration::from_secs(30);
 /// deleted only after a delay, and until then its disk still appears full.
 const SHED_DELAY: Duration = Duration::from_secs(120);
 
+/// The bytes that a replica lacks, as long as its leader has not been measured. The first measurement thus
+/// counts as progress. With 0 instead, no later measurement would, and a healthy move would be canceled.
+const NOT_MEASURED: u64 = u64::MAX;
+
 /// The moves of one plan that have not started, or whose start the metadata does not show yet.
 #[derive(Debug)]
 struct Plan {
@@ -280,9 +284,15 @@ impl Balancer {
         self.least_lag.retain(|id, _| step.survey.lagging.contains_key(id));
 
         for (id, replicas) in &step.survey.lagging {
-            let missing =
-                replicas.iter().map(|(partition, state)| self.usage.missing(*id, &state.replicas, partition));
-            let lag = Lag { replica_count: replicas.len(), missing_size: missing.sum() };
+            let missing = replicas.iter().map(|(partition, state)| {
+                if self.usage.is_measured(state.leader, partition) {
+                    self.usage.missing(*id, &state.replicas, partition)
+                } else {
+                    NOT_MEASURED
+                }
+            });
+            let lag =
+                Lag { replica_count: replicas.len(), missing_size: missing.fold(0, u64::saturating_add) };
 
             // An equal lag is no progress: the minimum then keeps the earlier time.
             let current = (lag, step.now);
@@ -320,9 +330,9 @@ impl Balancer {
             let is_safe =
                 state.has_leader() && state.isr.iter().any(|id| !state.adding_replicas.contains(id));
             if is_stuck && is_safe && !is_pinned(step.image, partition) {
-                let left = self.history.entry(partition.clone()).or_default();
                 if is_stalled {
                     // The next plan must not repeat the move.
+                    let left = self.history.entry(partition.clone()).or_default();
                     left.extend(state.adding_replicas.iter().map(|id| (*id, step.now)));
                 }
                 requests.reassign(partition, state.partition_epoch, None);
@@ -642,8 +652,11 @@ impl Balancer {
                 rest += missing;
             }
 
-            let least = self.least_remaining.get(partition).copied().filter(|(least, _)| *least <= rest);
-            let (least, since) = least.unwrap_or((rest, step.now));
+            // An equal remainder is no progress: the minimum then keeps the earlier time.
+            let is_measured = self.usage.is_measured(state.leader, partition);
+            let current = (if is_measured { rest } else { NOT_MEASURED }, step.now);
+            let (least, since) =
+                self.least_remaining.get(partition).map_or(current, |least| current.min(*least));
             least_remaining.insert(partition.clone(), (least, since));
 
             let size = size * adding.len() as u64;

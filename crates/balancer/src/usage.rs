@@ -125,6 +125,11 @@ impl Usage {
         self.size(replicas, partition).saturating_sub(self.size_on(broker, partition))
     }
 
+    /// Returns `true` if the size of a broker's replica is known.
+    pub fn is_measured(&self, broker: BrokerId, partition: &TopicPartition) -> bool {
+        self.brokers.get(&broker).is_some_and(|usage| usage.replicas.contains_key(partition))
+    }
+
     /// Returns the disk of a broker's replica, if that was measured.
     pub fn disk_of(&self, broker: BrokerId, partition: &TopicPartition) -> Option<Disk> {
         let usage = self.brokers.get(&broker)?;

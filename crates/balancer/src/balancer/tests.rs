@@ -28,14 +28,21 @@ struct Cluster {
     disks: BTreeMap<i32, i64>,
     /// Number of reassignments that the controller has accepted.
     move_count: usize,
+    /// Size of every replica that is out of sync. With 0, its broker does not have it yet.
+    copied_size: i64,
 }
 
 impl Cluster {
     /// Starts brokers 1 to `count` with a topic of 12 partitions and this replication factor.
     fn new(count: i32, factor: i16) -> Self {
         let controller = Scenario::with_config(&[], MetadataVersion::DEFAULT, PROPERTIES);
-        let mut cluster =
-            Self { controller, balancer: Balancer::new(true), disks: BTreeMap::new(), move_count: 0 };
+        let mut cluster = Self {
+            controller,
+            balancer: Balancer::new(true),
+            disks: BTreeMap::new(),
+            move_count: 0,
+            copied_size: 0,
+        };
         (1..=count).for_each(|id| cluster.join(id));
         cluster.controller.create_ok(topic("a", 12, factor));
         cluster.run(60);
@@ -135,15 +142,15 @@ impl Cluster {
 
     fn log_dirs(&self, id: BrokerId) -> DescribeLogDirsResponse {
         let topics = self.controller.image().topics.iter().map(|topic| {
-            let own = topic.partitions.iter().filter(|(_, state)| state.isr.contains(&id));
-            let replica = |index| DescribeLogDirsPartition {
-                partition_index: index,
-                partition_size: SIZE,
+            let own = topic.partitions.iter().filter(|(_, state)| state.replicas.contains(&id));
+            let replicas = own.map(|(index, state)| DescribeLogDirsPartition {
+                partition_index: *index,
+                partition_size: if state.isr.contains(&id) { SIZE } else { self.copied_size },
                 ..Default::default()
-            };
+            });
             DescribeLogDirsTopic {
                 name: topic.name.to_string(),
-                partitions: own.map(|(index, _)| replica(*index)).collect(),
+                partitions: replicas.filter(|replica| replica.partition_size > 0).collect(),
             }
         });
         let topics: Vec<_> = topics.collect();
@@ -365,4 +372,40 @@ fn move_without_progress_is_canceled() {
         cluster.controller.run(|controller, _| controller.alter_partition_reassignments(&request));
     }
     assert!(elapsed(&cluster) >= 900);
+}
+
+#[test]
+fn slow_move_that_a_new_balancer_inherits_is_not_stalled() {
+    let mut cluster = Cluster::new(3, 3);
+    cluster.join(4);
+    let request = std::iter::repeat_with(|| cluster.step().reassign).flatten().next().unwrap();
+    cluster.controller.run(|controller, _| controller.alter_partition_reassignments(&request));
+
+    // The first step of the new balancer precedes its first measurement.
+    cluster.balancer = Balancer::new(true);
+    let began = cluster.controller.now.mono;
+    while cluster.controller.now.mono.since(began) < 3 * STALL_TIME_MIN {
+        cluster.copied_size += 1;
+        let reassign = cluster.step().reassign;
+
+        let moves = &cluster.balancer.status().moves;
+        assert!(!moves.is_empty());
+        assert!(moves.iter().all(|progress| progress.stalled_for < STALL_TIME_MIN), "{moves:?}");
+        assert_eq!(reassign, None);
+    }
+}
+
+#[test]
+fn new_balancer_waits_for_a_broker_that_catches_up_slowly() {
+    let mut cluster = Cluster::new(3, 3);
+    cluster.set_fenced(3, true);
+    cluster.set_fenced(3, false);
+
+    cluster.balancer = Balancer::new(true);
+    let began = cluster.controller.now.mono;
+    while cluster.controller.now.mono.since(began) < 3 * STALL_TIME_MIN {
+        cluster.copied_size += 1;
+        cluster.step();
+    }
+    assert_eq!(cluster.balancer.status().obstacle, Some(Obstacle::CatchingUp(BrokerId(3))));
 }
