@@ -70,7 +70,8 @@ use crate::image::{ConfigMap, ConfigResource, MetadataImage, Provenance};
 use crate::topic_name;
 use crate::trash::{PARTITIONS_MAX, TrashImage, topic_of_record};
 
-/// Maximum number of records that one user request may generate.
+/// Maximum number of records that one request for topics, partitions or ACLs may generate. The other requests
+/// generate at most one record for each of their elements, whose number the broker limits.
 ///
 /// Source: Kafka `QuorumController.MAX_RECORDS_PER_USER_OP`.
 pub const RECORDS_PER_REQUEST_MAX: usize = 10_000;

@@ -314,6 +314,9 @@ impl Controller {
     ) -> BrokerState {
         match current {
             BrokerState::Fenced if request.want_shut_down => BrokerState::ShutdownNow,
+            // The elections of an unfenced broker use the directories that the metadata has now. So the broker
+            // waits for its next heartbeat, and is not elected for a partition in the failed directory.
+            BrokerState::Fenced if self.reports_new_offline_dir(broker, request) => BrokerState::Fenced,
             BrokerState::Fenced if !request.want_fence && is_caught_up => BrokerState::Unfenced,
             BrokerState::Fenced => BrokerState::Fenced,
             BrokerState::Unfenced if request.want_fence && request.want_shut_down => BrokerState::ShutdownNow,
@@ -392,6 +395,12 @@ impl Controller {
         self.leader_and_isr_updates(transition, |_, partition| partition.isr.contains(&id))
     }
 
+    /// Returns `true` if `request` reports a directory as offline that the metadata still lists as online.
+    fn reports_new_offline_dir(&self, broker: &BrokerRegistration, request: &BrokerHeartbeatRequest) -> bool {
+        let is_offline = |directory: &DirectoryId| request.offline_log_dirs.contains(&directory.0);
+        self.metadata_version().is_directory_assignment_supported() && broker.log_dirs.iter().any(is_offline)
+    }
+
     /// Adds the records for log directories that went offline, and for changes to the cordoned directories.
     fn directory_records(
         &self,
@@ -402,7 +411,7 @@ impl Controller {
         let version = self.metadata_version();
 
         let is_offline = |directory: &DirectoryId| request.offline_log_dirs.contains(&directory.0);
-        if version.is_directory_assignment_supported() && broker.log_dirs.iter().any(is_offline) {
+        if self.reports_new_offline_dir(broker, request) {
             let transition = BrokerTransition { removed: Some(broker.id), ..Default::default() };
             records.extend(self.leader_and_isr_updates(transition, |_, partition| {
                 partition.directory(broker.id).is_some_and(|directory| is_offline(&directory))

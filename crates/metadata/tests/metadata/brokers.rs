@@ -239,6 +239,21 @@ fn replicas_in_offline_directory_leave_isr() {
 }
 
 #[test]
+fn returning_broker_does_not_lead_in_a_directory_that_it_reports_as_offline() {
+    let mut scenario = Scenario::new(&[1, 2]);
+    scenario.create_ok(assigned("a", &[&[1]]));
+    scenario.heartbeat(1, fence());
+    let leaderless = scenario.partition("a", 0);
+
+    let offline =
+        BrokerHeartbeatRequest { offline_log_dirs: vec![Uuid::from_u128(2001)], ..Default::default() };
+    for _ in 0..2 {
+        scenario.heartbeat(1, offline.clone());
+        assert_eq!(scenario.partition("a", 0), leaderless);
+    }
+}
+
+#[test]
 fn unregistered_broker_leaves_isr_and_elr() {
     let mut scenario = Scenario::new(&[1, 2, 3]);
     let topic = assigned("a", &[&[1, 2], &[1, 3]]);
