@@ -128,6 +128,9 @@ struct Slots {
     queue: VecDeque<Slot>,
     /// Sum of the `bytes` of all slots.
     bytes: usize,
+    /// `true` once a response was dropped. A client matches responses to requests by their order, so no later
+    /// one may be sent.
+    is_broken: bool,
 }
 
 /// An in-flight request. The slot exists until its response moves to the output.
@@ -149,12 +152,16 @@ impl Slots {
         self.queue.iter().all(|earlier| class.may_overlap(earlier.class))
     }
 
-    /// Removes the first slot and returns its response, if that response is complete.
+    /// Removes the first slot and returns its response, if that response is complete. Every response that
+    /// follows a broken one is broken too.
     fn pop_completed(&mut self) -> Option<ResponseSink> {
-        let response = self.queue.front_mut()?.response.take()?;
+        let mut response = self.queue.front_mut()?.response.take()?;
         let slot = self.queue.pop_front()?;
         self.bytes -= slot.bytes;
         self.first += 1;
+
+        self.is_broken |= response.is_broken;
+        response.is_broken = self.is_broken;
         Some(response)
     }
 }
@@ -620,9 +627,9 @@ impl<H: ConnectionHost> Connection<'_, H> {
         while let Some(response) = slots.pop_completed() {
             if response.is_broken {
                 self.close_reason = Some(io::Error::other("response too large for a frame"));
-                break;
+            } else {
+                self.output.sink.append(response);
             }
-            self.output.sink.append(response);
         }
     }
 
@@ -882,6 +889,17 @@ mod tests {
 
     fn response(size: usize) -> ResponseSink {
         ResponseSink { bytes: vec![0; size], ..ResponseSink::default() }
+    }
+
+    #[test]
+    fn no_response_is_sent_after_a_broken_one() {
+        let mut slots = Slots::default();
+        for is_broken in [false, true, false] {
+            slots.push(RequestClass::WriteTxnMarkers, 10, Some(ResponseSink { is_broken, ..response(1) }));
+        }
+
+        let popped = std::iter::from_fn(|| slots.pop_completed());
+        assert_eq!(popped.map(|response| response.is_broken).collect::<Vec<_>>(), [false, true, true]);
     }
 
     #[test]
