@@ -8,6 +8,8 @@
 //! | 1/16 each | reserve of the inter-broker listener, and of the controller listeners |
 //! | 1/32 | HTTP connections, from 4 to 256 |
 //! | 3/32 | outgoing connections, name lookups, open directories |
+//!
+//! The connections to the schema registry and to the HTTP producer are limited to 1/32 too, from 2 to 4,096.
 
 use anyhow::ensure;
 use ottla_metadata::config::BrokerConfig;
