@@ -73,7 +73,29 @@ impl ExpectedRetries {
         while self.0.pop_front_if(|retry| retry.expires_at <= now).is_some() {}
 
         self.0.iter().any(|retry| {
-            retry.has_producer_of(partition, header) && retry.header.base_sequence < header.base_sequence
+            retry.has_producer_of(partition, header)
+                && precedes(retry.header.base_sequence, header.base_sequence)
         })
+    }
+}
+
+/// Returns `true` if a producer uses the sequence `first` before `second`. Sequences wrap from 2147483647 to 0,
+/// and those of a producer's batches in flight are close together.
+const fn precedes(first: i32, second: i32) -> bool {
+    let distance = second.wrapping_sub(first) & i32::MAX;
+    0 < distance && distance <= i32::MAX / 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn order_of_sequences_continues_where_they_wrap() {
+        for (first, second) in [(0, 1), (5, 1_000_000), (i32::MAX, 0), (i32::MAX - 9, 10)] {
+            assert!(precedes(first, second), "{first} {second}");
+            assert!(!precedes(second, first), "{first} {second}");
+            assert!(!precedes(first, first));
+        }
     }
 }
