@@ -85,7 +85,9 @@ impl Weights {
     /// Returns the length of a partition's weight.
     pub fn magnitude(&self, step: &Move) -> f64 {
         let [size, traffic] = self.of(step);
-        size.hypot(traffic)
+
+        // `hypot` would make the binary need glibc 2.35, which RHEL 9 lacks. Weights are too small to overflow.
+        (size * size + traffic * traffic).sqrt()
     }
 
     /// Returns a broker's load in the direction of the partition's weight, in percent of the mean. It is 0
