@@ -1,48 +1,28 @@
-"""A rolling upgrade of three nodes under load, from the binary of `OLD_COMMIT` to the one under test.
+"""A rolling upgrade of three nodes under load, from the old binary to the one under test.
 
 The nodes are replaced one at a time, as in docs/guide/upgrade.md. The last one is also rolled back once, and
 then the feature levels are raised. An idempotent Java producer writes throughout, and four more clients send,
 poll and commit offsets in groups, with and without transactions (`lib/workload.py`). Every acknowledged
 record must be present once and in order, the history must have no anomaly, and the replicas must be equal.
-
-The old binary is built once from the git history, unless `$OTTLA_OLD_BIN` names it.
 """
 
 import contextlib
 import os
-import shutil
 import subprocess
 import time
 
 import pytest
 
 from ottla_compat.cluster_faults import scenario
-from ottla_compat.lib import broker, clients, cluster, history, paths, workload
+from ottla_compat.lib import broker, cluster, history, paths, workload
 
 pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
 
-OLD_COMMIT = "e1ff899"
 RECORDS_PER_SECOND = 200
 CONFIGS = {"min.insync.replicas": "2"}
 TIMEOUT_S = 180
 # The minimum work of each client between two restarts.
 OPERATIONS, OPERATIONS_PER_STAGE = ("acked", "offsets committed", "transactions committed"), 8
-
-
-@pytest.fixture(scope="module")
-def old_binary():
-    def build(directory):
-        source = os.path.join(directory, "source")
-        os.mkdir(source)
-        tar = subprocess.check_output([paths.need("git"), "archive", OLD_COMMIT], cwd=paths.ROOT)
-        clients.run("tar", "-x", "-C", source, input=tar)
-        options = ["--release", "--locked", "--package", "ottla", "--target-dir", "target"]
-        clients.run(paths.need("cargo"), "build", *options, cwd=source)
-        shutil.move(os.path.join(source, "target", "release", "ottla"), directory)
-        shutil.rmtree(source)
-
-    prebuilt = os.environ.get("OTTLA_OLD_BIN")
-    return prebuilt or os.path.join(clients.once(f"ottla-{OLD_COMMIT}", [], build), "ottla")
 
 
 class JoinedNode(broker.Broker):
@@ -59,7 +39,7 @@ class JoinedNode(broker.Broker):
 
 
 def joined_nodes(directory):
-    """The old binary cannot form a cluster from a list of seeds, so two nodes join the first."""
+    """Returns three nodes, of which two join the first."""
     first = JoinedNode(os.path.join(directory, "first"), broker.free_port(), None)
     others = (os.path.join(directory, name) for name in ("second", "third"))
     return [first, *(JoinedNode(path, broker.free_port(), first.address) for path in others)]
@@ -109,21 +89,18 @@ class Upgrade:
         self.checks.expect(f"{stage}: every client makes progress", cluster.wait(has_progressed, TIMEOUT_S))
 
     def replace(self, node_id, binary):
-        """Restarts a node with `binary`. Only the binary under test has health probes."""
+        """Restarts a node with `binary`, and waits until the next one may be stopped."""
         node, is_new = self.nodes[node_id], binary == paths.ottla_binary()
         process = node.process
         node.stop()
         self.checks.expect(f"node {node_id} stops cleanly", process.returncode == 0, node._log_tail())
         node.binary = binary
         http_address = f"127.0.0.1:{broker.free_port()}"
-        node.configs.pop("ottla.http.listener", None)
-        if is_new:
-            node.configs["ottla.http.listener"] = http_address
+        node.configs["ottla.http.listener"] = http_address
         node.start()
         self.wait_for_load(f"node {node_id} {'is upgraded' if is_new else 'is rolled back'}")
-        if is_new:
-            probe = ["health", "--safe-to-stop", "--wait", str(TIMEOUT_S), "--url", http_address]
-            self.expect_success(f"node {node_id} is safe to stop", *probe)
+        probe = ["health", "--safe-to-stop", "--wait", str(TIMEOUT_S), "--url", http_address]
+        self.expect_success(f"node {node_id} is safe to stop", *probe)
         self.expect_success("`ottla group list` works", "group", "list", "-b", self.addresses)
 
 
