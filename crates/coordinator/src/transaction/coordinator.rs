@@ -134,6 +134,12 @@ impl Transaction {
         }
     }
 
+    /// Returns `true` if the open transaction may only be aborted, because it spans a restore. The result of
+    /// a two-phase transaction is left to its external coordinator.
+    pub(super) fn is_commit_forbidden(&self) -> bool {
+        self.spans_restore && !self.metadata.is_two_phase_commit()
+    }
+
     /// Sets `times_out_at` from the transaction's start time. The elapsed time is clamped to the timeout,
     /// because the wall clock may have jumped.
     fn update_timeout(&mut self, now: Now) {

@@ -48,6 +48,14 @@ impl TransactionCoordinator {
     ) {
         match self.decide_end(api_version, request, producer_ids) {
             Err(error) => self.respond(token, end_error(error, api_version)),
+            // The abort after a restore may still be due, because another transition was pending, or because
+            // its record could not be written. It replaces the commit, and the client's retry then fails.
+            Ok((id, Action::Write(_)))
+                if request.committed && self.transactions[&id].is_commit_forbidden() =>
+            {
+                self.respond(token, end_error(ErrorCode::CONCURRENT_TRANSACTIONS, api_version));
+                self.fence_and_abort(&id, None, producer_ids);
+            }
             Ok((id, Action::Write(metadata))) => {
                 let reply = Some(EndReply::EndTxn { token, api_version });
                 self.write(&id, metadata, Done::Prepared { id: Arc::clone(&id), reply });

@@ -89,7 +89,8 @@ impl TransactionCoordinator {
             }
         }
 
-        // A transaction with a pending transition is left to the next scan.
+        // A transaction with a pending transition is left to the next scan, or to `end_txn` if its producer
+        // tries to commit before that.
         let due = self
             .transactions
             .iter()

@@ -39,6 +39,46 @@ fn restore_of_a_topic_aborts_only_the_transactions_that_are_open_in_it() {
     );
 }
 
+#[test]
+fn transaction_cannot_commit_after_a_restore_during_a_pending_transition() {
+    check(
+        r"
+        init                    => writes x Empty 1000/0; ok 1000/0
+        add 1000/0 t-0 tv=2     => writes x Ongoing 1000/0 t-0; ok
+        log slow                =>
+        add 1000/0 u-0 tv=2     => writes x Ongoing 1000/0 t-0 u-0
+        restore t               =>
+        log auto                =>
+        log commits             => ok
+        commit 1000/0           => CONCURRENT_TRANSACTIONS; writes x PrepareAbort 1000/1 t-0 u-0
+                                => marks abort 1000/1 t-0 u-0; writes x CompleteAbort 1000/1
+        commit 1000/0           => INVALID_TXN_STATE
+        abort 1000/0            => ok 1000/1
+        add 1000/1 t-0 tv=2     => writes x Ongoing 1000/1 t-0; ok
+        commit 1000/1           => writes x PrepareCommit 1000/2 t-0; marks commit 1000/2 t-0; ok 1000/2
+                                => writes x CompleteCommit 1000/2
+    ",
+    );
+}
+
+#[test]
+fn transaction_cannot_commit_after_a_restore_whose_abort_was_rejected() {
+    check(
+        r"
+        config tv=1
+        init                    => writes x Empty 1000/0; ok 1000/0
+        add 1000/0 t-0          => writes x Ongoing 1000/0 t-0; ok
+        log hold                =>
+        restore t               => writes x PrepareAbort 1000/1 t-0
+        log fails NOT_ENOUGH_REPLICAS =>
+        log auto                =>
+        commit 1000/0 v4        => CONCURRENT_TRANSACTIONS; writes x PrepareAbort 1000/1 t-0
+                                => marks abort 1000/1 t-0; writes x CompleteAbort 1000/1
+        commit 1000/0 v4        => PRODUCER_FENCED
+    ",
+    );
+}
+
 /// Reliability.md, fault 18: timeouts use the monotonic clock.
 #[test]
 fn wall_clock_jump_does_not_affect_timeout() {
