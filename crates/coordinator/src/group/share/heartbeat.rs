@@ -200,8 +200,8 @@ impl Heartbeat<'_> {
         let current = before.current();
 
         // Partitions that were initialized since the last assignment need a new one.
-        let is_pending =
-            decision.group.target.epoch >= decision.group.group_epoch && decision.group.has_unassigned();
+        let is_pending = decision.group.target.epoch >= decision.group.group_epoch
+            && decision.group.has_unassigned(self.topics);
 
         // Update the member's metadata, within the limit on the group's subscriptions.
         let metadata = self.metadata(before.metadata.as_deref());

@@ -19,20 +19,24 @@ impl ShareGroup {
     /// Returns `true` if the assigned partitions of a subscribed topic differ from its initialized
     /// partitions.
     /// Source: Kafka `GroupMetadataManager.initializedAssignmentPending`.
-    pub(super) fn has_unassigned(&self) -> bool {
+    pub(super) fn has_unassigned(&self, topics: &TopicsView) -> bool {
         if self.is_empty() {
             return false;
         }
         let Some(state) = self.state_partitions.as_deref() else { return false };
 
-        let subscribed = self.subscribed_topics();
         let mut assigned = Partitions::new();
         for (topic, partitions) in self.target.members.values().flat_map(|target| target.iter()) {
             assigned.entry(*topic).or_default().extend(partitions);
         }
 
-        let initialized = state.initialized.iter().filter(|(_, topic)| subscribed.contains(&*topic.name));
-        initialized.into_iter().any(|(id, topic)| assigned.get(id) != Some(&topic.partitions))
+        // The names are resolved in the image, as for the assignor. A topic in the trash is still initialized
+        // under its old name, but no target assignment can contain it.
+        let mut subscribed = self.subscribed_topics().into_iter().filter_map(|name| topics.topic(name));
+        subscribed.any(|topic| {
+            let Some(initialized) = state.initialized.get(&topic.id) else { return false };
+            assigned.get(&topic.id) != Some(&initialized.partitions)
+        })
     }
 }
 

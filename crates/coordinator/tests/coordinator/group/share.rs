@@ -23,6 +23,29 @@ fn partitions_are_assigned_after_state_initialization() {
     );
 }
 
+/// The share state of a topic stays while the topic is in the trash, but its partitions cannot be assigned.
+#[test]
+fn group_rebalances_once_for_a_topic_in_the_trash() {
+    check(
+        r"
+        topics t=1              =>
+        share-beat a epoch=0    => writes a reads t; writes g epoch 2; writes a wants nothing; writes target epoch 2
+                                => writes a @2 has nothing; writes states initializing t:0
+                                => share-beat a: epoch 2 has nothing; initializes state 2 of t:0 at [-1]
+        states                  => writes states initialized t:0
+        after 1s                =>
+        share-beat a epoch=2    => writes g epoch 3; writes a wants t:0; writes target epoch 3
+                                => writes a @3 has t:0; share-beat a: epoch 3 has t:0
+        trash t                 =>
+        after 1s                =>
+        share-beat a epoch=3    => writes g epoch 4; writes a wants nothing; writes target epoch 4
+                                => writes a @4 has nothing; share-beat a: epoch 4 has nothing
+        after 1s                =>
+        share-beat a epoch=4    => share-beat a: epoch 4
+    ",
+    );
+}
+
 #[test]
 fn members_share_partitions_if_they_outnumber_them() {
     check(
