@@ -44,15 +44,6 @@ impl Join<'_> {
     pub(super) fn waiting(&self) -> WaitingJoin {
         WaitingJoin { token: self.token, api_version: self.context.api_version }
     }
-
-    /// Returns the rebalance timeout in milliseconds. Version 0 has none and uses the session timeout.
-    pub(super) fn rebalance_timeout_ms(&self) -> i32 {
-        if self.context.api_version == 0 {
-            self.request.session_timeout_ms
-        } else {
-            self.request.rebalance_timeout_ms
-        }
-    }
 }
 
 impl GroupCoordinator {
@@ -62,8 +53,14 @@ impl GroupCoordinator {
         &mut self,
         token: RequestToken,
         context: &RequestContext,
-        request: JoinGroupRequest,
+        mut request: JoinGroupRequest,
     ) {
+        // Version 0 has no rebalance timeout, and the session timeout takes its place in every kind of group.
+        // Source: Kafka `JoinGroupRequest.maybeOverrideRebalanceTimeout`.
+        if context.api_version == 0 {
+            request.rebalance_timeout_ms = request.session_timeout_ms;
+        }
+
         let is_new_member = request.member_id.is_empty();
 
         // The group id may belong to another kind of group. A share group is never replaced, and a consumer
@@ -250,7 +247,7 @@ impl ClassicGroup {
             group_instance_id: join.request.group_instance_id.clone(),
             client_id: join.context.client_id.clone(),
             client_host: join.context.client_host.clone(),
-            rebalance_timeout_ms: join.rebalance_timeout_ms(),
+            rebalance_timeout_ms: join.request.rebalance_timeout_ms,
             session_timeout_ms: join.request.session_timeout_ms,
             waiting_join: Some(join.waiting()),
             protocols: join.request.protocols,
@@ -278,7 +275,7 @@ impl ClassicGroup {
     /// `updateMemberThenRebalanceOrCompleteJoin`.
     fn rejoin(&mut self, shared: &mut Shared, join: Join<'_>, member_id: &Arc<str>) -> EmptyGroupRecord {
         let waiting = join.waiting();
-        let rebalance_timeout_ms = join.rebalance_timeout_ms();
+        let rebalance_timeout_ms = join.request.rebalance_timeout_ms;
         let JoinGroupRequest { protocols, session_timeout_ms, reason, .. } = join.request;
 
         if self.state != ClassicState::PreparingRebalance {

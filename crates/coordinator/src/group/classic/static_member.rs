@@ -62,7 +62,7 @@ impl ClassicGroup {
             session_timeout_ms_before: member.session_timeout_ms,
         };
 
-        let rebalance_timeout_ms = join.rebalance_timeout_ms();
+        let rebalance_timeout_ms = join.request.rebalance_timeout_ms;
         let session_timeout_ms = join.request.session_timeout_ms;
         self.update_member(new_member_id, join.request.protocols, rebalance_timeout_ms, session_timeout_ms);
         self.wait_in_join(shared, new_member_id, replacement.join);

@@ -69,6 +69,34 @@ fn classic_member_joins_consumer_group() {
     );
 }
 
+/// Version 0 of JoinGroup has no rebalance timeout, so the field is decoded as -1.
+#[test]
+fn join_v0_in_consumer_group_uses_session_timeout_as_rebalance_timeout() {
+    check(
+        r"
+        topics t=2              =>
+        beat b epoch=0          => writes b reads t; writes g epoch 2; writes b wants t:0,1
+                                => writes g target epoch 2; writes b @2 has t:0,1
+                                => beat b: epoch 2 has t:0,1
+        after 1s                =>
+        join a v0 rebalance=-1ms => writes m1 reads t classic; writes g epoch 3; writes m1 wants t:1
+                                => writes b wants t:0; writes g target epoch 3
+                                => writes m1 @3 unreleased has nothing
+                                => join a: m1 gen 3 range leader
+        # The member has time to send SyncGroup.
+        after 1s                =>
+        beat b epoch=2 owned=t:0,1 => writes b @2 unrevoked has t:0 gives up t:1
+                                => beat b: epoch 2 has t:0
+        beat b epoch=2 owned=t:0 => writes b @3 has t:0; beat b: epoch 3
+        heartbeat m1 gen=3      => heartbeat m1: REBALANCE_IN_PROGRESS
+        # It also has time to rejoin.
+        after 1s                =>
+        join a id=m1 v0 rebalance=-1ms => writes m1 @3 has t:1; join a: m1 gen 3 range leader
+        sync m1 gen=3           => sync m1: t:1
+    ",
+    );
+}
+
 /// Apache Kafka 4.3.1 leaves the partitions of the last consumer protocol member unassigned.
 #[test]
 fn classic_members_get_partitions_of_last_consumer_protocol_member() {
