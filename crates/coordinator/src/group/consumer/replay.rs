@@ -1,10 +1,11 @@
 //! Replay of records, the only writer of a consumer group's logged state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::budget::Reservation;
+use ottla_protocol::collect::CollectTree;
 
 use super::super::config::{GroupConfigs, GroupTimes};
 use super::super::coordinator::{Done, Shared};
@@ -17,6 +18,7 @@ use super::config::group_times;
 use super::member::{CurrentAssignment, regex_of};
 use super::{ConsumerGroup, GROUP_SIZE};
 use crate::memory::{MemoryBudget, adjust};
+use crate::messages::ClassicMemberMetadata;
 
 /// Estimated bytes of an entry of `subscribed_topics` without the name.
 const SUBSCRIBED_TOPIC_SIZE: usize = 100;
@@ -184,8 +186,8 @@ impl ConsumerGroup {
         }
         if let Some(classic) = &metadata.classic_member_metadata {
             self.classic_count += 1;
-            for protocol in &classic.supported_protocols {
-                *self.classic_protocols.entry(protocol.name.clone()).or_default() += 1;
+            for name in protocol_names(classic) {
+                *self.classic_protocols.entry(name.to_owned()).or_default() += 1;
             }
         }
     }
@@ -212,8 +214,8 @@ impl ConsumerGroup {
         }
         if let Some(classic) = &metadata.classic_member_metadata {
             self.classic_count = self.classic_count.saturating_sub(1);
-            for protocol in &classic.supported_protocols {
-                decrement(&mut self.classic_protocols, &protocol.name);
+            for name in protocol_names(classic) {
+                decrement(&mut self.classic_protocols, name);
             }
         }
     }
@@ -243,6 +245,11 @@ impl CurrentAssignment {
     fn held(&self) -> impl Iterator<Item = (&ottla_protocol::types::TopicId, &BTreeMap<i32, i32>)> {
         self.assigned.iter().chain(&self.pending_revocation)
     }
+}
+
+/// Returns the distinct names of a classic member's protocols. A JoinGroup may list a name twice.
+fn protocol_names(classic: &ClassicMemberMetadata) -> BTreeSet<&str> {
+    classic.supported_protocols.iter().map(|protocol| protocol.name.as_str()).collect_set()
 }
 
 fn decrement(counts: &mut BTreeMap<String, usize>, key: &str) {

@@ -131,6 +131,24 @@ fn classic_members_get_partitions_of_last_consumer_protocol_member() {
 }
 
 #[test]
+fn protocol_that_a_classic_member_lists_twice_counts_once() {
+    check(
+        r"
+        topics t=2              =>
+        beat b epoch=0          => writes b reads t; writes g epoch 2; writes b wants t:0,1
+                                => writes g target epoch 2; writes b @2 has t:0,1
+                                => beat b: epoch 2 has t:0,1
+        after 1s                =>
+        join a v3 protocols=range:t,range:t => writes m1 reads t classic; writes g epoch 3; writes m1 wants t:1
+                                => writes b wants t:0; writes g target epoch 3
+                                => writes m1 @3 unreleased has nothing
+                                => join a: m1 gen 3 range leader
+        join c                  => join c: MEMBER_ID_REQUIRED m2
+    ",
+    );
+}
+
+#[test]
 fn disabled_migration_policy_prevents_conversion() {
     check(
         r"
