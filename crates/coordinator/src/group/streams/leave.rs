@@ -29,7 +29,9 @@ impl GroupCoordinator {
             return Err(self.groups.not_found(group_id, GROUP_TYPE));
         };
 
-        if request.shutdown_application && group.shutdown_requested_by.is_none() {
+        // A member that has been removed can still shut down the others. An empty group would keep the
+        // request for the next run of the application, so it ignores the request.
+        if request.shutdown_application && !group.is_empty() && group.shutdown_requested_by.is_none() {
             group.shutdown_requested_by = Some(request.member_id.as_str().into());
         }
 

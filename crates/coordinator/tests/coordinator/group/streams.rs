@@ -236,6 +236,25 @@ fn shutdown_request_is_reported_to_all_members() {
 }
 
 #[test]
+fn shutdown_request_to_an_empty_group_does_not_reach_the_next_run() {
+    check(
+        r"
+        topics in=1                 =>
+        stream a epoch=0            => writes a in a; writes topology of 1; writes g epoch 2; writes a @1 has nothing
+                                    => stream a: epoch 1 has nothing status 5
+        stream a epoch=-1           => writes a current gone; writes a target gone; writes a member gone
+                                    => writes g epoch 3; stream a: epoch -1
+        stream a epoch=-1 shutdown  => stream a: UNKNOWN_MEMBER_ID
+        stream b epoch=0            => writes b in b; writes g epoch 4; writes b @1 has nothing
+                                    => stream b: epoch 1 has nothing status 5
+        # While the group has members, a member that was removed can still shut them down.
+        stream a epoch=-1 shutdown  => stream a: UNKNOWN_MEMBER_ID
+        stream b epoch=1            => stream b: epoch 1 status 5 status 4
+    ",
+    );
+}
+
+#[test]
 fn heartbeat_reports_partitions_by_endpoint() {
     check(
         r"
