@@ -53,7 +53,8 @@ impl Observable for StreamsGroup {
 
     fn label(&self, member_id: &str) -> Option<MemberLabel> {
         let metadata = self.members.get(member_id)?.metadata();
-        Some(MemberLabel::new(member_id, None, &metadata.client_id, &metadata.client_host))
+        let instance_id = metadata.instance_id.as_deref();
+        Some(MemberLabel::new(member_id, instance_id, &metadata.client_id, &metadata.client_host))
     }
 
     fn assignment(&self, member_id: &str) -> Option<Arc<dyn PartitionSet>> {

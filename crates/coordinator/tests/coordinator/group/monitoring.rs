@@ -204,6 +204,20 @@ fn pages_of_any_size_have_each_member_and_offset_once() {
 }
 
 #[test]
+fn static_members_of_all_kinds_have_their_instance_id() {
+    let mut world = World::new();
+    world.run("topics t=1 in=1");
+    world.run("join a instance=i group=classic");
+    world.run("beat b epoch=0 instance=j group=consumer");
+    world.run("stream c epoch=0 instance=k group=streams");
+
+    let groups = pages(&mut world, 1_000).concat();
+    let instance_ids: Vec<_> =
+        groups.iter().map(|group| group.members[0].label.instance_id.as_deref()).collect();
+    assert_eq!(instance_ids, [Some("i"), Some("j"), Some("k")]);
+}
+
+#[test]
 fn assignments_of_all_kinds_expand_to_partitions() {
     let mut world = World::new();
     let commands = "config streams_delay=0s delay=0s; topics t=2 in=2; beat a epoch=0 topics=t \
