@@ -166,9 +166,10 @@ impl BatchBuilder {
             return Err(AppendRecordError::NegativeTimestamp { timestamp });
         }
 
+        // The delta from `Timestamp::NONE` to `i64::MAX` wraps around. Readers add it with wraparound too.
         let base_timestamp = self.base_timestamp.unwrap_or(timestamp);
         let record = RecordFields {
-            timestamp_delta: timestamp.0 - base_timestamp.0,
+            timestamp_delta: timestamp.0.wrapping_sub(base_timestamp.0),
             offset_delta: self.offset_delta(offset).ok_or(AppendRecordError::Full)?,
             key,
             value,
@@ -402,5 +403,23 @@ fn write_field(out: &mut Vec<u8>, field: Option<&[u8]>) {
             write_varint(out, bytes.len() as i32);
             out.extend_from_slice(bytes);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::BatchView;
+
+    /// A batch with `LogAppendTime` is rebuilt without a check of the timestamps that the client has sent.
+    #[test]
+    fn timestamp_delta_wraps_around() {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.append(Timestamp::NONE, None, None, &[]).unwrap();
+        builder.append(Timestamp(i64::MAX), None, None, &[]).unwrap();
+        let bytes = builder.build();
+
+        let header = *BatchView::first_of(&bytes).unwrap().header();
+        assert_eq!((header.base_timestamp, header.max_timestamp), (Timestamp::NONE, Timestamp(i64::MAX)));
     }
 }
