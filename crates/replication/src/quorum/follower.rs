@@ -290,6 +290,10 @@ impl Quorum {
                 end_offset: Offset(diverging.end_offset.max(0)),
             };
             self.truncate_to_leader(end);
+        } else if snapshot.epoch > self.election.epoch.0 {
+            // No correct leader has a snapshot of a later epoch than its own. It would put the log ahead of
+            // the election state, and peers reject the Fetch and Vote requests of such a replica.
+            return false;
         } else if snapshot.epoch >= 0 && snapshot.end_offset >= 0 {
             let name =
                 OffsetAndEpoch { epoch: LeaderEpoch(snapshot.epoch), offset: Offset(snapshot.end_offset) };

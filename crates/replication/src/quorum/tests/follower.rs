@@ -139,6 +139,20 @@ fn fetched_snapshot_replaces_log() {
     assert_eq!(replica.quorum.membership().voters(), &voters(&[1, 2]));
 }
 
+#[test]
+fn snapshot_of_a_future_epoch_is_not_fetched() {
+    let mut replica = follower();
+    let (correlation_id, _) = fetch(&mut replica).unwrap();
+    let snapshot_id = fetched::SnapshotId { end_offset: 100, epoch: 6 };
+    let partition = fetched::PartitionData { snapshot_id, ..Default::default() };
+    replica.deliver_response(correlation_id, fetch_response(1, 5, partition));
+
+    let effects = replica.drain();
+    let is_snapshot_request =
+        |effect: &Effect| matches!(effect, Effect::Send { request: Request::FetchSnapshot(_), .. });
+    assert!(!effects.iter().any(is_snapshot_request), "{effects:?}");
+}
+
 fn snapshot_chunk(size: i64, position: i64, chunk: &'static str) -> Response {
     use ottla_protocol::messages::fetch_snapshot_response as snapshot;
     let partition = snapshot::PartitionSnapshot {
