@@ -156,8 +156,8 @@ impl Segment {
 
         // A segment of this size from another process normally has an offset index entry, and every segment
         // with a timestamp has a time index entry.
-        let lacks_entries =
-            offsets.len() == 0 && self.written_from > 16 * config.index_interval_bytes.max(4096);
+        let unindexed_size_max = config.index_interval_bytes.max(4096).saturating_mul(16);
+        let lacks_entries = offsets.len() == 0 && self.written_from > unindexed_size_max;
         if lacks_entries || (times.len() == 0 && self.size > 0) {
             return Ok(false);
         }

@@ -279,6 +279,16 @@ fn largest_timestamp_is_indexed_after_release() {
 }
 
 #[test]
+fn indexes_open_with_a_very_large_index_interval() {
+    let mut config = small_segments(10_000);
+    config.index_interval_bytes = 1 << 28;
+    let mut log = Fixture::new(config);
+    log.append(&batch(700, &["a"]));
+    drop(log.restart_cleanly());
+    assert_eq!(search(&mut log, 1), found(700, 0));
+}
+
+#[test]
 fn repeated_lookup_skips_irrelevant_segments() {
     let mut log = twenty_batches();
     drop(log.restart_cleanly());
