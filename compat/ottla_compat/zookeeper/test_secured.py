@@ -1,12 +1,13 @@
 """Secured brokers form a quorum with the credentials and the rights that they had with Kafka."""
 
 import glob
+import os
 import struct
 import subprocess
 
 import pytest
 
-from ottla_compat.lib import cluster, messages, pki, wire, zookeeper
+from ottla_compat.lib import cluster, messages, pki, wire, zookeeper, zookeeper_cluster
 from ottla_compat.zookeeper import replicated, sample
 from ottla_compat.zookeeper.replicated import NODE_IDS, until, voters
 
@@ -68,12 +69,22 @@ def describe_partitions(connection):
     return {"ErrorCode": reader.i16()}
 
 
-def secured_cluster(sample_cluster, login, rights):
+class SeededNode(zookeeper_cluster.Node):
+    """A node that joins through `seed`, the address of an inter-broker listener."""
+
+    seed = None
+
+    def _ottla_command(self):
+        command, environment = super()._ottla_command()
+        return [*command, "--join", self.seed], environment
+
+
+def secured_cluster(sample_cluster, login, rights, isr=NODE_IDS):
     listeners = {
         "listeners": "PLAINTEXT://127.0.0.1:{port},INTERNAL://127.0.0.1:{second_port}",
         "inter.broker.listener.name": "INTERNAL",
     }
-    target = replicated.replicate(sample_cluster(configs=listeners | LOGINS[login]() | RIGHTS[rights]))
+    target = replicated.replicate(sample_cluster(configs=listeners | LOGINS[login]() | RIGHTS[rights]), isr)
     if rights == "cluster-action":
         target.chroot.write("/kafka-acl/Cluster/kafka-cluster", {"version": 1, "acls": [CLUSTER_ACTION]})
     return target
@@ -98,6 +109,39 @@ def test_empty_node_joins_with_only_cluster_action(sample_cluster):
     target.start_as("ottla")
     until(lambda: voters(target.node.address) == NODE_IDS, "three voters")
     replicated.verify_records(target)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("rights", ["super-user", "cluster-action"])
+def test_node_with_a_seed_does_not_take_the_id_of_an_absent_in_sync_broker(rights, sample_cluster):
+    target = secured_cluster(sample_cluster, "plain", rights, isr=[2, 3])
+    # The sample's ACL would let the brokers' principal describe the topic.
+    target.chroot.write(f"/kafka-acl/Topic/{sample.TOPIC}", {"version": 1, "acls": []})
+    target.start_as("ottla", [1])
+
+    directory = os.path.join(target.directory, "node-new")
+    new = target.nodes["new"] = SeededNode(directory, target.chroot, None, target.version, target.configs)
+    new.seed = f"127.0.0.1:{target.node.port + 1}"
+    controller_port = new.port + 1 + zookeeper_cluster.CONTROLLER_PORT_OFFSET
+    new.configure(
+        {
+            "zookeeper.connect": None,
+            "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            "ottla.authorizer.node.acls.enable": "true",
+            "listeners": f"{new.configs['listeners']},CONTROLLER://127.0.0.1:{controller_port}",
+            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,INTERNAL:SASL_PLAINTEXT,"
+            "CONTROLLER:SASL_PLAINTEXT",
+            "controller.listener.names": "CONTROLLER",
+            "sasl.mechanism.controller.protocol": "PLAIN",
+            "listener.name.controller.plain.sasl.jaas.config": new.configs[
+                "listener.name.internal.plain.sasl.jaas.config"
+            ],
+        }
+    )
+    new.start_as("ottla", timeout=60)
+
+    until(lambda: len(cluster.brokers(target.node.address)) == 2, "two brokers")
+    assert cluster.brokers(target.node.address) == [1, 4]
 
 
 @pytest.mark.full

@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 use ottla_client::{Connection, ConnectionOptions};
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::describe_topic_partitions_request::{Cursor, DescribeTopicPartitionsRequest};
-use ottla_protocol::messages::describe_topic_partitions_response::DescribeTopicPartitionsResponsePartition;
-use ottla_protocol::messages::metadata_request::MetadataRequest;
+use ottla_protocol::messages::describe_topic_partitions_response::{
+    DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
+};
 use ottla_protocol::types::BrokerId;
 
 use super::seeds::{self, RunningCluster};
@@ -31,22 +32,13 @@ pub(super) async fn check(
     options: &ConnectionOptions,
     previous: BrokerId,
 ) -> anyhow::Result<Takeover> {
-    let connection =
-        Connection::connect(&running.source, seeds::pinned(options, running.source_addr)).await?;
-
-    let mut request = DescribeTopicPartitionsRequest::default();
     let mut result = Takeover::Safe;
-    loop {
-        let response = connection.send(&request).await?;
-        for topic in &response.topics {
-            let name = topic.name.as_deref().unwrap_or_default();
-            let results = topic.partitions.iter().map(|partition| check_partition(name, partition, previous));
-            result = results.fold(result, Takeover::max);
-        }
-
-        let Some(next) = response.next_cursor else { return Ok(result) };
-        request.cursor = Some(Cursor { topic_name: next.topic_name, partition_index: next.partition_index });
+    for topic in describe_all_topics(running, options).await? {
+        let name = topic.name.as_deref().unwrap_or_default();
+        let results = topic.partitions.iter().map(|partition| check_partition(name, partition, previous));
+        result = results.fold(result, Takeover::max);
     }
+    Ok(result)
 }
 
 /// Returns the members of all ISRs. They include the brokers that have not registered since a takeover from
@@ -58,11 +50,33 @@ pub(super) async fn in_sync_ids(
     running: &RunningCluster,
     options: &ConnectionOptions,
 ) -> anyhow::Result<BTreeSet<BrokerId>> {
+    let topics = describe_all_topics(running, options).await?;
+    let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    Ok(partitions.flat_map(|partition| &partition.isr_nodes).map(|id| BrokerId(*id)).collect_set())
+}
+
+/// Returns all topics. One whose partitions span several responses has an entry for each of them.
+///
+/// A node's principal may have only ClusterAction, which allows DescribeTopicPartitions. A Metadata response
+/// would omit all topics, without an error.
+///
+/// Errors: the seed is unreachable.
+async fn describe_all_topics(
+    running: &RunningCluster,
+    options: &ConnectionOptions,
+) -> anyhow::Result<Vec<DescribeTopicPartitionsResponseTopic>> {
     let connection =
         Connection::connect(&running.source, seeds::pinned(options, running.source_addr)).await?;
-    let response = connection.send(&MetadataRequest { topics: None, ..Default::default() }).await?;
-    let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-    Ok(partitions.flat_map(|partition| &partition.isr_nodes).map(|id| BrokerId(*id)).collect_set())
+
+    let mut request = DescribeTopicPartitionsRequest::default();
+    let mut topics = Vec::new();
+    loop {
+        let response = connection.send(&request).await?;
+        topics.extend(response.topics);
+
+        let Some(next) = response.next_cursor else { return Ok(topics) };
+        request.cursor = Some(Cursor { topic_name: next.topic_name, partition_index: next.partition_index });
+    }
 }
 
 /// Decides whether an empty node may become the replica `previous` of one partition.
