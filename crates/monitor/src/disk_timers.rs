@@ -16,7 +16,7 @@ const TIMED_COUNT_MAX: u32 = 256;
 /// The timers of one log directory.
 #[derive(Debug, Default)]
 pub struct DiskTimers {
-    /// The path, as configured.
+    /// The absolute path, by which the shards and the other metrics name the directory too.
     pub path: PathBuf,
     /// Reads that may wait for the device.
     pub read: DiskTimer,

@@ -188,7 +188,7 @@ impl Threads {
         let pools = Arc::new(JobPools::new(&config.node.log_dirs, limits.cpu_count)?);
 
         // The monitor comes first. It reads the control plane's state through these channels.
-        let disk = Arc::new(TimedDisk::new(disk, &config.node.log_dirs));
+        let disk = Arc::new(TimedDisk::new(disk, &config.node.log_dirs)?);
         let images = watch::Sender::new(Arc::clone(&booted.image));
         let control_plane = watch::Sender::default();
         let liveness = Arc::<Liveness>::default();

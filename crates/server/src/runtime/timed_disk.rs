@@ -1,6 +1,6 @@
 //! A file system that measures the latency of each log directory, because the core has no clock.
 
-use std::io::IoSlice;
+use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -35,9 +35,22 @@ struct TimedFile {
 }
 
 impl TimedDisk {
-    pub fn new(disk: Arc<dyn Disk>, log_dirs: &[String]) -> Self {
-        let timers = log_dirs.iter().map(|dir| DiskTimers { path: dir.into(), ..DiskTimers::default() });
-        Self { disk, timers: timers.map(Arc::new).collect() }
+    /// Wraps `disk`. Errors: a path cannot be made absolute.
+    pub fn new(disk: Arc<dyn Disk>, log_dirs: &[String]) -> io::Result<Self> {
+        let mut timers = Vec::new();
+        for dir in log_dirs {
+            let path = std::path::absolute(dir)?;
+            timers.push(Arc::new(DiskTimers { path, ..DiskTimers::default() }));
+        }
+        Ok(Self { disk, timers })
+    }
+
+    /// Returns the timers of the innermost log directory that contains `path`. One log directory may be
+    /// mounted inside another.
+    fn timers_of(&self, path: &Path) -> Option<&Arc<DiskTimers>> {
+        let absolute = std::path::absolute(path).ok()?;
+        let containing = self.timers.iter().filter(|timers| absolute.starts_with(&timers.path));
+        containing.max_by_key(|timers| timers.path.as_os_str().len())
     }
 }
 
@@ -45,9 +58,7 @@ impl TimedDisk {
 impl Disk for TimedDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Arc<dyn DiskFile>, StorageError> {
         let file = self.disk.open(path, mode)?;
-        let Some(timers) = self.timers.iter().find(|timers| path.starts_with(&timers.path)) else {
-            return Ok(file);
-        };
+        let Some(timers) = self.timers_of(path) else { return Ok(file) };
         Ok(Arc::new(TimedFile { file, timers: Arc::clone(timers), unsynced_size: AtomicUsize::new(0) }))
     }
 
