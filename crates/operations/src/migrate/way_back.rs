@@ -4,10 +4,10 @@ use ottla_metadata::config::flows::{FLOW_USER, NO_FLOW_USER};
 use ottla_metadata::config::followed::{FOLLOWED, LINK_SCOPE};
 use ottla_metadata::config::schemas;
 use ottla_metadata::config::tables;
-use ottla_reports::report::{AnyQuery, CorruptRangeReport, CorruptRangesQuery, MirrorReport, MirrorsQuery};
+use ottla_reports::report::{AnyQuery, CorruptRangeReport, CorruptRangesQuery, MirrorsQuery, Query};
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use ottla_client::ConfigSource;
 use ottla_metadata::config::queues;
 use ottla_metadata::features::METADATA_VERSION;
@@ -17,7 +17,7 @@ use ottla_protocol::messages::list_config_resources_request::ListConfigResources
 use ottla_protocol::messages::ottla_query_request::OttlaQueryRequest;
 
 use super::program::{Program, Release};
-use super::survey::{BROKER_RESOURCE, Survey, Surveyor, TOPIC_RESOURCE, configs_request, resource};
+use super::survey::{BROKER_RESOURCE, Node, Survey, Surveyor, TOPIC_RESOURCE, configs_request, resource};
 
 /// The first release of Kafka that supports each level of the features other than `metadata.version`.
 const FIRST_RELEASES: [(&str, &[Release]); 6] = [
@@ -52,7 +52,8 @@ impl WayBack {
     /// Reads the configs, the corrupt ranges and the mirrors from the brokers of `survey` that run Ottla.
     /// Without such a broker, there is nothing to read.
     ///
-    /// Errors: a broker does not respond, or the user may not describe the cluster's configs.
+    /// Errors: a broker does not respond or rejects a query, or the user may not describe the cluster's
+    /// configs.
     pub async fn fetch(surveyor: &Surveyor, survey: &Survey) -> anyhow::Result<Self> {
         let mut found = Self::default();
         let brokers =
@@ -101,23 +102,12 @@ impl WayBack {
                 }
             }
 
-            let query = serde_json::to_vec(&AnyQuery::from(CorruptRangesQuery {}))?.into();
-            let response = surveyor.send(broker, &OttlaQueryRequest { query }).await;
-            let response = response.with_context(|| format!("cannot query the logs of broker {id}"))?;
-            // An older Ottla does not know the query, and keeps no corrupt ranges. Unlike the query for
-            // mirrors, this one is never denied: it omits the topics that the user may not describe.
-            found
-                .corrupt_ranges
-                .extend(serde_json::from_slice::<Vec<_>>(&response.result).unwrap_or_default());
+            let ranges = query_list(surveyor, broker, CorruptRangesQuery {}).await;
+            let ranges = ranges.with_context(|| format!("cannot query the logs of broker {id}"))?;
+            found.corrupt_ranges.extend(ranges);
 
-            let query = serde_json::to_vec(&AnyQuery::from(MirrorsQuery {}))?.into();
-            let response = surveyor.send(broker, &OttlaQueryRequest { query }).await;
-            let response = response.with_context(|| format!("cannot query the mirrors of broker {id}"))?;
-            ensure!(
-                ErrorCode(response.error_code) != ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
-                "cannot list the mirrors\n  The user needs the operation describe on the cluster."
-            );
-            let mirrors = serde_json::from_slice::<Vec<MirrorReport>>(&response.result).unwrap_or_default();
+            let mirrors = query_list(surveyor, broker, MirrorsQuery {}).await;
+            let mirrors = mirrors.with_context(|| format!("cannot query the mirrors of broker {id}"))?;
             found.mirrors.extend(mirrors.into_iter().map(|mirror| mirror.name));
         }
         Ok(found)
@@ -193,11 +183,137 @@ pub fn oldest_release(features: &BTreeMap<String, i16>) -> Option<Release> {
     Some(oldest)
 }
 
+/// Returns the list with which `broker` responds to `query`.
+///
+/// Errors: the broker does not respond, or rejects the query. An empty list would let a roll to Kafka
+/// proceed, so it must not stand in for a result that is unknown.
+async fn query_list<Q: Query<Result: Default>>(
+    surveyor: &Surveyor,
+    broker: &Node,
+    query: Q,
+) -> anyhow::Result<Q::Result> {
+    let query: AnyQuery = query.into();
+    let request = OttlaQueryRequest { query: serde_json::to_vec(&query)?.into() };
+    let response = surveyor.send(broker, &request).await?;
+
+    match ErrorCode(response.error_code) {
+        ErrorCode::NONE => Ok(serde_json::from_slice(&response.result)?),
+        // An older Ottla does not know the query, and has none of the things that it lists.
+        ErrorCode::INVALID_REQUEST => Ok(Q::Result::default()),
+        code @ ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
+            bail!("{}\n  The user needs the operation describe on the cluster.", code.message())
+        }
+        code => bail!("{}", code.message()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use ottla_client::{Address, Client, ClientOptions, OpenFuture, Transport};
     use ottla_metadata::features::MetadataVersion;
+    use ottla_protocol::api::ApiKey;
+    use ottla_protocol::frame::{begin_response, decode_request_head, end_frame};
+    use ottla_protocol::messages::Message;
+    use ottla_protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse};
+    use ottla_protocol::messages::describe_configs_response::DescribeConfigsResponse;
+    use ottla_protocol::messages::list_config_resources_response::ListConfigResourcesResponse;
+    use ottla_protocol::messages::metadata_response::{MetadataResponse, MetadataResponseBroker};
+    use ottla_protocol::messages::ottla_query_response::OttlaQueryResponse;
+    use ottla_protocol::wire::{Reader, Writer};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
     use super::*;
+    use crate::migrate::survey::example;
+
+    /// A broker without configs. It responds to `query` with `code` and `result`, and to every other query
+    /// with an empty list.
+    #[derive(Clone, Debug)]
+    struct MockBroker {
+        /// The JSON of the query.
+        query: Vec<u8>,
+        code: ErrorCode,
+        result: &'static str,
+    }
+
+    impl Transport for MockBroker {
+        fn open<'a>(&'a self, _address: &'a Address) -> OpenFuture<'a> {
+            let (client_end, broker_end) = tokio::io::duplex(64 << 10);
+            tokio::spawn(self.clone().serve(broker_end));
+
+            let (reader, writer) = tokio::io::split(client_end);
+            Box::pin(async { Ok((Box::new(reader) as _, Box::new(writer) as _)) })
+        }
+    }
+
+    impl MockBroker {
+        async fn serve(self, mut stream: DuplexStream) -> std::io::Result<()> {
+            loop {
+                let mut frame = vec![0; stream.read_u32().await? as usize];
+                stream.read_exact(&mut frame).await?;
+                let head = decode_request_head(&frame).unwrap();
+
+                let mut writer = Writer::new();
+                let start = begin_response(&mut writer, head.api_key, head.api_version, head.correlation_id);
+                writer.raw(&self.respond(head.api_key, head.api_version, &frame[head.body_start..]));
+                end_frame(&mut writer, start, 0).unwrap();
+                stream.write_all(&writer.into_vec()).await?;
+            }
+        }
+
+        fn respond(&self, api: ApiKey, version: i16, body: &[u8]) -> Vec<u8> {
+            match api {
+                ApiKey::ApiVersions => {
+                    let api_keys = ApiKey::ALL.iter().map(|&key| ApiVersion {
+                        api_key: key.into(),
+                        min_version: key.min_version(),
+                        max_version: key.max_stable_version(),
+                    });
+                    ApiVersionsResponse { api_keys: api_keys.collect(), ..Default::default() }.to_vec(version)
+                }
+                ApiKey::Metadata => {
+                    let broker =
+                        MetadataResponseBroker { host: "b".to_owned(), port: 1, ..Default::default() };
+                    MetadataResponse { brokers: vec![broker], ..Default::default() }.to_vec(version)
+                }
+                ApiKey::ListConfigResources => ListConfigResourcesResponse::default().to_vec(version),
+                ApiKey::DescribeConfigs => DescribeConfigsResponse::default().to_vec(version),
+                ApiKey::OttlaQuery => {
+                    let request = OttlaQueryRequest::decode(&mut Reader::new(body), version).unwrap();
+                    let mut response = OttlaQueryResponse { result: "[]".into(), ..Default::default() };
+                    if request.query == self.query {
+                        response.error_code = self.code.0;
+                        response.result = self.result.into();
+                    }
+                    response.to_vec(version)
+                }
+                _ => panic!("unexpected request {api:?}"),
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn failed_query_does_not_count_as_an_empty_result() {
+        for query in [AnyQuery::from(CorruptRangesQuery {}), AnyQuery::from(MirrorsQuery {})] {
+            for (code, result, is_accepted) in [
+                (ErrorCode::NONE, "[]", true),
+                // An older Ottla does not know the query.
+                (ErrorCode::INVALID_REQUEST, "", true),
+                (ErrorCode::THROTTLING_QUOTA_EXCEEDED, "", false),
+                (ErrorCode::CLUSTER_AUTHORIZATION_FAILED, "", false),
+                (ErrorCode::NONE, "[7]", false),
+            ] {
+                let broker = MockBroker { query: serde_json::to_vec(&query).unwrap(), code, result };
+                let mut options = ClientOptions::default();
+                options.connection.transport = Some(Arc::new(broker));
+                let client = Client::builder("b:1").options(options).connect().await.unwrap();
+
+                let fetched = WayBack::fetch(&Surveyor::new(&client), &example::cluster("o")).await;
+                assert_eq!(fetched.is_ok(), is_accepted, "{query:?}, {code}, `{result}`: {fetched:?}");
+            }
+        }
+    }
 
     fn oldest(features: &[(&str, i16)]) -> Option<Release> {
         oldest_release(&features.iter().map(|&(name, level)| (name.to_owned(), level)).collect())
