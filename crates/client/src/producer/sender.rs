@@ -482,7 +482,15 @@ fn batch_results(
             batches.iter().map(|_| Ok(BatchAck { base_offset: None, log_append_time: None })).collect()
         }
         Err(error) => {
-            let outcome = if error.is_retriable() { SendOutcome::Unknown } else { SendOutcome::Rejected };
+            let outcome = match error {
+                RequestError::Closed(_) | RequestError::TimedOut { .. } => SendOutcome::Unknown,
+                // The broker has processed the request, so the sequences of its batches may be in use.
+                RequestError::Decode { .. } => SendOutcome::Failed,
+                // The request was never sent.
+                RequestError::UnsupportedVersion { .. } | RequestError::TooLarge { .. } => {
+                    SendOutcome::Rejected
+                }
+            };
             batches.iter().map(|_| Err((outcome, ProduceError::Request(error.clone())))).collect()
         }
     }

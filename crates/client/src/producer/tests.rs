@@ -229,6 +229,30 @@ async fn rejected_record_fails_without_affecting_later_records() {
     producer.close().await;
 }
 
+/// If `c` reused the sequence of `b`, the broker would acknowledge it as a duplicate without writing it.
+#[tokio::test(start_paused = true)]
+async fn record_after_undecodable_response_is_written() {
+    let logs = Logs::default();
+    let log = Arc::clone(&logs);
+    let mut request_count = 0;
+    let client = client_of(move |received| {
+        request_count += 1;
+        let reply = produce(received, &log, |_| None);
+        if request_count == 2 { Reply::Body(Vec::new()) } else { reply }
+    })
+    .await;
+    let producer = Producer::builder(&client).linger(Duration::ZERO).start();
+
+    let mut are_delivered = Vec::new();
+    for value in ["a", "b", "c"] {
+        let delivery = producer.send(Record::new("t").partition(0).value(value)).await.unwrap();
+        are_delivered.push(delivery.await.is_ok());
+    }
+
+    assert_eq!(are_delivered, [true, false, true]);
+    assert_eq!(values(&logs, 0), ["a", "b", "c"]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn oversized_batch_is_split_until_it_fits() {
     let logs = Logs::default();
