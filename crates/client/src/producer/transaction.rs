@@ -55,6 +55,7 @@ const ADD_PARTITIONS_MAX: i16 = 3;
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum TransactionError {
     /// Another producer has taken over the transactional id, or the transaction timed out and was aborted.
+    /// Only a new producer can use the id again.
     #[error("the producer is fenced: {0}")]
     Fenced(Box<Error>),
     /// A record of the transaction was not delivered, so the transaction was aborted.
@@ -153,6 +154,8 @@ pub struct TransactionalProducer {
     /// `None` if InitProducerId is needed: at the start, and when the outcome of the last transaction is
     /// unknown.
     identity: Option<ProducerIdentity>,
+    /// The error with which the coordinator has fenced this producer at the end of a transaction.
+    fenced: Option<TransactionError>,
     /// The cached transaction coordinator. It is looked up again after any error.
     coordinator: Mutex<Option<BrokerId>>,
     /// Whether the coordinator reported `transaction.version` 2 or higher.
@@ -182,6 +185,7 @@ impl TransactionalProducer {
             client,
             timeout,
             identity: None,
+            fenced: None,
             coordinator: Mutex::default(),
             supports_version_2: AtomicBool::new(false),
             is_open: false,
@@ -195,9 +199,17 @@ impl TransactionalProducer {
     /// Begins a transaction. A previous transaction that was dropped without a commit or abort is aborted
     /// first.
     ///
+    /// If the outcome of the previous transaction is unknown, this takes the transactional id again, as a
+    /// restart would. That fences any producer that has taken the id in the meantime.
+    ///
     /// Errors: the producer is fenced, or the coordinator cannot be reached.
     pub fn begin(&mut self) -> BoxFuture<'_, Result<Transaction<'_>, TransactionError>> {
         Box::pin(async move {
+            // A new epoch would fence the successor, and abort its transaction.
+            if let Some(error) = &self.fenced {
+                return Err(error.clone());
+            }
+
             if self.is_open {
                 self.abort().await?;
             }
@@ -309,6 +321,10 @@ impl TransactionalProducer {
         self.is_open = false;
         let had_failed = self.state().failure().is_some() || !committed;
         match result {
+            Err(error @ TransactionError::Fenced(_)) => {
+                self.fenced = Some(error.clone());
+                Err(error)
+            }
             Err(error) => {
                 // The outcome is unknown. The next InitProducerId resolves it and bumps the epoch. A `Fenced`
                 // error, which a timed-out transaction gets too, is treated alike: if the application calls

@@ -336,12 +336,22 @@ async fn empty_transaction_sends_nothing_and_dropped_one_is_aborted_by_begin() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn fenced_producer_gets_error() {
+async fn fenced_producer_does_not_take_its_id_back() {
     let mut fixture = Fixture::start(2).await;
     fixture.fail_next(&[(ApiKey::EndTxn, ErrorCode::PRODUCER_FENCED)]);
     let mut transaction = fixture.producer.begin().await.unwrap();
     transaction.send(record(0)).await.unwrap().await.unwrap();
     assert!(matches!(transaction.commit().await, Err(TransactionError::Fenced(_))));
+
+    for _ in 0..2 {
+        assert!(matches!(fixture.producer.begin().await, Err(TransactionError::Fenced(_))));
+    }
+    assert_eq!(fixture.received(), ["produce tx t-0 epoch 0 sequence 0 adds", "commit epoch 0 v5"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn fenced_batch_is_rejected() {
+    let mut fixture = Fixture::start(2).await;
     fixture.fail_next(&[(ApiKey::Produce, ErrorCode::INVALID_PRODUCER_EPOCH)]);
     let mut transaction = fixture.producer.begin().await.unwrap();
     let delivery = transaction.send(record(0)).await.unwrap();
