@@ -364,6 +364,10 @@ impl<T, E: Clone> PartitionQueue<T, E> {
         debug_assert!(self.in_flight > 0, "a batch without a payload is in flight");
         self.in_flight -= 1;
 
+        // After an unfinished batch, a sequence error is only a consequence, and the retry of that batch ends
+        // it.
+        let follows_unfinished_batch = attempt.outcome == SendOutcome::SequenceGap && index > 0;
+
         let mut retry_at = now + backoff;
         match attempt.outcome {
             SendOutcome::Written => {
@@ -399,7 +403,9 @@ impl<T, E: Clone> PartitionQueue<T, E> {
             }
 
             // A transactional producer cannot bump its own epoch to repair the sequence.
-            SendOutcome::SequenceGap | SendOutcome::Fenced if self.limits.is_transactional => {
+            SendOutcome::SequenceGap | SendOutcome::Fenced
+                if self.limits.is_transactional && !follows_unfinished_batch =>
+            {
                 self.fail_batch(index, Failure::Rejected(attempt.error.clone()), now, finished);
                 self.fail_all(&attempt.error, now, finished);
                 retry_at = now;

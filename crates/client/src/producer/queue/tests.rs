@@ -193,10 +193,21 @@ fn open_batch_is_sent_when_full_lingered_or_flushed() {
 
 #[test]
 fn retry_waits_for_later_in_flight_batches() {
+    check_retry_of_three_batches(limits());
+}
+
+#[test]
+fn sequence_errors_after_retriable_error_do_not_fail_transaction() {
+    check_retry_of_three_batches(Limits { is_transactional: true, ..limits() });
+}
+
+/// Fails the first of three in-flight batches with a retriable error, and the others with the sequence errors
+/// that follow from it. Checks that all three are sent again.
+fn check_retry_of_three_batches(limits: Limits) {
     let now = Instant::now();
     let later = now + BACKOFF;
     let mut finished = Vec::new();
-    let mut queue = Queue::new(limits());
+    let mut queue = Queue::new(limits);
     queue.set_identity(IDENTITY);
     let mut in_flight = VecDeque::new();
     for id in 1..=3 {
