@@ -246,6 +246,12 @@ impl Sender {
             drained.batches.push((key.clone(), topic_id, ready));
         }
 
+        // The repair of the sequence in `take` may have failed the last batches.
+        if queue.is_empty() {
+            state.active.remove(key);
+            return;
+        }
+
         round.needs_identity |= queue.needs_identity();
         round.wake_by(queue.deadline(round.now));
     }

@@ -290,6 +290,31 @@ async fn records_expire_after_delivery_timeout() {
     producer.close().await;
 }
 
+/// Both `b` and `c` may have been written. When `b` expires, the repair of the sequence fails `c`.
+#[tokio::test(start_paused = true)]
+async fn close_returns_once_sequence_repair_has_failed_the_last_record() {
+    let logs = Logs::default();
+    let mut request_count = 0;
+    let client = client_of(move |received| {
+        request_count += 1;
+        let error = ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND;
+        produce(received, &logs, |_| (request_count > 1).then_some(error))
+    })
+    .await;
+    let producer = Producer::builder(&client).delivery_timeout(Duration::from_secs(10)).start();
+    let record = |value| Record::new("t").partition(0).value(value);
+
+    producer.send(record("a")).await.unwrap().await.unwrap();
+    let started = tokio::time::Instant::now();
+    drop(producer.send(record("b")).await.unwrap());
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let last = producer.send(record("c")).await.unwrap();
+    producer.close().await;
+
+    assert!(matches!(last.await, Err(ProduceError::OutcomeUnknown { .. })));
+    assert!(started.elapsed() < Duration::from_secs(15), "{:?}", started.elapsed());
+}
+
 #[tokio::test(start_paused = true)]
 async fn send_blocks_then_fails_when_buffer_is_full() {
     let client = client_of(|_| Reply::Silence).await;
