@@ -25,7 +25,7 @@ use ottla_protocol::record::TimestampType;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
-use super::{Consumer, GroupOptions, OffsetReset};
+use super::{Consumer, GroupOptions, OffsetReset, StartOffset};
 use crate::client::Client;
 use crate::connection::ConnectionOptions;
 use crate::record::ConsumerRecord;
@@ -173,6 +173,17 @@ async fn member_joins_resumes_at_committed_offset_commits_and_leaves() {
     consumer.close().await;
     let expected = ["join as ``", "join as `m`", "sync 1", "commit t-0@5", "commit t-0@5", "leave"];
     assert_eq!(log(&group), expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn subscription_replaces_manual_assignment() {
+    let (_, mut consumer) = consumer(&[]).await;
+    consumer.leave_group().await;
+    consumer.assign(("t", 1), StartOffset::At(Offset(9)));
+
+    consumer.subscribe(GroupOptions::new("g"), ["t"]).await;
+    consumer.poll(Duration::from_secs(1)).await.unwrap_err();
+    assert_eq!(consumer.assignment().map(ToString::to_string).collect::<Vec<_>>(), ["t-0"]);
 }
 
 #[tokio::test(start_paused = true)]

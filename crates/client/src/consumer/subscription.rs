@@ -32,9 +32,9 @@ pub(super) struct Subscription {
 }
 
 impl Consumer {
-    /// Joins a consumer group that subscribes to `topics`. Each partition is assigned to one member. Later
-    /// calls of [`Consumer::poll`] receive the assignment, which replaces the current one. The application
-    /// must keep polling to stay in the group.
+    /// Joins a consumer group that subscribes to `topics`. Each partition is assigned to one member. The
+    /// current assignment is cleared, and later calls of [`Consumer::poll`] receive the new one. The
+    /// application must keep polling to stay in the group.
     ///
     /// ```no_run
     /// # async fn example(client: ottla_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -56,6 +56,8 @@ impl Consumer {
         topics: impl IntoIterator<Item = impl Into<String>>,
     ) {
         self.leave_group().await;
+        // Partitions that were assigned manually would otherwise be read and committed for the group.
+        self.unassign_all();
 
         let (commands, receive_commands) = mpsc::channel(COMMANDS_MAX);
         let (send_events, events) = mpsc::channel(1);
