@@ -234,26 +234,11 @@ impl Rollback {
 impl Report {
     /// Adds the run of a node, which may replace an attempt of the same node.
     fn add(&mut self, node: &LocalNode, plan: &Plan) -> anyhow::Result<()> {
-        let placement = &plan.placement;
-        let index = self.nodes.iter().position(|report| report.node_id == node.id.0);
-        let earlier = index.map(|index| self.nodes.remove(index));
-        let (earlier_count, mut set_aside) =
-            earlier.map(|earlier| (earlier.znode_write_count, earlier.set_aside)).unwrap_or_default();
-        set_aside.extend(
-            placement
-                .set_aside
-                .iter()
-                .map(|replica| node.set_aside.dir(&replica.log_dir).join(replica.name.as_str())),
-        );
-
-        let writes = plan.before_restore.iter().chain(&plan.after_restore);
-        self.nodes.extend(plan.topics.as_ref().map(|_| NodeReport {
-            node_id: node.id.0,
-            is_exported: plan.is_exporting,
-            znode_write_count: earlier_count + writes.filter(|write| !Operation::is_internal(write)).count(),
-            replica_count: placement.kept.len(),
-            set_aside,
-        }));
+        // An attempt that only repeats the release has no topics. The report of the earlier attempt then
+        // stays.
+        if plan.topics.is_some() {
+            self.add_node(node, plan);
+        }
 
         self.remaining_nodes.clone_from(&plan.remaining);
         self.repeated_nodes =
@@ -263,6 +248,26 @@ impl Report {
         self.problems.sort();
         self.problems.dedup();
         Ok(())
+    }
+
+    /// Adds the changes of `node`, merged with those of its earlier attempt.
+    fn add_node(&mut self, node: &LocalNode, plan: &Plan) {
+        let index = self.nodes.iter().position(|report| report.node_id == node.id.0);
+        let earlier = index.map(|index| self.nodes.remove(index));
+        let (earlier_count, mut set_aside) =
+            earlier.map(|earlier| (earlier.znode_write_count, earlier.set_aside)).unwrap_or_default();
+        for replica in &plan.placement.set_aside {
+            set_aside.push(node.set_aside.dir(&replica.log_dir).join(replica.name.as_str()));
+        }
+
+        let writes = plan.before_restore.iter().chain(&plan.after_restore);
+        self.nodes.push(NodeReport {
+            node_id: node.id.0,
+            is_exported: plan.is_exporting,
+            znode_write_count: earlier_count + writes.filter(|write| !Operation::is_internal(write)).count(),
+            replica_count: plan.placement.kept.len(),
+            set_aside,
+        });
     }
 }
 

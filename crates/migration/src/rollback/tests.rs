@@ -416,6 +416,30 @@ fn every_order_of_nodes_and_every_interrupted_write_end_in_the_same_state() {
 }
 
 #[test]
+fn last_node_stays_in_the_report_if_only_the_release_is_repeated() {
+    let [first, second, last] = three_nodes();
+    let mut tree = claimed_tree(true);
+    first.run(&mut tree, &[]);
+    second.run(&mut tree, &[]);
+    let (node, claim) = last.read(&tree).unwrap();
+
+    // Each attempt loses its connection before the release.
+    let mut report = Report::default();
+    let mut attempt = || {
+        let plan = plan::plan(tree.clone(), &claim, &node, &Options::default()).unwrap();
+        apply(&mut tree, &plan.before_restore);
+        report.add(&node, &plan).unwrap();
+        apply(&mut tree, &plan.after_restore);
+        assert!(plan.progress.is_finishing);
+        serde_json::to_string(&report.nodes).unwrap()
+    };
+
+    let nodes = attempt();
+    assert!(nodes.contains("old-0"), "{nodes}");
+    assert_eq!(attempt(), nodes);
+}
+
+#[test]
 fn directory_returns_if_a_longer_log_lacks_an_uncommitted_deletion() {
     let mut tree = claimed_tree(false);
     let replicas = [("/a/old-0", original("old"))];
