@@ -43,6 +43,9 @@ pub struct GroupLock {
 
 impl GroupLock {
     /// Joins `group`, or returns `None` if it has a member.
+    ///
+    /// That member may be left over from an attempt of this call whose connection was lost. Like a holder
+    /// that was killed, it remains until its session ends, so a caller should try again for longer than that.
     pub async fn try_acquire(client: &Client, group: &str) -> Result<Option<Self>, Error> {
         // A heartbeat must not queue behind the holder's other requests.
         let client = client.with_own_connections();
