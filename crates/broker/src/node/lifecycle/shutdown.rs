@@ -30,8 +30,13 @@ impl Node {
                     self.stop_shards();
                 }
             }
-            // There are no shards yet.
-            Phase::Joining => self.leave_quorum(),
+            // There are no shards yet. The broker's lifecycle ends first, or a heartbeat response that finds
+            // it caught up would start them.
+            Phase::Joining => {
+                let must_wait = self.begin_controlled_shutdown();
+                debug_assert!(!must_wait, "a broker without shards leads nothing");
+                self.leave_quorum();
+            }
             _ => {}
         }
     }

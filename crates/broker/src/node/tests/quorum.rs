@@ -300,6 +300,27 @@ fn active_controller_does_not_spin_while_shards_stop_slowly() {
 }
 
 #[test]
+fn broker_that_catches_up_after_stop_does_not_start() {
+    let mut cluster = start(&[1, 2], |id| {
+        let roles = if id == 1 { "controller" } else { "broker" };
+        node_setup(id, roles, "controller.quorum.voters=1@localhost:2001\n")
+    });
+    cluster.run_until("the broker has fetched its registration", |cluster| {
+        cluster.nodes[&2].node.image().cluster.broker(BrokerId(2)).is_some()
+    });
+    assert_eq!(cluster.nodes[&2].node.phase, Phase::Joining);
+
+    // A slow job delays the end of the shutdown beyond the next heartbeat.
+    cluster.nodes.get_mut(&2).unwrap().node.jobs += 1;
+    cluster.handle(2, NodeInput::Stop);
+    cluster.advance(Duration::from_secs(1));
+    cluster.nodes.get_mut(&2).unwrap().node.jobs -= 1;
+
+    cluster.advance(Duration::from_secs(5));
+    assert_eq!(cluster.nodes[&2].node.phase, Phase::Ended);
+}
+
+#[test]
 fn controller_failover_is_hidden_from_clients() {
     for through_leader in [true, false] {
         let mut cluster = three_node_cluster();
