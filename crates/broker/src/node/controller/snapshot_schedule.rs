@@ -6,6 +6,7 @@ use std::time::Duration;
 use ottla_metadata::config::MetadataLogConfig;
 use ottla_protocol::time::Monotonic;
 
+use super::QuorumController;
 use crate::node::{Node, NodeFailure};
 
 /// State that determines when the next snapshot and the next retention check are due.
@@ -23,7 +24,10 @@ pub(in crate::node) struct SnapshotSchedule {
 impl Node {
     pub(in crate::node) fn snapshot_deadline(&self) -> Monotonic {
         let interval = u64::try_from(self.snapshots.config.snapshot_interval_ms).unwrap_or(0);
-        let by_time = if interval == 0 || self.snapshots.bytes_since == 0 {
+
+        // An open transaction rules out a snapshot. The commit that ends it takes the one that is due.
+        let is_in_transaction = self.control.as_ref().is_some_and(QuorumController::in_transaction);
+        let by_time = if interval == 0 || self.snapshots.bytes_since == 0 || is_in_transaction {
             Monotonic::NEVER
         } else {
             self.snapshots.last + Duration::from_millis(interval)

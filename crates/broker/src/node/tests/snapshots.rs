@@ -1,5 +1,7 @@
 //! Tests of metadata snapshots.
 
+use ottla_metadata::controller::Outcome;
+use ottla_metadata::record::MetadataRecord;
 use ottla_storage::io::simulated::CrashMode;
 
 use super::*;
@@ -25,6 +27,30 @@ fn snapshot_is_taken_one_hour_after_change() {
         harness.node.snapshots.clean_at,
         "an idle node has only the retention deadline"
     );
+}
+
+#[test]
+fn due_snapshot_waits_for_end_of_transaction_without_busy_loop() {
+    let commit = |harness: &mut Harness, record| {
+        let outcome = Outcome { records: vec![record], response: (), atomic: false };
+        let now = harness.now.wall;
+        assert!(harness.node.control().append(outcome, now).is_ok());
+        harness.handle(NodeInput::Tick);
+        harness.run();
+    };
+    let disk = SimulatedDisk::new(0);
+    let mut harness = Harness::start(&disk, &setup(""), 1);
+    commit(&mut harness, MetadataRecord::BeginTransaction(Default::default()));
+    assert!(harness.node.control().in_transaction());
+
+    harness.set_time(harness.now.mono + Duration::from_secs(3601));
+    harness.handle(NodeInput::Tick);
+    harness.run();
+    assert!(harness.node.poll_deadline() > harness.now.mono, "the host would spin");
+    assert_eq!(checkpoints(&disk).len(), 1, "only the bootstrap snapshot");
+
+    commit(&mut harness, MetadataRecord::EndTransaction(Default::default()));
+    assert_eq!(checkpoints(&disk).len(), 2);
 }
 
 #[test]
