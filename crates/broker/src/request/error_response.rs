@@ -398,5 +398,9 @@ fn alter_partition_reassignments(
         name: topic.name,
         partitions: topic.partitions.iter().map(|requested| partition(requested.partition_index)).collect(),
     });
-    AlterPartitionReassignmentsResponse { responses: responses.collect(), ..Default::default() }
+    AlterPartitionReassignmentsResponse {
+        error_message: message(code),
+        responses: responses.collect(),
+        ..AlterPartitionReassignmentsResponse::from_error(code)
+    }
 }

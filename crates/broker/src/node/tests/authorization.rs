@@ -188,6 +188,8 @@ fn every_cluster_api_needs_exactly_its_operation() {
         check_cluster_api(Alter, &reassignment),
     ]);
     checked.extend(with_default_requests!(Alter:
+        // Without partitions, only the top-level error code shows the denial.
+        alter_partition_reassignments_request::AlterPartitionReassignmentsRequest,
         elect_leaders_request::ElectLeadersRequest,
         update_features_request::UpdateFeaturesRequest,
         describe_cluster_request::DescribeClusterRequest,
