@@ -158,7 +158,7 @@ pub(crate) fn handle(
 
     // A session must not store a denied partition. So a full request that has one gets no session, and a
     // session that has one is closed. The client then lists all its partitions in every request.
-    let is_consumer = params.reader() == ReaderKind::Consumer && params.replica_id != REPAIR_REPLICA_ID;
+    let is_consumer = !params.is_from_broker();
     let is_full = session.epoch == INITIAL_EPOCH;
     if is_consumer && is_full && authorization::mark_denied(apis.cx, &origin.context, &mut session.targets) {
         session.epoch = FINAL_EPOCH;

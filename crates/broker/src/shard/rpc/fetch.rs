@@ -109,6 +109,12 @@ impl FetchParams {
     pub fn reader(&self) -> ReaderKind {
         if self.replica_id >= 0 { ReaderKind::Follower } else { ReaderKind::Consumer }
     }
+
+    /// Returns `true` for the fetch of a follower or of a repair. It needs `CLUSTER_ACTION` on the cluster,
+    /// and no right on its topics.
+    pub fn is_from_broker(&self) -> bool {
+        self.reader() == ReaderKind::Follower || self.replica_id == REPAIR_REPLICA_ID
+    }
 }
 
 /// The replica id of a broker that reads batches from any replica, to repair its own. Source: Kafka

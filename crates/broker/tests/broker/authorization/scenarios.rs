@@ -168,6 +168,23 @@ fn revocation_ends_long_polls_without_later_records() {
 }
 
 #[test]
+fn waiting_repair_fetch_needs_only_right_of_broker() {
+    let broker_right = Right::cluster(AclOperation::ClusterAction);
+    check(&[broker_right], |cluster, user| {
+        let mut fetch = FetchRequest { max_wait_ms: i32::MAX, ..cluster.fetch(&[TOPIC]) };
+        fetch.replica_state.replica_id = -2;
+        fetch.topics[0].partitions.iter_mut().for_each(|partition| partition.fetch_offset = 1);
+        let fetch = cluster.begin(&fetch);
+
+        cluster.grant(user, &[Right(Read, Topic, OTHER_TOPIC)]);
+        assert!(!cluster.has_responses(), "the broker has lost no right");
+
+        cluster.revoke(user, broker_right);
+        assert!(cluster.take_frame(fetch).is_some());
+    });
+}
+
+#[test]
 fn revocation_applies_to_share_session_and_its_acknowledgements() {
     check(&[READ_TOPIC, Right(Read, Group, SHARE)], |cluster, user| {
         let connection = cluster.broker().current_connection();

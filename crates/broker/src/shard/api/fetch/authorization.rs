@@ -13,7 +13,7 @@ use crate::shard::api::authorization::resources::check_topic_id;
 use crate::shard::api::delayed::DelayedOperation;
 use crate::shard::context::ShardContext;
 use crate::shard::purgatory::DelayedOperationId;
-use crate::shard::rpc::fetch::{FetchTarget, ReaderKind, TopicKey};
+use crate::shard::rpc::fetch::{FetchTarget, TopicKey};
 
 /// Marks the targets that a consumer may not read. Returns `true` if it has marked any.
 ///
@@ -48,9 +48,10 @@ pub(crate) fn end_if_revoked(apis: &mut Apis<'_>, waiter: DelayedOperationId, no
     let Some(DelayedOperation::Fetch(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
     let Requester::Client(origin, _) = &delayed.requester else { return };
 
-    let is_revoked = match delayed.params.reader() {
-        ReaderKind::Consumer => mark_denied(apis.cx, &origin.context, &mut delayed.targets),
-        ReaderKind::Follower => !is_broker(apis.cx, &origin.context),
+    let is_revoked = if delayed.params.is_from_broker() {
+        !is_broker(apis.cx, &origin.context)
+    } else {
+        mark_denied(apis.cx, &origin.context, &mut delayed.targets)
     };
 
     if is_revoked {
