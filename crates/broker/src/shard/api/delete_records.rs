@@ -14,7 +14,7 @@ use ottla_metadata::config::queues::DELAY_CLIENT_ID;
 use ottla_metadata::topic_name;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::delete_records_request::DeleteRecordsRequest;
+use ottla_protocol::messages::delete_records_request::{DeleteRecordsRequest, DeleteRecordsTopic};
 use ottla_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
@@ -80,7 +80,7 @@ pub(crate) fn handle(
     let mut waiting = BTreeMap::new();
     let mut awaited_log_starts = Vec::new();
     let mut timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-    for topic in request.topics {
+    for topic in merge_duplicate_topics(&request.topics) {
         let topic_id = apis.cx.image.topics.by_name(&topic.name).map(|topic| topic.id);
 
         // If a partition is listed twice, the last offset wins.
@@ -164,6 +164,22 @@ pub(crate) fn handle(
         }
     }
     None
+}
+
+/// Returns one entry for each topic, at the position of its first one, with the partitions of all its entries
+/// in request order. A partition must have only one result, because it waits for only one offset.
+pub(super) fn merge_duplicate_topics(topics: &[DeleteRecordsTopic]) -> Vec<DeleteRecordsTopic> {
+    let mut merged: Vec<DeleteRecordsTopic> = Vec::new();
+    let mut positions = BTreeMap::<&str, usize>::new();
+    for topic in topics {
+        if let Some(&position) = positions.get(topic.name.as_str()) {
+            merged[position].partitions.extend_from_slice(&topic.partitions);
+        } else {
+            positions.insert(&topic.name, merged.len());
+            merged.push(topic.clone());
+        }
+    }
+    merged
 }
 
 /// Returns `true` if a node deletes the released records of a delay topic or of its copy, which is no event

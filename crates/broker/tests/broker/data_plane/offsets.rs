@@ -165,6 +165,27 @@ fn deleted_records_stay_deleted() {
 }
 
 #[test]
+fn last_offset_counts_if_deletion_lists_topic_twice() {
+    let mut host = setup::broker();
+    three_records(&mut host);
+    let mut request = delete(TOPIC, &[(0, 1)]);
+    request.topics.extend(delete(TOPIC, &[(1, 0), (0, 2)]).topics);
+
+    let response = host.call_deferred(&request);
+    let results_by_topic: Vec<Vec<_>> = response
+        .topics
+        .iter()
+        .map(|topic| {
+            let partitions = topic.partitions.iter();
+            partitions
+                .map(|result| (result.partition_index, result.low_watermark, result.error_code))
+                .collect()
+        })
+        .collect();
+    assert_eq!(results_by_topic, [[(0, 2, 0), (1, 0, 0)]]);
+}
+
+#[test]
 fn acknowledged_deletion_survives_crash_in_every_offset_query() {
     for crash_mode in [CrashMode::ProcessKill, CrashMode::LoseUnsynced] {
         let mut host = setup::broker();

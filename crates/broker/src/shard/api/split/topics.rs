@@ -12,6 +12,7 @@ use ottla_protocol::messages::{
 
 use super::{PARTS_TIMEOUT, Shards, Split};
 use crate::request::ShardId;
+use crate::shard::api::delete_records::merge_duplicate_topics;
 
 /// A topic with partitions in a message.
 pub(super) trait Topic: Default {
@@ -159,9 +160,10 @@ impl Split for delete_records_request::DeleteRecordsRequest {
         parts.map(|(shard, topics)| (shard, Self { topics, timeout_ms: self.timeout_ms })).collect_map()
     }
 
-    /// Sorts partitions by index and omits empty topics, as a single shard does.
+    /// Lists each topic once, sorts partitions by index and omits empty topics, as a single shard does.
     fn merge(&self, parts: Vec<Self::Response>) -> Self::Response {
-        let topics = merge(&self.topics, parts.into_iter().map(|part| part.topics));
+        let requested = merge_duplicate_topics(&self.topics);
+        let topics = merge(&requested, parts.into_iter().map(|part| part.topics));
         let mut topics: Vec<delete_records_response::DeleteRecordsTopicResult> = topics;
         topics.retain(|topic| !topic.partitions.is_empty());
         for topic in &mut topics {
