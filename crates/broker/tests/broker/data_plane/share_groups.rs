@@ -326,3 +326,28 @@ fn half_close_ends_wait_of_share_fetch() {
     host.handle_at(connection.shard(), ottla_broker::shard::ShardInput::ConnectionHalfClosed(connection));
     assert_eq!(acquired(&host.take_response::<ShareFetchRequest>(id, version).unwrap()), []);
 }
+
+#[test]
+fn records_are_released_if_session_cannot_be_opened_again() {
+    let mut host = start();
+    write(&mut host, 3);
+    let connection = host.connect();
+    assert_eq!(acquired(&host.call_deferred(&share_fetch("a", 0, &[]))), [(0, 2, 1)]);
+
+    // Other sessions of the same client fill the budget.
+    let other_sessions = host.options.budgets.share_sessions.largest().unwrap().reserve(1_000_000);
+    let version = newest(ottla_protocol::api::ApiKey::ShareFetch);
+    let reopening = host.send(version, &share_fetch("a", 0, &[])).pending();
+    host.advance(Duration::from_millis(500));
+    let response = host.take_response::<ShareFetchRequest>(reopening, version).unwrap();
+    assert_eq!(ErrorCode(response.error_code), ErrorCode::SHARE_SESSION_LIMIT_REACHED);
+    drop(other_sessions);
+    host.disconnect(connection);
+    host.run_until_idle();
+
+    host.connect();
+    let fetching = host.send(version, &share_fetch("b", 0, &[])).pending();
+    host.run_until_idle();
+    let response = host.take_response::<ShareFetchRequest>(fetching, version);
+    assert_eq!(response.as_ref().map(acquired), Some(vec![(0, 2, 2)]));
+}

@@ -146,9 +146,17 @@ fn try_fetch(
 
     let deadline = now.mono + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     let sessions_max = usize::try_from(apis.cx.config.share_groups.sessions_max).unwrap_or(0);
+    let had_session =
+        request.share_session_epoch == INITIAL_EPOCH && apis.state.share_sessions.contains(&member);
     let targets = match apis.state.share_sessions.fetch(session, sessions_max) {
         Ok(targets) => targets,
         Err(error @ ErrorCode::SHARE_SESSION_LIMIT_REACHED) => {
+            // The previous session has ended without a successor. No connection is bound to the member's
+            // records anymore, so they are released here, as after an eviction.
+            if had_session {
+                close_session(apis.cx, &member);
+            }
+
             // The error is delayed, so that the client does not retry at once.
             let rejection = DelayedOperation::ShareSessionLimit(Box::new(SessionLimitRejection {
                 origin: origin.clone(),

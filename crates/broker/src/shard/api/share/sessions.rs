@@ -73,7 +73,7 @@ impl ShareSessions {
     ///
     /// Errors: `SHARE_SESSION_NOT_FOUND`, `INVALID_SHARE_SESSION_EPOCH`, `INVALID_REQUEST` for
     /// acknowledgements before there is a session, `SHARE_SESSION_LIMIT_REACHED` if the broker has
-    /// `sessions_max` already, or no memory for this one.
+    /// `sessions_max` already, or no memory for this one. The member's previous session is then gone too.
     pub fn fetch(
         &mut self,
         request: SessionRequest,
@@ -128,6 +128,11 @@ impl ShareSessions {
         let partitions = session.partitions.clone();
         self.sessions.insert(request.member, session);
         Ok(partitions)
+    }
+
+    /// Returns `true` if the member has a session on this shard.
+    pub fn contains(&self, member: &Member) -> bool {
+        self.sessions.contains_key(member)
     }
 
     /// Advances or closes the session of a ShareAcknowledge.
