@@ -165,6 +165,7 @@ pub(crate) fn enqueue(apis: &mut Apis<'_>, write: PendingWrite, now: Now) {
 
     producer.waiting.retain(|write| match &write.work {
         Work::Produce(batches) => purgatory.contains(batches.waiter),
+        // A commit needs a response, which `process_queue` sends.
         Work::Commit(_) => true,
     });
 
@@ -181,6 +182,15 @@ fn process_queue(apis: &mut Apis<'_>, producer_id: ProducerId, now: Now) {
             apis.state.pending_verifications.0.remove(&producer_id);
             return;
         };
+
+        // While a coordinator hangs, each write holds up the queue for a whole request timeout. So a commit
+        // that has already waited that long fails as if its own request had timed out.
+        if let Work::Commit(commit) = &write.work
+            && now.mono.since(commit.received_at) >= apis.cx.config.inter_node.request_timeout
+        {
+            finish(apis, write, &[VerificationResult::Rejected(ErrorCode::NETWORK_EXCEPTION)], now);
+            continue;
+        }
 
         if let Some(in_flight) = begin(apis, write, now.mono, now) {
             if let Some(producer) = apis.state.pending_verifications.0.get_mut(&producer_id) {

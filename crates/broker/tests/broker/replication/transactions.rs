@@ -1,11 +1,15 @@
 //! Transactions whose coordinator and partitions are on different brokers.
 
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,
 };
 use ottla_protocol::messages::end_txn_request::EndTxnRequest;
 use ottla_protocol::messages::init_producer_id_request::InitProducerIdRequest;
+use ottla_protocol::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic,
+};
 
 use super::*;
 
@@ -120,6 +124,38 @@ fn write_outside_transaction_is_rejected_by_remote_coordinator() {
     on_three_brokers(&[], |cluster| {
         let mut producer = begin(cluster);
         assert_eq!(producer.write(cluster, "a"), 120, "TRANSACTION_ABORTABLE");
+    });
+}
+
+#[test]
+fn offset_commits_do_not_accumulate_while_coordinator_hangs() {
+    on_three_brokers(&[], |cluster| {
+        cluster.controller().create_ok(assigned("__consumer_offsets", &[&[1]]));
+        let producer = begin(cluster);
+        cluster.pause(2);
+
+        let topic = TxnOffsetCommitRequestTopic {
+            name: TOPIC.to_owned(),
+            partitions: vec![Default::default()],
+            ..Default::default()
+        };
+        let request = TxnOffsetCommitRequest {
+            transactional_id: ID.to_owned(),
+            group_id: "readers".to_owned(),
+            producer_id: producer.id,
+            producer_epoch: producer.epoch,
+            topics: vec![topic],
+            ..Default::default()
+        };
+        let tickets = [(); 3].map(|()| cluster.send(1, 4, &request));
+
+        // The verification of the first commit fails after `request.timeout.ms`.
+        cluster.advance(seconds(31));
+        let errors = tickets.map(|ticket| {
+            let response = cluster.take::<TxnOffsetCommitRequest>(ticket)?;
+            Some(ErrorCode(response.topics[0].partitions[0].error_code))
+        });
+        assert_eq!(errors, [Some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS); 3]);
     });
 }
 

@@ -16,7 +16,7 @@ use ottla_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use ottla_protocol::record::batch::NO_SEQUENCE;
-use ottla_protocol::time::Now;
+use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{PartitionId, ProducerEpoch, ProducerId, TopicId};
 
 use crate::request::RequestOrigin;
@@ -35,6 +35,8 @@ pub(crate) type RejectedTxnCommits = Vec<TxnOffsetCommitResponseTopic>;
 /// A commit that waits to be verified.
 pub(crate) struct UnverifiedCommit {
     pub origin: RequestOrigin,
+    /// The time of its arrival on this shard, which limits its wait behind the producer's earlier writes.
+    pub received_at: Monotonic,
     request: TxnOffsetCommitRequest,
     rejected: RejectedTxnCommits,
 }
@@ -89,7 +91,7 @@ pub(super) fn commit(
 
     request.topics = known;
     let is_led = id.and_then(|id| apis.replicas.partition(id)).is_some_and(|partition| partition.is_leader());
-    let pending = UnverifiedCommit { origin, request, rejected };
+    let pending = UnverifiedCommit { origin, received_at: now.mono, request, rejected };
     if let Some(id) = id
         && is_led
         && !pending.request.group_id.is_empty()
@@ -179,7 +181,7 @@ pub(crate) fn verified(
 }
 
 fn send_to_coordinator(apis: &mut Apis<'_>, pending: UnverifiedCommit, now: Now) {
-    let UnverifiedCommit { origin, request, rejected } = pending;
+    let UnverifiedCommit { origin, request, rejected, .. } = pending;
     let partition = apis.cx.group_partition(&request.group_id);
     let requests = vec![(partition, GroupRequest::TxnOffsetCommit(request))];
     coordinators::send_to_groups(apis, origin, MergeState::TxnOffsetCommit(rejected), requests, now);
