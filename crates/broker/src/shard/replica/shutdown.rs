@@ -21,8 +21,9 @@ use crate::shard::log_manager::dirs::LogDirs;
 /// Invariant: the logs are closed at most once, and the outcome never gets better.
 #[derive(Debug)]
 pub(super) struct Shutdown {
-    /// The partitions whose log job the shutdown may still have to wait for.
-    awaited: Vec<PartitionId>,
+    /// The partitions whose log job the shutdown may still have to wait for. `None` until
+    /// [`ReplicaManager::stop`]: a stopping shard first completes its requests, which still use the logs.
+    awaited: Option<Vec<PartitionId>>,
     /// Set once the logs have been handed to the jobs that close them.
     has_closed_logs: bool,
     /// The worst outcome among the closed logs. Unless it is clean, the next start runs recovery.
@@ -32,7 +33,7 @@ pub(super) struct Shutdown {
 impl Shutdown {
     /// Creates the state of a shard that is not stopping.
     pub fn new() -> Self {
-        Self { awaited: Vec::new(), has_closed_logs: false, outcome: StopOutcome::Clean }
+        Self { awaited: None, has_closed_logs: false, outcome: StopOutcome::Clean }
     }
 
     /// Returns `true` once the logs have been handed to the jobs that close them.
@@ -43,15 +44,16 @@ impl Shutdown {
     /// Begins to wait for the log jobs in flight. No other one starts in a stopping shard.
     fn await_log_jobs(&mut self, partitions: &Logs<Partition>) {
         let has_job = partitions.values().filter(|partition| partition.has_log_job());
-        self.awaited = has_job.map(Partition::id).collect();
+        self.awaited = Some(has_job.map(Partition::id).collect());
     }
 
     /// Returns `true` if the logs of a stopping shard must be closed now, which it does only once.
     fn maybe_begin_closing(&mut self, partitions: &Logs<Partition>, dirs: &LogDirs) -> bool {
-        while self.awaited.last().is_some_and(|id| !awaits_log_job(partitions, dirs, *id)) {
-            self.awaited.pop();
+        let Some(awaited) = &mut self.awaited else { return false };
+        while awaited.last().is_some_and(|id| !awaits_log_job(partitions, dirs, *id)) {
+            awaited.pop();
         }
-        if self.has_closed_logs || !self.awaited.is_empty() {
+        if self.has_closed_logs || !awaited.is_empty() {
             return false;
         }
 
@@ -115,7 +117,7 @@ impl ReplicaManager {
     /// checkpoints must reflect a truncation in flight. A job in a stalled directory is not awaited, so that
     /// the logs of the other directories are flushed.
     pub(super) fn maybe_close_logs(&mut self, cx: &mut ShardContext) {
-        if !cx.is_stopping || !self.shutdown.maybe_begin_closing(&self.partitions, self.logs.dirs()) {
+        if !self.shutdown.maybe_begin_closing(&self.partitions, self.logs.dirs()) {
             return;
         }
 

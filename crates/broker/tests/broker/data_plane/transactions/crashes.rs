@@ -1,11 +1,17 @@
 //! Crashes in every state of a transaction. Acknowledged results survive, and the others are atomic.
 
+use std::path::Path;
+
+use ottla_broker::message::{NodeMessage, StopOutcome};
 use ottla_broker::shard::ShardInput;
-use ottla_broker::testkit::BrokerHost;
-use ottla_broker::testkit::metadata::ORDERS;
-use ottla_broker::testkit::requests::{fetch_from, fetched, produced};
+use ottla_broker::shard::job::Job;
+use ottla_broker::testkit::metadata::{ORDERS, PAYMENTS, TRANSACTIONS, Topic, feature};
+use ottla_broker::testkit::requests::{batch, fetch_from, fetched, produce_to, produced};
+use ottla_broker::testkit::{BrokerHost, Options};
 use ottla_protocol::error::ErrorCode;
-use ottla_storage::io::simulated::CrashMode;
+use ottla_protocol::messages::produce_request::ProduceRequest;
+use ottla_storage::io::Operation;
+use ottla_storage::io::simulated::{CrashMode, Fault, FaultKind};
 
 use super::producer::{
     Producer, TRANSACTIONAL_ID, broker, call, committed, committed_of, end_offsets, run_briefly,
@@ -143,4 +149,56 @@ fn transaction_continues_after_clean_restart() {
         producer.commit(&mut host);
         assert_eq!(committed(&mut host), ["a", "b"], "level {level}");
     }
+}
+
+/// A stop completes the writes that wait for verification, and so may find that a disk has failed.
+#[test]
+fn stop_waits_for_log_job_even_if_it_finds_another_directory_failed() {
+    let topics = vec![Topic { log_dir: 1, ..ORDERS }, PAYMENTS, TRANSACTIONS];
+    let mut host = BrokerHost::start(Options { topics, log_dirs: 2, ..Options::default() });
+    host.publish(&[feature("transaction.version", 2)]);
+
+    // The recovery of `payments`, in the first directory, stays in flight.
+    host.connect();
+    host.call_deferred(&produce_to(PAYMENTS, 0, -1, batch(host.now, &["a"])));
+    host.disk.corrupt(Path::new("/data/payments-0/00000000000000000000.log"), |bytes| bytes.extend([7; 20]));
+    host.crash(CrashMode::ProcessKill);
+    host.queues_log_jobs = true;
+    host.connect();
+    host.send(12, &fetch_from(PAYMENTS, &[(0, 0)], 0, 1)).pending();
+    let is_recovery =
+        |job: &Job| matches!(job, Job::Log { partition, .. } if partition.topic_id == PAYMENTS.id);
+    let recovery: Vec<_> = host.jobs.extract_if(.., |(_, job)| is_recovery(job)).collect();
+    assert_eq!(recovery.len(), 1);
+    host.queues_log_jobs = false;
+    run_briefly(&mut host);
+
+    // The first write adds `orders-0` to the transaction. The second one has a batch for that partition too,
+    // but waits until `orders-1` is added.
+    host.connect();
+    let mut producer = Producer::new(&mut host, 2);
+    let first = ProduceRequest { acks: 1, ..producer.produce(&host, ORDERS, 0, &["a"]) };
+    producer.advance(0, 1);
+    let mut second = producer.produce(&host, ORDERS, 0, &["b"]);
+    let more = producer.produce(&host, ORDERS, 1, &["c"]).topic_data.remove(0).partition_data;
+    second.topic_data[0].partition_data.extend(more);
+    let first = host.send(12, &first).pending();
+    host.send(12, &second).pending();
+    while host.take_frame(first).is_none() {
+        assert!(!host.jobs.is_empty());
+        host.run_jobs_once();
+    }
+
+    let kind = FaultKind::Io { torn: 0 };
+    host.disk.inject(Fault { operation: Some(Operation::Write), after: 0, count: 1, kind });
+    host.handle_all(|| ShardInput::Stop);
+    assert!(host.to_node.iter().any(|message| matches!(message, NodeMessage::LogDirFailed { log_dir: 1 })));
+
+    host.jobs.extend(recovery);
+    host.run_jobs();
+    let outcome = host.to_node.iter().find_map(|message| match message {
+        NodeMessage::ShardStopped { outcome, .. } => Some(*outcome),
+        _ => None,
+    });
+    assert_eq!(outcome, Some(StopOutcome::Clean));
 }
