@@ -653,7 +653,10 @@ impl ReplicaManager {
             return;
         }
 
+        // The move is also gone if a log directory has failed. No other move can have taken its place,
+        // because AlterReplicaLogDirs begins none while a directory is offline.
         let Some(dir_move) = self.moves.moves.get_mut(&id) else { return };
+        debug_assert_eq!(dir_move.number, number, "the result belongs to the current move");
         dir_move.is_running = false;
 
         match result {
