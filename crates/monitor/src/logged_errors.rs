@@ -145,10 +145,11 @@ fn unreadable_record(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -
     let skipped = cluster_configs.get("ottla.coordinator.skip.unreadable").map_or("", |value| value);
     let skipped: Vec<_> = skipped.split(',').map(str::trim).filter(|name| !name.is_empty()).collect();
 
+    // The lines are newest first, so each partition gets its latest cause.
     let mut partitions = BTreeMap::new();
     for line in lines.iter().filter(|line| age(line) < LOAD_FAILURE_AGE_MAX) {
         if let Some(LogEvent::UnreadableRecord(FailedRead { topic, partition, cause, .. })) = &line.event {
-            partitions.insert(format!("{topic}-{partition}"), cause);
+            partitions.entry(format!("{topic}-{partition}")).or_insert(cause);
         }
     }
     partitions.retain(|name, _| !skipped.contains(&name.as_str()));
@@ -184,15 +185,19 @@ fn unreadable_record(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -
 }
 
 fn lost_records(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Option<Finding> {
-    let mut partitions = BTreeMap::new();
+    // A partition may lose records several times. Its losses are listed newest first, as the lines are.
+    let mut partitions = BTreeMap::<_, Vec<String>>::new();
     for line in lines.iter().filter(|line| age(line) < CORRUPTION_AGE_MAX) {
         if let Some(LogEvent::LostRecords(FailedRead { topic, partition, offset, cause })) = &line.event
             && viewer.image.topics.by_name(topic).is_some()
             && viewer.sees_topic(topic)
         {
             let offset = offset.unwrap_or_default();
-            partitions
-                .insert((topic, partition), format!("{topic}-{partition}, at offset {offset}: {cause}."));
+            let loss = format!("{topic}-{partition}, at offset {offset}: {cause}.");
+            let losses = partitions.entry((topic, partition)).or_default();
+            if !losses.contains(&loss) {
+                losses.push(loss);
+            }
         }
     }
     if partitions.is_empty() {
@@ -207,7 +212,7 @@ fn lost_records(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Opt
             "Broker {node} lacks records of {}, which no other replica has.",
             plural(partitions.len(), "partition")
         ),
-        evidence: partitions.into_values().take(EVIDENCE_MAX).collect(),
+        evidence: partitions.into_values().flatten().take(EVIDENCE_MAX).collect(),
         remedy: "If the files still exist, `ottla log dump` prints their records. Check the offsets of the \
                  partitions' consumers, and correct them with `ottla group reset`."
             .to_owned(),
@@ -386,4 +391,47 @@ fn cluster_id_mismatch(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>])
 /// Returns the seconds since `line` was logged.
 fn age(line: &Line) -> f64 {
     Timestamp::now().duration_since(line.at).as_secs_f64().max(0.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_metadata::config::AuthorizerConfig;
+    use ottla_protocol::types::Offset;
+
+    use super::*;
+
+    /// Returns a line about `orders-0`.
+    fn line(event: fn(FailedRead) -> LogEvent, offset: i64, cause: &str) -> Arc<Line> {
+        let offset = Some(Offset(offset));
+        let read = FailedRead { topic: "orders".to_owned(), partition: 0, offset, cause: cause.to_owned() };
+        Arc::new(Line {
+            at: Timestamp::now(),
+            level: tracing::Level::ERROR,
+            target: "ottla",
+            message: String::new(),
+            fields: Vec::new(),
+            event: Some(event(read)),
+        })
+    }
+
+    #[test]
+    fn each_loss_of_partition_is_listed() {
+        let config = AuthorizerConfig::default();
+        let viewer = Viewer::alice(&config, &["orders"], Vec::new());
+        let lines = [line(LogEvent::LostRecords, 900, "new"), line(LogEvent::LostRecords, 100, "old")];
+
+        let finding = lost_records(BrokerId(1), &viewer, &lines).unwrap();
+        assert_eq!(finding.summary, "Broker 1 lacks records of 1 partition, which no other replica has.");
+        assert_eq!(finding.evidence, ["orders-0, at offset 900: new.", "orders-0, at offset 100: old."]);
+    }
+
+    #[test]
+    fn unreadable_record_has_latest_cause() {
+        let config = AuthorizerConfig::default();
+        let viewer = Viewer::alice(&config, &["orders"], Vec::new());
+        let lines = [line(LogEvent::UnreadableRecord, 9, "new"), line(LogEvent::UnreadableRecord, 1, "old")];
+
+        let finding = unreadable_record(BrokerId(1), &viewer, &lines).unwrap();
+        assert_eq!(finding.evidence, ["orders-0: new."]);
+    }
 }

@@ -61,3 +61,27 @@ impl<'a> Viewer<'a> {
         if is_allowed { Ok(()) } else { Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) }
     }
 }
+
+#[cfg(test)]
+impl<'a> Viewer<'a> {
+    /// Returns the user `alice` of a cluster with these topics and further metadata records.
+    pub fn alice(
+        config: &'a AuthorizerConfig,
+        topics: &[&str],
+        mut records: Vec<ottla_metadata::record::MetadataRecord>,
+    ) -> Self {
+        use ottla_protocol::messages::topic_record::TopicRecord;
+        use ottla_protocol::types::Uuid;
+
+        for (id, name) in (100..).zip(topics) {
+            records.push(TopicRecord { name: (*name).to_owned(), topic_id: Uuid::from_u128(id) }.into());
+        }
+        let mut delta = ottla_metadata::delta::MetadataDelta::new(&MetadataImage::default());
+        for record in &records {
+            delta.replay(Default::default(), record).unwrap();
+        }
+
+        let requester = Requester { user: "alice", address: [127, 0, 0, 1].into() };
+        Self { image: Arc::new(delta.apply()), config, requester }
+    }
+}
