@@ -114,10 +114,32 @@ impl Instance {
 fn is_visible(series: &Series, viewer: &Viewer<'_>) -> bool {
     viewer.sees_all()
         || series.labels.iter().all(|(key, value)| match &**key {
-            // Java's consumer replaces the dots in a topic's name.
-            "topic" => viewer.sees_topic(value) && viewer.sees_topic(&value.replace('_', ".")),
+            "topic" => sees_labeled_topic(value, viewer),
             key => ["partition", "node_id", "node.id"].contains(&key),
         })
+}
+
+/// Returns `false` if `label` may stand for a hidden topic. Java's consumer replaces the dots in a topic's
+/// name, so `a_b_c` may also be `a.b.c`, `a.b_c` or `a_b.c`.
+fn sees_labeled_topic(label: &str, viewer: &Viewer<'_>) -> bool {
+    // These two names are checked even if their topic does not exist, or has been deleted since.
+    if !viewer.sees_topic(label) || !viewer.sees_topic(&label.replace('_', ".")) {
+        return false;
+    }
+
+    // Each underscore doubles the number of possible names. So they are built part by part, and only those
+    // are continued with which the name of an existing topic starts.
+    let topics = &viewer.image.topics;
+    let is_prefix =
+        |prefix: &str| topics.iter_from(prefix).next().is_some_and(|topic| topic.name.starts_with(prefix));
+    let mut parts = label.split('_');
+    let mut names = vec![parts.next().unwrap_or_default().to_owned()];
+    for part in parts {
+        names = names.iter().flat_map(|name| [format!("{name}_{part}"), format!("{name}.{part}")]).collect();
+        names.retain(|name| is_prefix(name));
+    }
+
+    names.iter().all(|name| topics.by_name(name).is_none() || viewer.sees_topic(name))
 }
 
 impl AddAssign for PushCounts {
@@ -125,5 +147,45 @@ impl AddAssign for PushCounts {
         self.decoded += other.decoded;
         self.invalid += other.invalid;
         self.dropped += other.dropped;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_metadata::authorizer::{AclOperation, ResourceType};
+    use ottla_metadata::config::AuthorizerConfig;
+    use ottla_protocol::messages::access_control_entry_record::AccessControlEntryRecord;
+
+    use super::*;
+
+    /// `PatternType.LITERAL` and `AclPermissionType.DENY`.
+    const LITERAL: i8 = 3;
+    const DENY: i8 = 2;
+
+    #[test]
+    fn series_of_hidden_topic_is_hidden_whichever_dots_its_label_has_lost() {
+        let config =
+            AuthorizerConfig { is_enabled: true, allows_if_no_acl_found: true, ..Default::default() };
+        for hidden in ["hr_pay_eu", "hr.pay.eu", "hr_pay.eu", "hr.pay_eu"] {
+            let denial = AccessControlEntryRecord {
+                id: Uuid::from_u128(1),
+                resource_type: ResourceType::Topic as i8,
+                resource_name: hidden.to_owned(),
+                pattern_type: LITERAL,
+                principal: "User:alice".to_owned(),
+                host: "*".to_owned(),
+                operation: AclOperation::Describe as i8,
+                permission_type: DENY,
+            };
+            let viewer = Viewer::alice(&config, &[hidden, "hr_pay.us"], vec![denial.into()]);
+            let sees = |topic: &str| {
+                let labels = Box::new([("topic".into(), topic.into())]);
+                is_visible(&Series { name: "lag".into(), labels, value: 1.0, is_delta: false }, &viewer)
+            };
+
+            assert!(!sees("hr_pay_eu"), "{hidden}");
+            assert!(sees("hr_pay_us"), "{hidden}");
+            assert!(sees("hr_pay"), "{hidden}");
+        }
     }
 }
