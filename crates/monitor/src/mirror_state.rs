@@ -127,6 +127,8 @@ impl MirrorState {
                 })
             });
 
+            // The patterns may contain the names of hidden topics and groups. They are not filtered, because
+            // the same right allows a DescribeConfigs of the mirror's group, which has them.
             let MirrorSettings {
                 topics: pattern, excluded_topics, promoted_topics, groups, has_acls, ..
             } = settings;
