@@ -43,7 +43,11 @@ pub async fn compare_with_source(
     let fail = |rule, detail: String| mirror.target.history().fail(rule, format!("{partition:?}: {detail}"));
     let (own_start, own) = read_all(client, partition).await;
     let name = partition.clone();
-    let (their_start, theirs) = mirror.on_source(async move |client| read_all(client, &name).await).await;
+    let read_source = async move |client: &mut Client| {
+        ignore_former_leaders(client, &name);
+        read_all(client, &name).await
+    };
+    let (their_start, theirs) = mirror.on_source(read_source).await;
 
     // The promotion has added abort markers and the reset batch.
     let start = own_start.max(their_start);
@@ -67,6 +71,17 @@ pub async fn compare_with_source(
         }
     }
     own
+}
+
+/// Makes `client` read `partition` only from its current leader, or a later one. An isolated former leader
+/// still responds, and its log ends before the records that the mirror has copied from its successor.
+fn ignore_former_leaders(client: &mut Client, (name, index): &TopicPartition) {
+    let image = client.sim.image.borrow().clone();
+    if let Some(topic) = image.topics.by_name(name)
+        && let Some(partition) = topic.partitions.get(index)
+    {
+        client.update_leader_epoch(topic.id.0, *index, partition.leader_epoch.0);
+    }
 }
 
 /// Checks the copy of a partition, and then writes to it.
