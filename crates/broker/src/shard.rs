@@ -368,8 +368,8 @@ impl Shard {
 
     /// Performs an operation of a mirror's fetcher. Call [`Self::end_round`] afterwards.
     ///
-    /// Errors: `CORRUPT_MESSAGE` or `INVALID_TXN_STATE` if the log rejects the source's batches. After any
-    /// other error, the fetcher should describe the log and try again.
+    /// Errors: `CORRUPT_MESSAGE`, `INVALID_TXN_STATE` or `CONCURRENT_TRANSACTIONS` if the log rejects the
+    /// source's batches. After any other error, the fetcher should describe the log and try again.
     pub fn mirror(&mut self, request: MirrorRequest, now: Now) -> Result<MirrorPosition, ErrorCode> {
         let result = self.replicas.mirror(&mut self.cx, request, now);
         self.dispatch_events(now);

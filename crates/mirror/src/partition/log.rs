@@ -183,6 +183,11 @@ impl Partition {
             ShardError::Rejected(ErrorCode::INVALID_TXN_STATE) => {
                 self.fail(FailureKind::InvalidBatch, "the source has too many open transactions");
             }
+            ShardError::Rejected(ErrorCode::CONCURRENT_TRANSACTIONS) => {
+                let detail = "the source has deleted records that may have ended a transaction, and their \
+                              offsets are too few to abort all open transactions";
+                self.fail(FailureKind::MissedMarker, detail);
+            }
             ShardError::Rejected(ErrorCode::OPERATION_NOT_ATTEMPTED) => {
                 self.drop_pending();
                 self.back_off("the copy waits for the end of a restore: see `ottla diagnose`", now);

@@ -76,14 +76,23 @@ impl Log {
         batches.collect::<Vec<_>>().concat()
     }
 
+    /// Returns `true` if a gap precedes `first`, and has too few offsets to abort all open transactions.
+    #[must_use]
+    pub fn is_gap_too_small(&self, first: &BatchHeader) -> bool {
+        let offset_count = gap_end(first).0 - self.log_end_offset.0;
+        0 < offset_count && offset_count < self.open_transaction_count() as i64
+    }
+
     /// Builds the batches that precede `first` after a gap in the source's offsets. With `is_lost`, the gap
     /// may have had the markers of the open transactions, which are therefore aborted.
+    ///
+    /// If `first` is a placeholder, the last marker may take its offset, and then replaces it.
     #[must_use]
     pub fn gap_batches(&self, first: &BatchHeader, is_lost: bool, now: Timestamp) -> Vec<u8> {
         let end = self.log_end_offset;
         let epoch = first.leader_epoch;
         if is_lost && self.open_transaction_count() > 0 {
-            return self.abort_markers(first.base_offset, epoch, now);
+            return self.abort_markers(gap_end(first), epoch, now);
         }
 
         // Followers start an epoch at its first batch, so a gap before that batch gets a placeholder. All
@@ -110,10 +119,62 @@ impl Log {
     }
 }
 
+/// Returns the end of the gap that `first` follows. A placeholder is a part of the gap: if the source has
+/// deleted all its records, the mirror puts one at the last deleted offset.
+fn gap_end(first: &BatchHeader) -> Offset {
+    let is_placeholder = first.record_count == 0 && first.last_offset_delta == 0 && !first.has_producer_id();
+    if is_placeholder { first.next_offset() } else { first.base_offset }
+}
+
 /// Sets the base offset and the leader epoch of the batch in `bytes`, and returns it.
 fn placed(mut bytes: Vec<u8>, offset: Offset, leader_epoch: LeaderEpoch) -> Vec<u8> {
     let mut batch = BatchMut::first_of(&mut bytes).expect("the batch was just built");
     batch.set_base_offset(offset);
     batch.set_leader_epoch(leader_epoch);
     bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::record::batches;
+
+    use super::*;
+    use crate::testing::{Fixture, small_segments, transactional};
+
+    const NOW: Timestamp = Timestamp(1);
+
+    /// Returns a log with open transactions at the offsets 0 and 1.
+    fn log_with_two_open_transactions() -> Fixture {
+        let mut log = Fixture::new(small_segments(1000));
+        log.append(&transactional(1, 0, 0, 1));
+        log.append(&transactional(2, 0, 0, 1));
+        log
+    }
+
+    #[test]
+    fn abort_marker_takes_the_offset_of_a_placeholder_only_if_it_needs_it() {
+        let mut log = log_with_two_open_transactions();
+
+        for placeholder_offset in [3, 4] {
+            let placeholder = BatchHeader::placeholder(Offset(placeholder_offset), NOW);
+            let markers = log.log().gap_batches(&placeholder, true, NOW);
+
+            let offsets: Vec<_> =
+                batches(&markers).map(|batch| batch.unwrap().header().base_offset).collect();
+            assert_eq!(offsets, [Offset(2), Offset(3)]);
+            assert!(!log.log().is_gap_too_small(&placeholder));
+        }
+    }
+
+    #[test]
+    fn gap_needs_an_offset_for_each_open_transaction() {
+        let mut log = log_with_two_open_transactions();
+        assert!(log.log().is_gap_too_small(&BatchHeader::placeholder(Offset(2), NOW)));
+
+        let header = BatchHeader::parse(&transactional(1, 0, 1, 1)).unwrap();
+        for (offset, is_too_small) in [(2, false), (3, true), (4, false)] {
+            let first = BatchHeader { base_offset: Offset(offset), ..header };
+            assert_eq!(log.log().is_gap_too_small(&first), is_too_small, "{offset}");
+        }
+    }
 }

@@ -86,16 +86,10 @@ impl ReplicaManager {
                 return Err(ErrorCode::INVALID_TXN_STATE);
             }
             MirrorAction::Append { batches, skips_gap, .. } => {
-                // The batches keep their offsets, so a gap in the source's offsets must be bridged first.
-                if let Ok(first) = BatchHeader::parse(&batches)
-                    && first.base_offset > end
-                {
-                    let gap_batches = log.gap_batches(&first, skips_gap, now.wall);
-                    self.append_mirrored(cx, id, &gap_batches, now)?;
-                }
-                self.append_mirrored(cx, id, &batches, now)?;
+                let batches = self.bridge_gap(cx, id, &batches, skips_gap, now)?;
+                self.append_mirrored(cx, id, batches, now)?;
 
-                for batch in ottla_protocol::record::batches(&batches).flatten() {
+                for batch in ottla_protocol::record::batches(batches).flatten() {
                     if batch.header().has_producer_id() {
                         self.count_idempotent_batch(cx, now);
                     }
@@ -143,6 +137,40 @@ impl ReplicaManager {
             roll_count: log.segment_count().saturating_sub(segment_count),
             is_stopped: is_stop && committed_end.min(log.recovery_point()) >= log_end,
         })
+    }
+
+    /// Appends the batches that must precede `batches`, which keep their offsets, if there is a gap before
+    /// them. Returns those of `batches` that are still to be appended.
+    ///
+    /// Errors: `CONCURRENT_TRANSACTIONS` if a skipped gap has too few offsets to abort the open transactions.
+    fn bridge_gap<'a>(
+        &mut self,
+        cx: &mut ShardContext,
+        id: PartitionId,
+        batches: &'a [u8],
+        skips_gap: bool,
+        now: Now,
+    ) -> Result<&'a [u8], ErrorCode> {
+        let Ok(first) = BatchHeader::parse(batches) else { return Ok(batches) };
+        let partition = self.partitions.get_mut(&id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        let is_delay_topic = partition.is_delay_topic();
+        let log = partition.get_or_open_log(cx, now)?;
+        if first.base_offset <= log.log_end_offset() && !skips_gap {
+            return Ok(batches);
+        }
+
+        // A transaction that stays open may have been aborted in the gap, and its producer's next commit
+        // would then include its records. A delay topic does not release the records before the gap.
+        if skips_gap && !is_delay_topic && log.is_gap_too_small(&first) {
+            return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
+        }
+
+        let gap_batches = log.gap_batches(&first, skips_gap, now.wall);
+        self.append_mirrored(cx, id, &gap_batches, now)?;
+
+        // An abort marker may have taken the offset of a placeholder.
+        let is_replaced = self.mirrored_log(cx, id, now)?.log_end_offset() == first.next_offset();
+        Ok(if is_replaced { &batches[first.size_bytes..] } else { batches })
     }
 
     /// Returns the log of a partition, and opens it if necessary.
