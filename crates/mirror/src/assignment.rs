@@ -28,7 +28,7 @@ pub struct Assignment {
     pub attempt: i64,
     /// The topic's `ottla.mirror.skip.gap`: `true` if the operator accepts the loss of a skippable failure.
     pub skips_gap: bool,
-    /// `true` for a delay topic. Its source deletes only records that are no longer pending.
+    /// `true` if the copy has the link of a delay topic, which follows some time after its creation.
     pub is_delay_topic: bool,
     /// The configs by which the copy deletes records.
     pub cleanup: CleanupRules,

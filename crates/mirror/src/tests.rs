@@ -334,6 +334,25 @@ fn another_source_fails_the_partition_and_the_copy_stays() {
 }
 
 #[test]
+fn copy_of_a_delay_topic_skips_a_gap_and_deletes_nothing_before_its_link_has_followed() {
+    let mut host = Host::caught_up();
+    host.source_configs.insert("ottla.delay.target", "reminders");
+    host.source_start = 6;
+    host.source = log(&[6]);
+
+    // A new fetcher has no reading of the source's configs, and waits for one.
+    host.fetcher = Fetcher::new("prod");
+    host.fetcher.configure(Settings { follows_log_start: true, ..Settings::default() });
+    host.reassign(|_| {});
+    host.configs_error = ErrorCode::REQUEST_TIMED_OUT;
+    assert_eq!(host.run(), (4, None));
+
+    host.configs_error = ErrorCode::NONE;
+    host.advance(Duration::from_secs(10));
+    assert_eq!(host.run(), (8, None));
+}
+
+#[test]
 fn compacted_source_fails_a_copy_that_may_have_missed_tombstones() {
     for (pause, expected) in [(10, (12, None)), (100, (4, Some(FailureKind::Tombstones)))] {
         let mut host = Host::caught_up();

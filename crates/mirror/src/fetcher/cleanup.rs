@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_metadata::config::mirrors::MirrorState;
+use ottla_metadata::config::queues::DELAY_TARGET;
 use ottla_metadata::image::ConfigResourceType;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
@@ -32,7 +33,8 @@ const RETENTION_MS: &str = "retention.ms";
 const RETENTION_BYTES: &str = "retention.bytes";
 const DELETE_RETENTION_MS: &str = "delete.retention.ms";
 const COMPACTION_LAG_MS: &str = "min.compaction.lag.ms";
-const KEYS: [&str; 5] = [POLICY, RETENTION_MS, RETENTION_BYTES, DELETE_RETENTION_MS, COMPACTION_LAG_MS];
+const KEYS: [&str; 6] =
+    [POLICY, RETENTION_MS, RETENTION_BYTES, DELETE_RETENTION_MS, COMPACTION_LAG_MS, DELAY_TARGET];
 
 /// The bounds of the time between two readings.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -189,7 +191,8 @@ impl Fetcher {
                 let Some(partition) = self.partitions.get_mut(&replica.id) else { continue };
                 match entries {
                     Ok(entries) => {
-                        partition.on_source_configs(tombstone_retention_ms(copy, entries), now.mono)
+                        let retention_ms = tombstone_retention_ms(copy, entries);
+                        partition.on_source_configs(retention_ms, has_delay_target(entries), now.mono);
                     }
                     Err(reason) => partition.on_source_configs_failed(reason, now),
                 }
@@ -246,6 +249,10 @@ fn entries_of(result: Option<&DescribeConfigsResult>) -> Result<&[Entry], &'stat
 
 fn value_of<'a>(entries: &'a [Entry], key: &str) -> Option<&'a str> {
     entries.iter().find(|entry| entry.name == key)?.value.as_deref()
+}
+
+fn has_delay_target(entries: &[Entry]) -> bool {
+    value_of(entries, DELAY_TARGET).is_some_and(|target| !target.trim().is_empty())
 }
 
 /// Returns a limit in a form that can be compared. A negative or unknown one keeps everything.

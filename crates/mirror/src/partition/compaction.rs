@@ -49,6 +49,8 @@ pub(super) struct Reading {
     at: Monotonic,
     /// `delete.retention.ms`, if the topic is compacted.
     tombstone_retention_ms: Option<i64>,
+    /// `true` if the topic has a delay target.
+    is_delay_topic: bool,
 }
 
 /// The treatment of a compaction gap.
@@ -63,8 +65,14 @@ pub(super) enum GapRule {
 }
 
 impl Partition {
-    /// Handles the source's `delete.retention.ms`, which is `None` unless its topic is compacted.
-    pub fn on_source_configs(&mut self, tombstone_retention_ms: Option<i64>, now: Monotonic) {
+    /// Handles a reading of the source's configs. Its `delete.retention.ms` is `None` unless its topic is
+    /// compacted.
+    pub fn on_source_configs(
+        &mut self,
+        tombstone_retention_ms: Option<i64>,
+        is_delay_topic: bool,
+        now: Monotonic,
+    ) {
         // An audit holds only while the value is seen to stay the same. After a stale reading, it may have
         // been different in between.
         let is_unchanged =
@@ -76,7 +84,7 @@ impl Partition {
             }
         }
 
-        self.reading = Some(Reading { at: now, tombstone_retention_ms });
+        self.reading = Some(Reading { at: now, tombstone_retention_ms, is_delay_topic });
     }
 
     /// Reports the error if the partition cannot continue without the source's configs.
@@ -230,6 +238,15 @@ impl Partition {
     /// Returns the source's last known `delete.retention.ms`, if its topic is compacted.
     pub(super) fn tombstone_retention_ms(&self) -> Option<i64> {
         self.reading?.tombstone_retention_ms
+    }
+
+    /// Returns whether the partition belongs to a delay topic, or `None` until the source's configs are read.
+    /// The copy's configs do not suffice: it is created without its link, and is fetched before that follows.
+    pub(super) fn is_delay_topic(&self, now: Monotonic) -> Option<bool> {
+        if self.assignment.is_delay_topic {
+            return Some(true);
+        }
+        Some(self.fresh_reading(now)?.is_delay_topic)
     }
 
     fn fresh_reading(&self, now: Monotonic) -> Option<Reading> {

@@ -63,7 +63,7 @@ impl Partition {
         let mut batches = Bytes::new();
         let is_poll_due = self.next_describe().is_some_and(|at| at <= now.mono);
         // Only the synchronizer knows whether the target's copy has the releases of a delay topic's records.
-        let follows_log_start = settings.follows_log_start && !self.assignment.is_delay_topic;
+        let follows_log_start = settings.follows_log_start && self.is_delay_topic(now.mono) == Some(false);
         let start = self.first_offset().max(if follows_log_start { self.source_start } else { Offset::ZERO });
 
         let (running, action) = match self.position {

@@ -262,12 +262,17 @@ impl Partition {
             return self.fail(FailureKind::Diverged, &detail);
         }
 
-        if start > end && !is_new && !self.assignment.is_delay_topic && !self.is_waived_here() {
+        if start > end && !is_new && !self.is_waived_here() {
             let detail = format!(
                 "the source has deleted the offsets {end} to {} before they were copied",
                 start.0 - 1
             );
-            return self.fail(FailureKind::Gap, &detail);
+            match self.is_delay_topic(now.mono) {
+                // The source deletes only the records that are no longer pending.
+                Some(true) => {}
+                Some(false) => return self.fail(FailureKind::Gap, &detail),
+                None => return self.on_source_failed(&format!("{detail}, and its configs are unknown"), now),
+            }
         }
 
         if is_new || start > end {
