@@ -299,6 +299,12 @@ impl Controller {
             None => before,
         };
 
+        // Without the ELR, a change never empties the ISR, so it still has all its members if none can lead.
+        // Only one may stay, as in a live partition: once it is elected, it must not wait for a fenced one.
+        if !after.has_leader() {
+            after.isr.truncate(1);
+        }
+
         // If no replica is eligible, or none stays so, the partition waits for its last leader.
         if after.isr.is_empty() && after.last_known_elr.is_empty() {
             let mut candidates = [&frozen.leader].into_iter().chain(&frozen.isr).chain(&frozen.elr).copied();

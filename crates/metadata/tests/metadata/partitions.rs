@@ -490,7 +490,7 @@ fn electable(scenario: &Scenario, index: i32) -> String {
     scenario.partition("a", index).split(" / ").take(3).collect::<Vec<_>>().join(" / ")
 }
 
-fn disable_elr(scenario: &mut Scenario) {
+pub fn disable_elr(scenario: &mut Scenario) {
     let record = FeatureLevelRecord { name: "eligible.leader.replicas.version".into(), feature_level: 0 };
     scenario.append(&[record.into()]);
 }

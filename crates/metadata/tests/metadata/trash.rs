@@ -18,6 +18,7 @@ use ottla_protocol::messages::metadata_record::MetadataRecord;
 use ottla_protocol::time::{Monotonic, Timestamp};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId, TopicId, Uuid};
 
+use super::partitions::disable_elr;
 use super::protection::{alter_as, ottla_cluster};
 
 const TRASH_ON: &str = "ottla.trash.retention.ms=1000\nottla.trash.partitions.max=10\nmin.insync.replicas=2";
@@ -155,6 +156,20 @@ fn restore_elects_only_replicas_that_are_known_to_have_the_records() {
         scenario.heartbeat(2, BrokerHeartbeatRequest::default());
     };
     assert_eq!(restored_after(all_started), "2 / 2 /  /  / 1.1");
+}
+
+/// Seed 9000611: the second member would have stayed in the ISR once the first was elected.
+#[test]
+fn restore_without_elr_keeps_only_one_fenced_member_in_the_isr() {
+    let mut scenario = ottla_cluster(&[1, 2, 3], TRASH_ON);
+    disable_elr(&mut scenario);
+    scenario.create_ok(assigned("orders", &[&[1, 2, 3]]));
+    let id = trash_as(&mut scenario, &AllowAll, "orders");
+    (1..=3).for_each(|id| fence(&mut scenario, id));
+    restart(&mut scenario, 1);
+
+    assert_eq!(restore_as(&mut scenario, &AllowAll, "orders", &[id]), ErrorCode::NONE);
+    assert_eq!(scenario.partition("orders", 0), "-1 / 2 /  /  / 1.1");
 }
 
 /// Registers a new incarnation of a broker.
