@@ -136,7 +136,10 @@ impl Inspection<'_> {
             member_epoch: -1,
             topics: Some(vec![topic]),
         };
-        let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
+
+        // A coordinator confirms its leadership only for stable offsets, which is what consumers request.
+        // Otherwise a paused broker may respond with an old offset (docs/design/groups.md#leadership-check).
+        let request = OffsetFetchRequest { groups: vec![group], require_stable: true, ..Default::default() };
         let code =
             |response: &OffsetFetchResponse| response.groups.first().map_or(-1, |group| group.error_code);
 
