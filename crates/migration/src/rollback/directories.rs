@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use ottla_broker::audit_queue::PENDING_MARKER;
 use ottla_config::problem::Problem;
 use ottla_protocol::time::Now;
@@ -87,8 +87,9 @@ pub(super) fn check_journals(node: &LocalNode) -> anyhow::Result<()> {
                 seed: 0,
             };
             let found = Log::inspect(&node.disk, &path, &Arc::default(), &context, ScanDepth::Quick)?;
+            let report = found.open_result.with_context(|| format!("cannot check {}", path.display()))?;
             ensure!(
-                !found.open_result.is_ok_and(|report| report.bytes_replayed > 0),
+                report.bytes_replayed == 0,
                 "{} lacks records that only Ottla's journal has, as after a power loss\n  Start node {} \
                  once, and stop it cleanly.",
                 path.display(),

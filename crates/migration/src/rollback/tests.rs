@@ -553,6 +553,8 @@ fn records_that_are_only_in_the_journal_hold_back_the_rollback() {
     use ottla_protocol::time::Now;
     use ottla_protocol::types::{LeaderEpoch, Offset};
     use ottla_storage::append::FollowerContext;
+    use ottla_storage::error::Operation;
+    use ottla_storage::io::simulated::{Fault, FaultKind};
     use ottla_storage::journal::{Journal, JournalContents};
     use ottla_storage::log::Log;
 
@@ -573,6 +575,18 @@ fn records_that_are_only_in_the_journal_hold_back_the_rollback() {
     };
     let refusal = after_crash(CrashMode::LoseUnsynced).refusal(&claimed_tree(false), &[]);
     assert!(refusal.contains("/a/kept-0 lacks records"), "{refusal}");
+
+    // A log that cannot be read may lack the records too.
+    for after in 0..40 {
+        let node = after_crash(CrashMode::LoseUnsynced);
+        node.disk.inject(Fault {
+            operation: Some(Operation::Open),
+            after,
+            count: 1,
+            kind: FaultKind::TooManyFiles,
+        });
+        node.refusal(&claimed_tree(false), &[]);
+    }
 
     let killed = after_crash(CrashMode::ProcessKill);
     killed.run(&mut claimed_tree(false), &[]);
