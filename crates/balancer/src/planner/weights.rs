@@ -86,7 +86,7 @@ impl Weights {
     pub fn magnitude(&self, step: &Move) -> f64 {
         let [size, traffic] = self.of(step);
 
-        // `hypot` would make the binary need glibc 2.35, which RHEL 9 lacks. Weights are too small to overflow.
+        // `hypot` would make the binary need glibc 2.35, which RHEL 9 lacks. The squares cannot overflow.
         (size * size + traffic * traffic).sqrt()
     }
 

@@ -326,9 +326,7 @@ impl TransactionalProducer {
                 Err(error)
             }
             Err(error) => {
-                // The outcome is unknown. The next InitProducerId resolves it and bumps the epoch. A `Fenced`
-                // error, which a timed-out transaction gets too, is treated alike: if the application calls
-                // `begin` again, it takes the transactional id back from any successor.
+                // The outcome is unknown. The next InitProducerId resolves it and bumps the epoch.
                 self.identity = None;
                 Err(error)
             }

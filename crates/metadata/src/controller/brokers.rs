@@ -314,8 +314,8 @@ impl Controller {
     ) -> BrokerState {
         match current {
             BrokerState::Fenced if request.want_shut_down => BrokerState::ShutdownNow,
-            // The elections of an unfenced broker use the directories that the metadata has now. So the broker
-            // waits for its next heartbeat, and is not elected for a partition in the failed directory.
+            // The elections of an unfenced broker use the directories that the metadata has now. So it waits
+            // for its next heartbeat, and is not elected for a partition in the failed directory.
             BrokerState::Fenced if self.reports_new_offline_dir(broker, request) => BrokerState::Fenced,
             BrokerState::Fenced if !request.want_fence && is_caught_up => BrokerState::Unfenced,
             BrokerState::Fenced => BrokerState::Fenced,

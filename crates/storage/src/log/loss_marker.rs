@@ -93,7 +93,7 @@ impl Log {
     }
 }
 
-/// Returns `true` if the segment at `base_offset` is as [`Log::create`] or [`Log::mark_if_empty`] has left it.
+/// Returns `true` if the segment at `base_offset` is as [`Log::create`] or [`Log::mark_if_empty`] left it.
 pub(super) fn was_left_empty(disk: &dyn Disk, dir: &Path, base_offset: Offset) -> Result<bool, StorageError> {
     let segment = FileName::live(base_offset, FileKind::Log).in_dir(dir);
     if disk.stat(&segment)?.is_none_or(|stat| stat.modified != LEFT_EMPTY) {

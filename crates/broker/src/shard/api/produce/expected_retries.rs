@@ -79,8 +79,8 @@ impl ExpectedRetries {
     }
 }
 
-/// Returns `true` if a producer uses the sequence `first` before `second`. Sequences wrap from 2147483647 to 0,
-/// and those of a producer's batches in flight are close together.
+/// Returns `true` if a producer uses the sequence `first` before `second`. Sequences wrap from 2147483647 to
+/// 0, and those of a producer's batches in flight are close together.
 const fn precedes(first: i32, second: i32) -> bool {
     let distance = second.wrapping_sub(first) & i32::MAX;
     0 < distance && distance <= i32::MAX / 2
