@@ -807,12 +807,9 @@ impl World {
                 self.sim.log(|| format!("node {} exits with an error: {reason}", index + 1));
                 *self.faults.entry("fatal broker error").or_default() += 1;
 
-                // After a failed sync the page cache cannot be trusted, so the machine is rebooted too. A run
-                // with one node treats every fatal error in this way, so only a cluster checks the error's
-                // cause.
+                // After a failed sync the page cache cannot be trusted, so the machine is rebooted too.
                 let machine = &self.machines[index];
-                let may_be_disk_fault =
-                    self.machines.len() == 1 || machine.has_disk_fault || machine.disk.has_failed();
+                let may_be_disk_fault = machine.has_disk_fault || machine.disk.has_failed();
 
                 // As in Kafka, a broker exits if it cannot reach a controller for a minute after its start.
                 if !may_be_disk_fault
