@@ -4,9 +4,9 @@
 //! The first half of the budget is available to any connection. Once it is used up, the budget is under
 //! pressure and three rules guarantee progress:
 //!
-//! * The second half is divided evenly into shares. A request that fits into its connection's share never
-//!   waits.
-//! * Larger requests wait in a queue (see [`QueueKind`]) for that queue's single permit. The permit holder
+//! * The second half is divided evenly into shares. A request that fits into its connection's share is read
+//!   at once, unless the shares in use would then exceed that half. Up to [`SHARE_MIN`], it never waits.
+//! * Other requests wait in a queue (see [`QueueKind`]) for that queue's single permit. The permit holder
 //!   may read its request even if that exceeds the budget.
 //! * A connection that holds more than its share, or a permit, is closed unless it makes progress
 //!   ([`Allocation::is_stalled`]). A muted connection is exempt, unless it holds a permit.
