@@ -69,7 +69,7 @@ pub(crate) struct DelayedDeleteRecords {
 pub(crate) fn handle(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
-    request: DeleteRecordsRequest,
+    request: &DeleteRecordsRequest,
     now: Now,
 ) -> Option<DeleteRecordsResponse> {
     let is_mirror_service = apis.cx.is_mirror_service(&origin.context);

@@ -57,7 +57,7 @@ pub(super) fn run(
             respond_or_defer!(list_offsets::handle(apis, origin, &decode(bytes, version)?, now))
         }
         ShardApi::DeleteRecords => {
-            respond_or_defer!(delete_records::handle(apis, origin, decode(bytes, version)?, now))
+            respond_or_defer!(delete_records::handle(apis, origin, &decode(bytes, version)?, now))
         }
         ShardApi::InitProducerId => {
             respond_or_defer!(init_producer_id::handle(apis, origin, &decode(bytes, version)?, now))

@@ -67,9 +67,10 @@ fn shortened_log_is_reported_after_its_checkpoint_is_lowered() {
 /// Seed 9000065: a killed broker left the ELR with such a log, and a replica that had lost power was elected.
 #[test]
 fn log_that_has_emptied_itself_is_not_marked() {
-    let ways: [(&str, fn(&mut Log)); 5] = [
+    type Way = (&'static str, fn(&mut Log));
+    let ways: [Way; 5] = [
         ("retention", |log| drop(log.delete_old_segments(Offset(1), at(1 << 50).wall).unwrap())),
-        ("deleted records", |log| _ = log.delete_records_before(Offset(1))),
+        ("deleted records", |log| log.delete_records_before(Offset(1))),
         ("deleted records and segment", |log| {
             log.delete_records_before(Offset(1));
             drop(log.delete_old_segments(Offset(1), at(0).wall).unwrap());
