@@ -608,7 +608,8 @@ impl Planner {
 
     /// Like [`Self::move_one_replica`], but by way of other brokers, which costs a copy for each.
     fn move_chain_of_replicas(&mut self) -> bool {
-        let Some(chain) = find_chain(&self.load, |from, to| self.find_movable(from, to)) else {
+        let is_allowed = |transfer| self.can_transfer(transfer) && self.is_harmless(transfer);
+        let Some(chain) = find_chain(&self.load, self.partitions.len(), is_allowed) else {
             return false;
         };
         for transfer in chain {
@@ -659,19 +660,18 @@ impl Planner {
             }
         }
 
-        while let Some(chain) = find_chain(&leaders, |from, to| self.find_shared(from, to)) {
+        while let Some(chain) = self.find_chain_of_leaders(&leaders) {
             for transfer in chain {
                 apply(self, &mut leaders, transfer);
             }
         }
     }
 
-    /// Returns a partition whose preferred leader is `from`, and could be `to`.
-    fn find_shared(&self, from: BrokerId, to: BrokerId) -> Option<usize> {
-        let mut transfers = (0..self.partitions.len()).map(|index| Transfer { index, from, to });
-        transfers
-            .find(|transfer| self.can_lead(*transfer) && self.is_harmless(*transfer))
-            .map(|transfer| transfer.index)
+    /// Returns a chain of leadership transfers that evens out `leaders`, which counts the preferred
+    /// leaderships of each broker.
+    fn find_chain_of_leaders(&self, leaders: &BTreeMap<BrokerId, usize>) -> Option<Vec<Transfer>> {
+        let is_allowed = |transfer| self.can_lead(transfer) && self.is_harmless(transfer);
+        find_chain(leaders, self.partitions.len(), is_allowed)
     }
 
     fn transfer_leadership(&mut self, Transfer { index, from, to }: Transfer) {

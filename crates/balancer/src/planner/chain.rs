@@ -2,7 +2,7 @@
 //!
 //! A direct transfer from the most loaded broker to the least loaded one may be impossible: they share no
 //! partition, or the racks forbid it. Then each broker on a path passes one unit on to the next, and only the
-//! counts of the two ends change. If no such path exists, the counts are as even as they can be.
+//! counts of the two ends change.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -19,16 +19,17 @@ pub struct Transfer {
     pub to: BrokerId,
 }
 
-/// Returns a chain from some broker to one whose count is at least two lower. `find` returns the index of a
-/// partition that allows a transfer between two brokers.
+/// Returns a chain from some broker to one whose count is at least two lower, with its last transfer first.
+/// It consists of transfers that `is_allowed` accepts, whose indexes are below `partition_count`.
 ///
-/// `find` sees only the state before the chain, so two transfers may have the same partition. The chain is a
-/// shortest one, which rules out a conflict between them wherever the conflict implies a shortcut. For
-/// example, if A → B and a later C → D both brought a partition into the same new rack, the racks would allow
-/// A → D too. That holds only if `find` does not reject the shortcut for another reason.
+/// `is_allowed` sees only the state before the chain, so a chain uses each partition at most once. Otherwise,
+/// two transfers that each keep the number of racks could bring two replicas into the same new rack. The
+/// search keeps only one path to each broker, so it can miss a chain if that path uses a partition that a
+/// later transfer needs.
 pub fn find_chain(
     counts: &BTreeMap<BrokerId, usize>,
-    find: impl Fn(BrokerId, BrokerId) -> Option<usize>,
+    partition_count: usize,
+    is_allowed: impl Fn(Transfer) -> bool,
 ) -> Option<Vec<Transfer>> {
     let least = *counts.values().min()?;
     let mut sources: Vec<BrokerId> = counts.keys().copied().filter(|id| counts[id] >= least + 2).collect();
@@ -46,17 +47,22 @@ pub fn find_chain(
         // Search breadth-first for a broker whose count is at least two below that of the source.
         let mut queue = VecDeque::from([source]);
         while let Some(from) = queue.pop_front() {
+            // Follow the transfers that lead to `from` back to the source.
+            let earlier = |transfer: &Transfer| reached_by.get(&transfer.from).copied();
+            let path: Vec<_> = std::iter::successors(reached_by.get(&from).copied(), earlier).collect();
+            let is_on_path = |index: usize| path.iter().any(|transfer| transfer.index == index);
+
             for (&to, count) in counts {
                 if visited.contains(&to) {
                     continue;
                 }
-                let Some(index) = find(from, to) else { continue };
 
-                let transfer = Transfer { index, from, to };
+                let unused = (0..partition_count).filter(|index| !is_on_path(*index));
+                let mut transfers = unused.map(|index| Transfer { index, from, to });
+                let Some(transfer) = transfers.find(|transfer| is_allowed(*transfer)) else { continue };
+
                 if count + 2 <= counts[&source] {
-                    // Follow the transfers back to the source, so the chain lists its last transfer first.
-                    let earlier = |transfer: &Transfer| reached_by.get(&transfer.from).copied();
-                    return Some(std::iter::successors(Some(transfer), earlier).collect());
+                    return Some(std::iter::once(transfer).chain(path).collect());
                 }
 
                 visited.insert(to);

@@ -323,6 +323,23 @@ fn equal_counts_with_unequal_bytes_are_evened_out() {
 }
 
 #[test]
+fn chain_does_not_move_two_replicas_of_a_partition_into_one_rack() {
+    let brokers = brokers("1@a 2@c 3@b 4@c");
+    let mut topic = topic("1,3 2 1 1 2 3 4");
+
+    // Broker 1 has two replicas more than broker 4. The pinned bytes rise by about 4% from each broker to the
+    // next, so a replica can move up by only one broker. The only chain from 1 to 4 would move partition 0
+    // from 1 to 2 and from 3 to 4, which are both in rack c.
+    for (step, size) in topic.iter_mut().zip([1, 1, 500, 500, 1040, 1080, 1120]) {
+        step.size = size * MIB;
+        step.is_pinned = size > 1;
+    }
+
+    let replicas = after(&topic, &rebalance(&brokers, topic.clone(), 0).unwrap());
+    assert_eq!(rack_count(&brokers, replicas[0].clone()), 2, "{replicas:?}");
+}
+
+#[test]
 fn pinned_and_recently_moved_replicas_stay() {
     let mut topic = topic("1,2 1,2 1,2 1,2");
     topic[..2].iter_mut().for_each(|step| step.is_pinned = true);
