@@ -68,11 +68,7 @@ impl ConfigDef {
             ConfigType::Int => ConfigValue::Int(trimmed.parse().map_err(|_| not_a_number())?),
             ConfigType::Short => ConfigValue::Short(trimmed.parse().map_err(|_| not_a_number())?),
             ConfigType::Long => ConfigValue::Long(trimmed.parse().map_err(|_| not_a_number())?),
-            ConfigType::Double => {
-                // Kafka accepts `NaN`, which passes every check of a range, and then disables the setting.
-                let number = trimmed.parse().ok().filter(|number: &f64| !number.is_nan());
-                ConfigValue::Double(number.ok_or_else(not_a_number)?)
-            }
+            ConfigType::Double => ConfigValue::Double(trimmed.parse().map_err(|_| not_a_number())?),
             ConfigType::String | ConfigType::Class => ConfigValue::Text(trimmed.to_string()),
             ConfigType::Password => ConfigValue::Password(trimmed.to_string()),
             ConfigType::List => ConfigValue::List(self.parse_list(trimmed)),
@@ -313,11 +309,6 @@ mod tests {
                 "min.cleanable.dirty.ratio",
                 "2",
                 "Invalid value 2.0 for configuration min.cleanable.dirty.ratio: Value must be no more than 1",
-            ),
-            (
-                "min.cleanable.dirty.ratio",
-                "NaN",
-                "Invalid value NaN for configuration min.cleanable.dirty.ratio: Not a number of type DOUBLE",
             ),
             (
                 "compression.gzip.level",
