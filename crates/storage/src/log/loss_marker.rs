@@ -40,9 +40,13 @@ impl Log {
             context.had_clean_shutdown || was_left_empty(&*disk, dir, context.log_start_offset)?;
         let (log, mut report) = Self::open_reading(disk, dir, config, context, Extent::of(context), true)?;
 
-        // A log that still has the batches below its start offset was emptied by DeleteRecords, not by hand.
-        let has_no_records = log.log_end_offset <= context.log_start_offset;
-        let is_empty = (has_no_records && log.size() == 0) || report.started_over;
+        // After DeleteRecords, the marked segment may begin below the log start offset. Recovery never
+        // creates a segment that has batches, so its mark can still be read now.
+        let active = log.active();
+        let may_be_empty =
+            may_be_empty || (active.size > 0 && was_left_empty(&*log.disk, dir, active.base_offset)?);
+
+        let is_empty = log.log_end_offset <= context.log_start_offset || report.started_over;
         // If the journal had to restore synced records, the unsynced ones after them may be gone.
         let is_incomplete =
             report.lacks_newest_segments || report.corrupt_range_count > 0 || report.bytes_replayed > 0;
@@ -61,12 +65,12 @@ impl Log {
         Ok((log, report))
     }
 
-    /// If the log has no batch, records that it is meant to be empty, so that [`Self::open_checked`] does not
-    /// suspect it after a kill. Blocks on disk I/O.
+    /// If the log has no record, marks it as meant to be empty, so that [`Self::open_checked`] does not
+    /// suspect it after a kill. It sets the times of two files, and does not sync.
     ///
     /// Some file systems refuse to set a time. The log is then suspect, and gives way to another replica.
     pub fn mark_if_empty(&self) {
-        if self.segments.len() > 1 || self.active().size > 0 {
+        if self.log_start_offset < self.log_end_offset {
             return;
         }
 

@@ -3,12 +3,14 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use ottla_protocol::role::{Leadership, Role};
 use ottla_protocol::types::Offset;
 
 use crate::config::LogConfig;
 use crate::io::{Disk, OpenMode};
 use crate::layout::PARTITION_METADATA;
 use crate::log::Log;
+use crate::proof::DeletedPrefix;
 use crate::testing::*;
 
 const LOG_0: &str = "00000000000000000000.log";
@@ -24,6 +26,11 @@ fn may_lack_records(log: &mut Fixture, end_min: i64) -> bool {
         Offset(end_min),
     );
     opened.unwrap().1.may_lack_records
+}
+
+fn delete_up_to_one(log: &mut Log) {
+    let leader = Role { leadership: Leadership::Local, ..Role::default() };
+    log.delete_prefix(DeletedPrefix::by_order(leader, Offset(1), Offset(1)).unwrap());
 }
 
 #[test]
@@ -70,9 +77,9 @@ fn log_that_has_emptied_itself_is_not_marked() {
     type Way = (&'static str, fn(&mut Log));
     let ways: [Way; 5] = [
         ("retention", |log| drop(log.delete_old_segments(Offset(1), at(1 << 50).wall).unwrap())),
-        ("deleted records", |log| log.delete_records_before(Offset(1))),
+        ("deleted records", delete_up_to_one),
         ("deleted records and segment", |log| {
-            log.delete_records_before(Offset(1));
+            delete_up_to_one(log);
             drop(log.delete_old_segments(Offset(1), at(0).wall).unwrap());
         }),
         ("truncation", |log| drop(log.truncate_to(Offset(0), at(0).wall).unwrap())),
@@ -105,5 +112,18 @@ fn log_that_is_emptied_by_hand_after_it_has_emptied_itself_is_marked() {
 
     log.append(&batch(0, &["b"]));
     log.disk.open(&Path::new(DIR).join(LOG_0), OpenMode::Truncate).unwrap();
+    assert!(may_lack_records(&mut log, 0));
+}
+
+#[test]
+fn log_that_is_cut_back_to_its_deleted_records_is_marked() {
+    let mut log = Fixture::new(small_segments(1 << 20));
+    log.append(&batch(0, &["a"]));
+    delete_up_to_one(log.log());
+    let size = log.log().size();
+
+    log.append(&batch(0, &["b"]));
+    log.disk.open(&Path::new(DIR).join(LOG_0), OpenMode::Existing).unwrap().set_len(size).unwrap();
+    log.open.log_start_offset = Offset(1);
     assert!(may_lack_records(&mut log, 0));
 }
