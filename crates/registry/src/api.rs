@@ -437,8 +437,8 @@ impl<'a> Call<'a> {
     }
 }
 
-/// Errors: a record has so many JSON values that [`State::replay`] would skip it. A record can be larger than
-/// its request, because it inherits metadata.
+/// Errors: a record exceeds the maximum number of JSON values, so [`State::replay`] would skip it. A record
+/// can be larger than its request, because it inherits metadata.
 fn check_replayable(records: &[Record]) -> Result<(), ApiError> {
     for value in records.iter().filter_map(|record| record.value.as_deref()) {
         json::check_value_count(value, RECORD_VALUE_COUNT_MAX)

@@ -19,7 +19,7 @@ pub type Readable = [Option<Decoded>; 2];
 pub struct Decoding {
     /// `None` with `--raw`.
     decoder: Option<Decoder>,
-    /// What the command does with bytes that it cannot decode, for the warning: "printing" or "filtering".
+    /// The action on bytes that cannot be decoded, as the warning names it: "printing" or "filtering".
     action: &'static str,
     /// The options that turn the decoding off, for the messages about a failure.
     raw_options: &'static str,
