@@ -869,6 +869,12 @@ impl Shard {
 
     /// Applies a new metadata image, from the lowest component upward.
     fn on_metadata(&mut self, image: Arc<MetadataImage>, changes: &MetadataChanges, now: Now) {
+        // The jobs that close the logs write to their directories by name, and the last checkpoints name them
+        // too. A new image could give such a name to another topic, so it is left to the next start.
+        if self.replicas.has_closed_logs() {
+            return;
+        }
+
         if changes.caught_up || self.cx.authorizer.is_loaded() {
             self.cx.authorizer.update(&image);
         }

@@ -65,6 +65,7 @@ impl ReplicaManager {
 
     /// Applies a new image: creates new replicas, deletes removed ones, and applies config changes.
     pub(crate) fn apply_metadata(&mut self, cx: &mut ShardContext, changes: &MetadataChanges, now: Now) {
+        assert!(!self.has_closed_logs(), "no directory is renamed while a job closes its log");
         let image = Arc::clone(&cx.image);
 
         // An image that was reloaded from a snapshot only lacks a replica, and has no record that deletes it.

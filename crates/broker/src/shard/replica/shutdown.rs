@@ -113,6 +113,11 @@ impl ReplicaManager {
         self.maybe_close_logs(cx);
     }
 
+    /// Returns `true` once a stopping shard has handed its logs to the jobs that close them.
+    pub(crate) fn has_closed_logs(&self) -> bool {
+        self.shutdown.has_closed_logs()
+    }
+
     /// Starts the jobs that close the logs of a stopping shard, once no other job has a log: the last
     /// checkpoints must reflect a truncation in flight. A job in a stalled directory is not awaited, so that
     /// the logs of the other directories are flushed.

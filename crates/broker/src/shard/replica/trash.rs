@@ -30,9 +30,9 @@ use crate::shard::job::log::LogJobDone;
 impl ReplicaManager {
     /// Moves the directory of a partition that was just removed to the trash.
     pub(super) fn move_to_trash(&mut self, cx: &mut ShardContext, partition: Partition, now: Now) {
-        // A failed disk may hang, and a shard that has closed its logs is done. The next start moves it.
+        // A failed disk may hang. The next start moves the directory.
         let log_dir = partition.log_dir();
-        if self.logs.dirs().get(log_dir).is_offline || self.shutdown.has_closed_logs() {
+        if self.logs.dirs().get(log_dir).is_offline {
             return;
         }
 

@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use ottla_broker::shard::ShardInput;
 use ottla_metadata::image::ConfigResource;
 use ottla_metadata::testkit::topic;
 use ottla_metadata::trash::{RESTORE_KEY, RETENTION_MS};
@@ -186,6 +187,26 @@ fn running_broker_that_gets_replacement_in_one_image_swaps_its_directories() {
 
         assert_restored(cluster);
         assert!(cluster.disk(1).exists(&trash_dir(successor)).unwrap());
+    });
+}
+
+/// Seed 9006861: the job that closed the successor's log wrote its segment into the restored directory.
+#[test]
+fn broker_that_gets_replacement_while_it_closes_its_logs_keeps_both_topics_apart() {
+    with_trash(|cluster, id| {
+        delete(cluster);
+        create(cluster, &[1, 2, 3], &[]);
+        acknowledged(cluster, 1, &[&"x".repeat(1000)]);
+
+        cluster.partition(CONTROLLER, 1);
+        delete(cluster);
+        restore(cluster, id);
+        cluster.broker(1).handle_all(|| ShardInput::Stop);
+        cluster.heal();
+
+        cluster.kill(1, None);
+        start_with_own_log(cluster, 1);
+        assert_restored(cluster);
     });
 }
 
