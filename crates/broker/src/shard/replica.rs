@@ -346,7 +346,7 @@ impl ReplicaManager {
         };
         self.scrubber.tick(cx, &mut scrubbed, now);
 
-        self.logs.run_removals(cx, now.mono);
+        self.logs.run_removals(cx, &mut self.partitions, now.mono);
 
         if self.followers.take_due_lag_check(now.mono) {
             self.start_sweep(cx, Task::Lag, now);

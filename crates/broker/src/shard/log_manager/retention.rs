@@ -19,6 +19,8 @@ use crate::shard::rpc::ShardEffect;
 
 /// Interval of retention in a full log directory.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
+/// Time after which a removal that waits for a flush is tried again.
+const FLUSH_WAIT: Duration = Duration::from_millis(100);
 /// Number of logs that a step could check in the time that it takes to delete one segment.
 const LOGS_PER_DELETED_SEGMENT: usize = 8;
 
@@ -35,6 +37,18 @@ pub(super) struct DueRetention {
 pub(crate) struct Removal {
     pub due_at: Monotonic,
     pub unlink: Unlink,
+    /// The log start offset that must be flushed first, if the files are segments that retention has deleted.
+    awaited_start: Option<AwaitedStart>,
+}
+
+/// A log start offset that retention has left.
+///
+/// Until it is flushed, only the `.deleted` files show that the first segments were deleted, and not lost
+/// (docs/design/recovery.md#suspected-holes).
+#[derive(Clone, Copy)]
+struct AwaitedStart {
+    id: PartitionId,
+    offset: Offset,
 }
 
 /// Pending removals, earliest first. Most have the same delay, and are added at the end.
@@ -52,8 +66,9 @@ impl Removals {
         self.0.front().map(|removal| removal.due_at)
     }
 
-    pub fn pop(&mut self) -> Option<Removal> {
-        self.0.pop_front()
+    /// Takes the earliest removal, if it is due.
+    pub fn pop_due(&mut self, now: Monotonic) -> Option<Removal> {
+        self.0.pop_front_if(|removal| removal.due_at <= now)
     }
 }
 
@@ -249,12 +264,17 @@ impl LogManager {
             self.events.push_back(LogEvent::AwaitsVerification { id, end: confirmed_end.min(*end) });
         }
 
+        let log_start_offset = log.log_start_offset();
         let count = retained.as_ref().map_or(0, |retained| retained.dropped.len());
         match retained {
             Ok(retained) if retained.dropped.is_empty() => {}
             Ok(retained) => {
                 tracing::info!(partition = partition.name(), dropped = ?retained.dropped, "segments deleted");
-                self.remove_later(retained.unlink, now.mono + delay);
+                self.removals.push(Removal {
+                    due_at: now.mono + delay,
+                    unlink: retained.unlink,
+                    awaited_start: Some(AwaitedStart { id, offset: log_start_offset }),
+                });
             }
             Err(error) => {
                 if error.is_would_block() {
@@ -269,18 +289,40 @@ impl LogManager {
     /// Schedules the removal of files for `due_at`.
     pub(crate) fn remove_later(&mut self, unlink: Unlink, due_at: Monotonic) {
         if !unlink.is_empty() {
-            self.removals.push(Removal { due_at, unlink });
+            self.removals.push(Removal { due_at, unlink, awaited_start: None });
         }
     }
 
     /// Starts a job for each removal that is due.
-    pub(crate) fn run_removals(&mut self, cx: &mut ShardContext, now: Monotonic) {
-        while self.removals.first_due().is_some_and(|due_at| due_at <= now) {
-            if let Some(removal) = self.removals.pop() {
-                let disk = Arc::clone(&cx.disk);
-                cx.rpc.push(ShardEffect::Run(Job::Remove { disk, unlink: removal.unlink }));
+    pub(crate) fn run_removals(
+        &mut self,
+        cx: &mut ShardContext,
+        logs: &mut Logs<impl ManagedLog>,
+        now: Monotonic,
+    ) {
+        while let Some(removal) = self.removals.pop_due(now) {
+            if removal.awaited_start.is_some_and(|start| self.awaits_flush(logs, start)) {
+                self.removals.push(Removal { due_at: now + FLUSH_WAIT, ..removal });
+                continue;
             }
+
+            let disk = Arc::clone(&cx.disk);
+            cx.rpc.push(ShardEffect::Run(Job::Remove { disk, unlink: removal.unlink }));
         }
+    }
+
+    /// Returns `true` if the log has yet to flush `start`.
+    fn awaits_flush(&self, logs: &mut Logs<impl ManagedLog>, start: AwaitedStart) -> bool {
+        let Some(partition) = logs.get_mut(&start.id) else { return false };
+
+        // On a full disk, the flush may need the space of these very files.
+        if self.is_reclaimed.get(partition.log_dir()) == Some(&true) {
+            return false;
+        }
+
+        // A truncation may have lowered the log start offset since.
+        let Some(log) = partition.log_if_open() else { return false };
+        log.log_start_checkpoint() < start.offset.min(log.log_start_offset())
     }
 }
 

@@ -135,3 +135,28 @@ fn suspected_hole_waits_for_replica_that_is_down() {
     cluster.advance(seconds(15));
     assert_equal_logs(&cluster, &[1, 2, 3]);
 }
+
+/// Seeds 9006041 and 9006616: without the deleted files and without the new log start offset, the next open
+/// suspected that the first segment was lost.
+#[test]
+fn deleted_segment_is_unlinked_only_after_the_log_start_offset_is_flushed() {
+    let has_deleted_file = |cluster: &Cluster| {
+        let entries = cluster.disk(1).list(Path::new("/data/orders-0")).unwrap();
+        entries.iter().any(|entry| entry.name.ends_with(".log.deleted"))
+    };
+
+    let configs = [("log.retention.check.interval.ms", "1000"), ("log.initial.task.delay.ms", "0")];
+    let mut cluster = Cluster::new(3, 1, &configs);
+    create(&mut cluster, &[1, 2], &[("retention.ms", "5000"), ("file.delete.delay.ms", "0")]);
+    acknowledged(&mut cluster, 1, &["a"]);
+    cluster.advance(seconds(4));
+
+    cluster.held_flushes = Some(Vec::new());
+    cluster.advance(seconds(4));
+    assert_eq!(cluster.replica(1).log_start_offset.0, 1);
+    assert!(has_deleted_file(&cluster));
+
+    cluster.release_flushes();
+    cluster.advance(seconds(2));
+    assert!(!has_deleted_file(&cluster));
+}
