@@ -6,6 +6,8 @@ use ottla_protocol::messages::list_offsets_request::{
 use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
 use ottla_storage::io::simulated::CrashMode;
 
+use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+
 use super::*;
 
 #[test]
@@ -183,4 +185,38 @@ fn delayed_produce_gets_new_leader_on_leader_change() {
         assert_eq!((partition.error_code, partition.current_leader.leader_id), (6, leader));
         assert_eq!(response.node_endpoints[0].node_id, leader);
     });
+}
+
+/// Seeds 9006547 and 9006817: a cluster that was restored from a backup has used leader epoch 1 for the
+/// offset 1. The true history has that epoch too, but only from offset 3 on.
+#[test]
+fn follower_diverges_if_its_last_epoch_begins_later_on_the_leader() {
+    let cluster = &mut Cluster::new(2, 1, &[]);
+    create(cluster, &[1, 2], &[]);
+    for value in ["a", "b", "c"] {
+        acknowledged(cluster, 1, &[value]);
+    }
+    tiered::change(cluster, 1, &[1, 2], &[1, 2]);
+    acknowledged(cluster, 1, &["d"]);
+    cluster.kill(2, None);
+
+    let mut fetch_after_epoch = |last_fetched_epoch, fetch_offset| {
+        let partition = FetchPartition {
+            fetch_offset,
+            last_fetched_epoch,
+            partition_max_bytes: 1 << 20,
+            ..Default::default()
+        };
+        let topic_id = cluster.id(0).topic_id.0;
+        let topics = vec![FetchTopic { topic_id, partitions: vec![partition], ..Default::default() }];
+        let ticket = cluster.send(1, 13, &FetchRequest { replica_id: 2, topics, ..Default::default() });
+
+        let data = cluster.take::<FetchRequest>(ticket).unwrap().responses.remove(0).partitions.remove(0);
+        assert_eq!(data.error_code, 0);
+        (data.diverging_epoch.epoch, data.diverging_epoch.end_offset)
+    };
+
+    assert_eq!(fetch_after_epoch(1, 2), (0, 3));
+    assert_eq!(fetch_after_epoch(0, 2), (-1, -1));
+    assert_eq!(fetch_after_epoch(1, 3), (-1, -1), "the follower's epoch may have no record yet");
 }

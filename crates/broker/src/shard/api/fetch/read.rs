@@ -141,9 +141,30 @@ pub(super) fn read_one(
         return Ok(Read::Done(fetched));
     }
 
+    // If the follower's last epoch seems to begin later in this log, a batch must confirm that. Compaction
+    // may have removed the epoch's first batches, before the leader epochs were derived from the rest.
+    let mut diverging_epoch = divergence(log, target)?;
+    if is_follower
+        && diverging_epoch.is_none()
+        && let Some(earlier) = earlier_epoch(log, target)
+    {
+        let request = ReadRequest {
+            offset: target.fetch_offset,
+            upper_bound: Offset(earlier.end_offset),
+            max_bytes: 1,
+            min_one_batch: true,
+        };
+        let probe = LocalRead { is_throttled: false, ..disk };
+        match read_local(cx, partition, target.fetch_offset, &request, probe, reader, Fetched::default())? {
+            Read::Done(Fetched { region: Some(_), .. }) => diverging_epoch = Some(earlier),
+            Read::Done(_) => {}
+            job => return Ok(job),
+        }
+    }
+
     // A follower's fetch offset shows its progress only if its log has not diverged. A retry of the same
     // request shows no further progress.
-    let diverging_epoch = divergence(log, target)?;
+    let log = partition.get_or_open_log(cx, reader.now)?;
     if is_follower && diverging_epoch.is_none() {
         if log.is_remote(target.fetch_offset) {
             return Err(ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE);
@@ -464,6 +485,24 @@ fn divergence(log: &Log, target: &FetchTarget) -> Result<Option<EpochEndOffset>,
 
     let diverges = end.epoch < target.last_fetched_epoch || end.end_offset < target.fetch_offset;
     Ok(diverges.then_some(EpochEndOffset { epoch: end.epoch.0, end_offset: end.end_offset.0 }))
+}
+
+/// Returns the end of the epoch that this log has at the fetch offset, if that is earlier than the reader's
+/// last epoch.
+///
+/// A cluster that was restored from a backup uses leader epochs a second time. For example, the reader has
+/// epoch 3 at the offsets 30 to 44, and this log has it from offset 70 on. Kafka compares only the ends of the
+/// epoch, and would let that reader continue at offset 45.
+fn earlier_epoch(log: &Log, target: &FetchTarget) -> Option<EpochEndOffset> {
+    let epoch = log.epoch_at(target.fetch_offset).filter(|epoch| *epoch < target.last_fetched_epoch)?;
+
+    let local_offsets = log.local_log_start_offset()..log.log_end_offset();
+    if !local_offsets.contains(&target.fetch_offset) || has_bug(Bug::SkipTruncation) {
+        return None;
+    }
+
+    let end = log.end_offset_for_epoch(epoch)?;
+    Some(EpochEndOffset { epoch: end.epoch.0, end_offset: end.end_offset.0 })
 }
 
 /// Returns the aborted transactions among the records of `region`, or `None` for a reader that does not need
