@@ -381,8 +381,13 @@ impl Log {
             for header in patch.batches.iter().filter_map(|batch| BatchHeader::parse(batch).ok()) {
                 self.epochs.insert(header.leader_epoch, header.base_offset.max(self.log_start_offset));
             }
-            let offset = patch.range.offsets.start.max(self.log_start_offset);
-            patch.range.bytes.epoch = self.epoch_at(offset).unwrap_or(patch.range.bytes.epoch);
+
+            // A placeholder gets the epoch of the range. The leader epochs begin at the log start offset, so
+            // that of a deleted range stays the epoch of the batch before it.
+            if patch.range.offsets.end > self.log_start_offset {
+                let offset = patch.range.offsets.start.max(self.log_start_offset);
+                patch.range.bytes.epoch = self.epoch_at(offset).unwrap_or(patch.range.bytes.epoch);
+            }
         }
 
         let disk = Arc::clone(&self.disk);

@@ -384,3 +384,24 @@ fn known_ranges_are_kept_if_their_verification_fails() {
         }
     }
 }
+
+/// Seed 9005190: the placeholder got the epoch of the log start offset, so it was corrupt too.
+#[test]
+fn placeholder_of_deleted_range_has_the_epoch_of_its_neighbors() {
+    let mut log = Fixture::new(LogConfig::default());
+    log.open.on_corruption = OnCorruption::Keep { redundant: None };
+    for epoch in [0, 0, 0, 0, 3, 3] {
+        log.epoch = epoch;
+        log.append(&batch(0, &["some value", "b"]));
+    }
+    log.log().delete_records_before(Offset(10));
+    log.flush();
+
+    log.disk.flip_bit(&log.path(FIRST), 8 * (2 * batch_size() as u64 - 1));
+    log.open.log_start_offset = Offset(10);
+    log.open.recovery_point = Offset(12);
+    assert_eq!(log.restart_uncleanly().unwrap().corrupt_range_count, 1);
+
+    patch(&mut log, None);
+    assert_eq!(log.records_from(10).len(), 2);
+}
