@@ -154,11 +154,41 @@ impl Log {
         // A sole replica that has lost the end of its log seals the loss as a hole, and is then opened again.
         // See `lost_end`.
         for _ in 0..LOST_ENDS_MAX {
-            let (log, report) = open()?;
-            let Some(lost_end) = report.lost_end else { return Ok((log, report)) };
+            let (mut log, mut report) = open()?;
+            let Some(lost_end) = report.lost_end else {
+                log.give_up_corrupt_end(context, &mut report)?;
+                return Ok((log, report));
+            };
             log.seal_lost_end(lost_end, context.now.wall)?;
         }
         Self::open_reading(disk, dir, config, context, extent, false)
+    }
+
+    /// Truncates a redundant replica at a corrupt range that no batch follows, if its epochs are unknown.
+    ///
+    /// The replica fetches those offsets again. With the range, it could join the ISR and be elected before
+    /// the repair. It would then reject every follower (see [`Self::may_hide_divergence`]), and only a
+    /// follower that it has accepted can repair such a range.
+    fn give_up_corrupt_end(
+        &mut self,
+        context: &OpenContext,
+        report: &mut RecoveryReport,
+    ) -> Result<(), StorageError> {
+        if !context.on_corruption.is_redundant() {
+            return Ok(());
+        }
+
+        while let Some(range) = self.corrupt_ranges().last()
+            && range.offsets.end == self.log_end_offset
+            && (self.log_start_offset..self.log_end_offset).contains(&range.offsets.start)
+            && !self.knows_epochs_of(range)
+        {
+            let offset = range.offsets.start;
+            tracing::warn!(dir = %self.dir.display(), %offset, "truncating a corrupt range at the end of the log; it is fetched again");
+            self.truncate_to(offset, context.now.wall)?.run(&*self.disk)?;
+            report.corrupt_range_count = self.corrupt_ranges().len();
+        }
+        Ok(())
     }
 
     /// Like [`Self::open`], but scans the given `extent`. See [`Self::replay`] for `marks_loss`.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ottla_protocol::record::BatchMut;
 use ottla_protocol::record::control::TransactionResult;
+use ottla_protocol::role::{Leadership, Membership, Role};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
@@ -15,6 +16,7 @@ use crate::io::Disk;
 use crate::io::simulated::CrashMode;
 use crate::layout::Seal;
 use crate::log::{Log, Patch, ScanDepth};
+use crate::proof::Redundant;
 use crate::recovery::OnCorruption;
 use crate::testing::*;
 
@@ -205,6 +207,28 @@ fn former_end_from_before_a_truncation_shows_no_hole() {
 
     assert_eq!(log.restart_uncleanly().unwrap().corrupt_range_count, 0);
     assert_eq!(log.log().log_end_offset(), Offset(14));
+}
+
+/// Seed 9007468: the replica became the leader with that hole, and could then compare no follower's log with
+/// its own.
+#[test]
+fn redundant_replica_gives_up_a_hole_at_its_end_whose_epochs_are_unknown() {
+    let follower = Role { leadership: Leadership::Other, membership: Membership::None, ..Role::default() };
+
+    for (redundant, end) in [(None, 16), (Redundant::check(follower), 12)] {
+        let mut log = written();
+        log.log().roll(Timestamp(0)).unwrap();
+        log.flush();
+        log.open.on_corruption = OnCorruption::Keep { redundant };
+        lose(&log, 12, Loss::AllFiles);
+
+        // The second open must agree with the first.
+        for _ in 0..2 {
+            log.restart_uncleanly().unwrap();
+            assert_eq!(log.log().log_end_offset(), Offset(end));
+            assert_eq!(holes(&mut log).is_empty(), redundant.is_some());
+        }
+    }
 }
 
 #[test]
