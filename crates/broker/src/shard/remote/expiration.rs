@@ -128,7 +128,15 @@ impl RemoteLogManager {
         now: Now,
     ) -> Option<Offset> {
         let id = task.partition.id;
-        let retained = if partition.is_cleanup_held(now.mono) {
+
+        // Retention sees only finished copies. It would pass over a segment that must be rescued, whatever
+        // the age of its records, if a later segment has expired.
+        let log_start = partition.log_if_open()?.log_start_offset();
+        let has_hidden_segment = self
+            .segments
+            .of(id)
+            .any(|(segment, state)| state == SegmentState::DeleteStarted && segment.end_offset > log_start);
+        let retained = if has_hidden_segment || partition.is_cleanup_held(now.mono) {
             None
         } else {
             retained_start(partition, cx.identity.clock.check(now))
