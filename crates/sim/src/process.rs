@@ -19,7 +19,7 @@ use ottla_metadata::image::{ConfigResource, MetadataImage};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::mirror::{MirrorPosition, MirrorRequest};
-use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};
 
 use crate::event::{Event, Work};
@@ -208,8 +208,13 @@ impl Process {
         self.incarnation
     }
 
+    /// Returns the timestamp that the process stores while its wall clock shows `wall`.
+    pub fn stored_time(&self, sim_now: u64, wall: Timestamp) -> Timestamp {
+        self.node.shared_clock().for_timestamps(self.clock(sim_now, wall)).wall
+    }
+
     /// Returns the clocks as the process reads them.
-    pub const fn clock(&self, sim_now: u64, wall: ottla_protocol::time::Timestamp) -> Now {
+    pub const fn clock(&self, sim_now: u64, wall: Timestamp) -> Now {
         Now { wall, mono: Monotonic((sim_now - self.started_at) * self.clock_rate / 1000) }
     }
 

@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use ottla_metadata::image::{ConfigMap, ConfigResource, MetadataImage, PINNED_PARTITIONS, TopicImage};
 use ottla_metadata::trash::{PARTITIONS_MAX, RETENTION_MS};
+use ottla_protocol::clock::TOLERANCE_MS;
+use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{BrokerId, TopicId};
 use ottla_storage::layout::{PARTITION_METADATA, ReplicaDirName};
 use ottla_storage::{partition_metadata, trash};
@@ -16,7 +18,7 @@ use self::reports::Report;
 use crate::clocks::COMMON_ERROR_MAX;
 use crate::history::History;
 use crate::kernel::{MS, Phase, SECOND};
-use crate::machine::{DesiredState, LOG_DIRS, Machine, broker_id};
+use crate::machine::{DesiredState, EPOCH, LOG_DIRS, Machine, broker_id};
 use crate::process::Process;
 use crate::random::Random;
 use crate::workload::DRAFTS;
@@ -102,7 +104,18 @@ impl TrashChecker {
         }
 
         // A larger error is that of one node only, and excuses no deletion.
-        let error = machine.wall_error;
+        let mut error = machine.wall_error;
+
+        // A node whose clock is far behind stores its estimate of the true time instead. That estimate drifts
+        // with its monotonic clock, and counts like any clock that agrees with the others.
+        if let Some(process) = machine.process.as_ref().filter(|_| error < -COMMON_ERROR_MAX) {
+            let true_wall = EPOCH + (now / MS) as i64;
+            let estimate_error = process.stored_time(now, Timestamp(true_wall + error)).0 - true_wall;
+            if estimate_error.abs() <= TOLERANCE_MS {
+                error = estimate_error;
+            }
+        }
+
         if error.abs() <= COMMON_ERROR_MAX {
             let (behind, ahead) = &mut self.wall_errors;
             let bound = if error < 0 { behind } else { ahead };
