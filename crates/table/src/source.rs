@@ -110,13 +110,9 @@ impl Source {
             self.cursors.resize(partition_count, Cursor::verified(Position::START));
         }
 
-        let mut fetches = Vec::new();
-        for (cursor, partition) in self.cursors.iter().take(partition_count).zip(0..) {
-            let Position { offset, leader_epoch, .. } = cursor.position;
-            let offset = if cursor.needs_verification() { Offset(offset.0 - 1) } else { offset };
-            let last_fetched_epoch = if cursor.sends_epoch { leader_epoch } else { LeaderEpoch::UNKNOWN };
-            fetches.push(PartitionFetch { partition, offset, last_fetched_epoch });
-        }
+        let cursors = self.cursors.iter().take(partition_count);
+        let mut fetches: Vec<_> =
+            cursors.zip(0..).map(|(cursor, partition)| cursor.fetch(partition)).collect();
 
         self.fetch_count += 1;
         let first = self.fetch_count % fetches.len().max(1);
@@ -165,6 +161,12 @@ impl Cursor {
         if error == ErrorCode::OFFSET_OUT_OF_RANGE {
             let offsets = host.offsets(vec![index]).await?;
             let log = offsets.first().context("the partition has no offsets")?;
+
+            // The two responses may be from different leaders. For example, an isolated former leader has
+            // deleted the records, and its successor has not. So a loss needs another fetch to confirm it.
+            if log.start < self.position.offset && !self.is_out_of_range(index, host).await? {
+                bail!("the leaders of partition {index} disagree about its offsets");
+            }
             return self.explain_out_of_range(log.start, was_truncated);
         }
         if error.is_error() {
@@ -194,6 +196,20 @@ impl Cursor {
 
     fn needs_verification(self) -> bool {
         !self.is_verified && self.position.has_evidence()
+    }
+
+    /// Returns the fetch that verifies the position, or that reads on from it.
+    fn fetch(self, partition: i32) -> PartitionFetch {
+        let Position { offset, leader_epoch, .. } = self.position;
+        let offset = if self.needs_verification() { Offset(offset.0 - 1) } else { offset };
+        let last_fetched_epoch = if self.sends_epoch { leader_epoch } else { LeaderEpoch::UNKNOWN };
+        PartitionFetch { partition, offset, last_fetched_epoch }
+    }
+
+    /// Repeats the fetch of one partition, and returns `true` if its offset is out of range.
+    async fn is_out_of_range(self, partition: i32, host: &dyn Host) -> anyhow::Result<bool> {
+        let responses = host.fetch(vec![self.fetch(partition)], 1).await?;
+        Ok(responses.iter().any(|data| ErrorCode::from(data.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE))
     }
 
     fn explain_out_of_range(
