@@ -279,7 +279,8 @@ fn push_headers(
     Ok(())
 }
 
-fn header_at(file: &dyn DiskFile, position: u64) -> Result<Option<BatchHeader>, StorageError> {
+/// Returns the header at `position`, or `None` unless a batch of the current format begins there.
+pub(super) fn header_at(file: &dyn DiskFile, position: u64) -> Result<Option<BatchHeader>, StorageError> {
     let mut head = [0; RECORD_BATCH_OVERHEAD];
     let read = file.read_at(&mut head, position)?;
     Ok(BatchHeader::parse(&head[..read]).ok())

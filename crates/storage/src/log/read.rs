@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use ottla_protocol::types::{Offset, ProducerId};
+use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId};
 
 use super::Log;
+use super::epoch_check::header_at;
 use super::lookup::BatchLocation;
 use super::verify_on_read::BatchVerification;
 use crate::batch_scanner::{Access, ReadFault};
@@ -127,6 +128,15 @@ fn warm(file: &dyn DiskFile, position: u64, size: usize) -> Result<(), StorageEr
 }
 
 impl Region {
+    /// Returns the leader epoch of the first batch, or [`LeaderEpoch::UNKNOWN`] for a legacy format. The read
+    /// that has returned the region has loaded that header into the page cache.
+    ///
+    /// Errors: the disk fails.
+    pub fn first_leader_epoch(&self) -> Result<LeaderEpoch, StorageError> {
+        let header = header_at(&*self.file, self.position)?;
+        Ok(header.map_or(LeaderEpoch::UNKNOWN, |header| header.leader_epoch))
+    }
+
     /// Returns `true` if sampled bytes of the region are in the page cache. Loads and evictions usually span
     /// at least the sampling distance. The start needs no sample, because the first header was just read.
     fn is_cached(&self) -> Result<bool, StorageError> {

@@ -1,12 +1,13 @@
 //! Leaders that fail, and return with unreplicated records.
 
+use std::path::Path;
+
+use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
 use ottla_storage::io::simulated::CrashMode;
-
-use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 
 use super::*;
 
@@ -219,4 +220,27 @@ fn follower_diverges_if_its_last_epoch_begins_later_on_the_leader() {
     assert_eq!(fetch_after_epoch(1, 2), (0, 3));
     assert_eq!(fetch_after_epoch(0, 2), (-1, -1));
     assert_eq!(fetch_after_epoch(1, 3), (-1, -1), "the follower's epoch may have no record yet");
+}
+
+/// The follower would otherwise truncate and fetch the same records forever.
+#[test]
+fn follower_catches_up_although_the_leaders_checkpoint_has_its_epoch_begin_later() {
+    let cluster = &mut Cluster::new(2, 1, &[("replica.fetch.max.bytes", "1")]);
+    create(cluster, &[1, 2], &[]);
+    acknowledged(cluster, 1, &["a"]);
+    tiered::change(cluster, 1, &[1, 2], &[1, 2]);
+    acknowledged(cluster, 1, &["b"]);
+    tiered::crash(cluster, 2, None);
+    for _ in 0..8 {
+        acknowledged(cluster, 1, &["c"]);
+    }
+
+    cluster.stop(1);
+    let checkpoint = Path::new("/data/orders-0/leader-epoch-checkpoint");
+    cluster.disk(1).corrupt(checkpoint, |bytes| *bytes = b"0\n2\n0 0\n1 9\n".to_vec());
+    cluster.broker(1).boot(true);
+
+    cluster.start(2);
+    cluster.advance(seconds(5));
+    assert_equal_logs(cluster, &[1, 2]);
 }

@@ -141,8 +141,8 @@ pub(super) fn read_one(
         return Ok(Read::Done(fetched));
     }
 
-    // If the follower's last epoch seems to begin later in this log, a batch must confirm that. Compaction
-    // may have removed the epoch's first batches, before the leader epochs were derived from the rest.
+    // If the follower's last epoch seems to begin later in this log, a batch must confirm that. The leader
+    // epochs may be from a corrupt checkpoint, or from a log whose first batches of that epoch are compacted.
     let mut diverging_epoch = divergence(log, target)?;
     if is_follower
         && diverging_epoch.is_none()
@@ -156,7 +156,12 @@ pub(super) fn read_one(
         };
         let probe = LocalRead { is_throttled: false, ..disk };
         match read_local(cx, partition, target.fetch_offset, &request, probe, reader, Fetched::default())? {
-            Read::Done(Fetched { region: Some(_), .. }) => diverging_epoch = Some(earlier),
+            Read::Done(Fetched { region: Some(region), .. }) => {
+                let epoch = region.first_leader_epoch().map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
+                if epoch.0 == earlier.epoch {
+                    diverging_epoch = Some(earlier);
+                }
+            }
             Read::Done(_) => {}
             job => return Ok(job),
         }
