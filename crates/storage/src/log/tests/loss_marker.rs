@@ -127,3 +127,21 @@ fn log_that_is_cut_back_to_its_deleted_records_is_marked() {
     log.open.log_start_offset = Offset(1);
     assert!(may_lack_records(&mut log, 0));
 }
+
+#[test]
+fn log_that_has_lost_the_segment_after_its_deleted_records_is_marked() {
+    let mut log = Fixture::new(small_segments(batch(0, &["a"]).len() as u32));
+    log.append(&batch(0, &["a"]));
+    delete_up_to_one(log.log());
+
+    let former_entries = log.disk.list(Path::new(DIR)).unwrap();
+    log.append(&batch(0, &["b"]));
+    for entry in log.disk.list(Path::new(DIR)).unwrap() {
+        if former_entries.iter().all(|former| former.name != entry.name) {
+            log.disk.remove_file(&log.path(&entry.name)).unwrap();
+        }
+    }
+
+    log.open.log_start_offset = Offset(1);
+    assert!(may_lack_records(&mut log, 0));
+}
