@@ -131,11 +131,13 @@ impl RemoteLogManager {
 
         // Retention sees only finished copies. It would pass over a segment that must be rescued, whatever
         // the age of its records, if a later segment has expired.
-        let log_start = partition.log_if_open()?.log_start_offset();
-        let has_hidden_segment = self
-            .segments
-            .of(id)
-            .any(|(segment, state)| state == SegmentState::DeleteStarted && segment.end_offset > log_start);
+        let log = partition.log_if_open()?;
+        let remote_offsets = log.log_start_offset()..log.local_log_start_offset();
+        let has_hidden_segment = self.segments.of(id).any(|(segment, state)| {
+            let has_remote_offsets =
+                segment.start_offset.max(remote_offsets.start) < segment.end_offset.min(remote_offsets.end);
+            state == SegmentState::DeleteStarted && has_remote_offsets
+        });
         let retained = if has_hidden_segment || partition.is_cleanup_held(now.mono) {
             None
         } else {
