@@ -13,6 +13,7 @@ mod ends;
 mod epoch;
 mod group_configs;
 mod host;
+mod limits;
 mod links;
 mod losses;
 mod offsets;
@@ -79,6 +80,10 @@ impl Synchronizer {
         Box::pin(async move {
             if let Err(error) = self.epoch.enter(host, &options.name, extent).await {
                 return self.failed(&error.context("cannot fence the earlier synchronizations"));
+            }
+
+            if let Err(error) = limits::raise(host, &options.name).await {
+                return self.failed(&error.context("cannot apply the mirror's overrides"));
             }
 
             match Round::begin(host, options, extent).await {

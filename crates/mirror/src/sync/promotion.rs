@@ -8,6 +8,7 @@ use ottla_protocol::types::{PartitionId, TopicPartition};
 
 use super::cluster::{Cluster, To};
 use super::host::{Host, Refusal, Side};
+use super::limits;
 use crate::promotion;
 use crate::state::{self, PartitionState};
 
@@ -23,6 +24,11 @@ pub async fn end_promotions(host: &dyn Host, name: &str) -> anyhow::Result<bool>
     let image = host.image();
     let local = Cluster::new(host, Side::Local);
     let stopping = promotion::stopping_topics(&image, name);
+
+    // Retention applies as soon as a topic is promoted, and a round may still wait for the source.
+    if !stopping.is_empty() {
+        limits::raise(host, name).await?;
+    }
 
     for topics in stopping.chunks(TOPICS_MAX) {
         let states = load_states(local, name, &promotion::partitions(topics)).await?;

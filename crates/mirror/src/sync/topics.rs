@@ -185,48 +185,8 @@ pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<bool> {
         }
     }
 
-    apply_overrides(round, &topics).await;
     create(round, new).await?;
     Ok(topics.iter().any(|topic| added(topic) > 0))
-}
-
-/// Sets the mirror's overrides on the copies that are not among `followed`: for example, a paused copy, or one
-/// with a diverged partition. They do not depend on the source, and a promotion would keep the former ones.
-async fn apply_overrides(round: &mut Round<'_>, followed: &[Arc<Topic>]) {
-    let mut names = round.copies.clone();
-    for topic in followed {
-        names.remove(&topic.name);
-    }
-
-    for name in names {
-        // Retention does not apply to a delay topic; see `wanted_configs`.
-        let known = round.image.configs.get_or_empty(&image::ConfigResource::topic(&name));
-        let is_delay_topic = known.get(DELAY_TARGET).is_some_and(|target| !target.is_empty());
-        if is_delay_topic || round.state_of(&name) == Some(MirrorState::Stopping) {
-            continue;
-        }
-
-        let mut wanted = round.settings.topic_configs.clone();
-        let policy = wanted.get("cleanup.policy").map(String::as_str);
-        if policy.or(known.get("cleanup.policy").map(|policy| &**policy)).is_some_and(is_compacted) {
-            remove_tiering(&mut wanted);
-        }
-
-        if let Err(error) = update_configs(round, &name, wanted).await {
-            let error = error.context(format!("cannot override the configs of the topic {name}"));
-            round.report.verdicts.unknown(StateKind::TopicConfigs, error);
-        }
-    }
-}
-
-/// Returns `true` if a `cleanup.policy` includes compaction.
-fn is_compacted(policy: &str) -> bool {
-    policy.contains("compact")
-}
-
-/// Removes the configs of tiered storage.
-fn remove_tiering(configs: &mut BTreeMap<String, String>) {
-    configs.retain(|key, _| !key.starts_with("remote.") && !key.starts_with("local.retention."));
 }
 
 /// Returns the configs that the copy of `topic` should have: the source's, with the mirror's overrides.
@@ -263,8 +223,8 @@ fn wanted_configs(
     }
 
     // Neither a delay topic nor a compacted one can be tiered.
-    if is_delay_topic || wanted.get("cleanup.policy").is_some_and(|policy| is_compacted(policy)) {
-        remove_tiering(&mut wanted);
+    if is_delay_topic || wanted.get("cleanup.policy").is_some_and(|policy| policy.contains("compact")) {
+        wanted.retain(|key, _| !key.starts_with("remote.") && !key.starts_with("local.retention."));
     }
     Ok(wanted)
 }
@@ -321,23 +281,15 @@ async fn update(
     wanted: BTreeMap<String, String>,
     has_new_partitions: bool,
 ) -> anyhow::Result<()> {
+    let known = round.image.configs.get_or_empty(&image::ConfigResource::topic(&topic.name));
     if has_new_partitions {
         create_partitions(round.local, topic).await?;
     }
-    update_configs(round, &topic.name, wanted).await
-}
 
-/// Sets those of the `wanted` configs of a copy that differ.
-async fn update_configs(
-    round: &Round<'_>,
-    name: &str,
-    wanted: BTreeMap<String, String>,
-) -> anyhow::Result<()> {
-    let known = round.image.configs.get_or_empty(&image::ConfigResource::topic(name));
     let changed =
         wanted.into_iter().filter(|(key, value)| known.get(&**key).is_none_or(|known| **known != **value));
     let changes = changed.map(|(key, value)| (key, Some(value))).collect();
-    change_configs(round, name, changes).await
+    change_configs(round, &topic.name, changes).await
 }
 
 /// Changes the configs of a copy. The source's are changed all or not at all: a short `retention.ms` is

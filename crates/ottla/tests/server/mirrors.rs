@@ -493,6 +493,18 @@ async fn frozen_source_affects_no_other_topic_and_needs_force() {
 }
 
 #[tokio::test]
+async fn only_overrides_that_keep_more_reach_a_copy_whose_source_is_down() {
+    let (source, copy) = start(node()).await;
+    source.nodes[0].signal(Signal::KILL);
+
+    copy.run("mirror start prod --config retention.ms=7654321 --config retention.bytes=12345");
+    copy.run("mirror promote prod --force --yes");
+
+    let described = copy.run("topic describe orders");
+    assert!(described.contains("7654321") && !described.contains("12345"), "{described}");
+}
+
+#[tokio::test]
 async fn schemas_keep_their_ids_through_the_topic_and_through_the_url() {
     let (source, copy) = start(with_registry(node())).await;
     source.shell.run("schema register first - --type avro", r#""int""#).unwrap();

@@ -1,0 +1,53 @@
+//! The overrides of a mirror that make a copy keep more.
+//!
+//! The other configs of a copy change only while it follows its source. But an operator often raises the
+//! retention just before a forced promotion, when the source is down, or the copy is paused or has diverged.
+//! An override that deletes more must wait: only the source shows whether a copy is a delay topic, for example.
+
+use ottla_metadata::config::mirrors::MirrorSettings;
+use ottla_metadata::image::{ConfigResource, ConfigResourceType};
+
+use super::cluster::Cluster;
+use super::host::{Host, Side, code_of};
+
+/// The topic configs with which a higher value keeps more records, and a negative one keeps all.
+const KEYS: [&str; 4] = ["retention.ms", "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms"];
+
+/// Raises the limits of each copy of the mirror `name` to the mirror's overrides.
+///
+/// Errors: the local cluster has not responded. The source is not needed.
+pub(super) async fn raise(host: &dyn Host, name: &str) -> anyhow::Result<()> {
+    let image = host.image();
+    let local = Cluster::new(host, Side::Local);
+    let overrides = MirrorSettings::of(&image.configs, name).topic_configs;
+
+    for topic in image.configs.mirror_topics().keys().filter(|topic| image.configs.is_copy_of(name, topic)) {
+        let configs = image.configs.get_or_empty(&ConfigResource::topic(topic));
+        let mut changes = Vec::new();
+        for key in KEYS {
+            if let (Some(wanted), Some(current)) = (overrides.get(key), configs.get(key))
+                && keeps_more(wanted, current)
+            {
+                changes.push((key.to_owned(), Some(wanted.clone())));
+            }
+        }
+
+        // A refusal must not hold up a promotion, or the other copies.
+        match local.alter_configs(ConfigResourceType::Topic, topic, changes).await {
+            Err(error) if code_of(&error).is_some_and(|code| !code.is_retriable()) => {
+                tracing::warn!(mirror = name, %topic, %error, "failed to apply a mirror's override to a copy");
+            }
+            result => result?,
+        }
+    }
+    Ok(())
+}
+
+/// Returns `true` if the limit `wanted` keeps more records than `current`.
+fn keeps_more(wanted: &str, current: &str) -> bool {
+    let limit = |text: &str| {
+        let value: i64 = text.trim().parse().ok()?;
+        Some(if value < 0 { i64::MAX } else { value })
+    };
+    limit(wanted).zip(limit(current)).is_some_and(|(wanted, current)| wanted > current)
+}
