@@ -10,7 +10,8 @@ use tokio::net::TcpStream;
 
 use crate::harness::{Server, eventually};
 
-fn encode<R: Request>(version: i16, request: &R) -> Vec<u8> {
+/// Returns the frame of a request.
+pub fn encode<R: Request>(version: i16, request: &R) -> Vec<u8> {
     let mut writer = Writer::new();
     let start = frame::begin_request(&mut writer, R::API_KEY, version, 0, None);
     request.encode(&mut writer, version);

@@ -554,8 +554,8 @@ impl<H: ConnectionHost> Connection<'_, H> {
     /// Reports the connection's memory to the budget.
     fn report_memory(&self) {
         let waiting = self.mailbox.slots.borrow().bytes;
-        let bytes =
-            self.partial.buffer.len() + self.output.sink.memory_size() + self.stream.memory_size() + waiting;
+        let unsent = self.output.sink.memory_size();
+        let bytes = self.partial.buffer.len() + unsent + self.stream.memory_size() + waiting;
         let would_read = self.partial.filled > 0 && !self.partial.is_full() && self.may_dispatch();
         let waiting_for = if would_read || !self.output.sink.is_empty() {
             WaitingFor::Client
@@ -566,7 +566,6 @@ impl<H: ConnectionHost> Connection<'_, H> {
         };
         self.mailbox.allocation.borrow_mut().set(bytes as u64, waiting_for);
 
-        let unsent = self.output.sink.bytes.len();
         let before = self.mailbox.unsent.borrow().amount();
         if unsent != before {
             self.mailbox.unsent.borrow_mut().resize(unsent);

@@ -1,12 +1,17 @@
 //! Records that exist only in the store.
 
 use ottla_client::ConfigResource;
+use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use ottla_protocol::types::BrokerId;
 use ottla_seaweedfs::{ACCESS_KEY_ID, BUCKET, SECRET_ACCESS_KEY, SeaweedFs};
 use rustix::process::Signal;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 use super::fixture::{RECORDS_PER_MIB, Store, Topic, broker, broker_at};
 use crate::command::Shell;
+use crate::harness::eventually;
+use crate::request_limits::encode;
 
 async fn check_records_outlive_local_segments(store: &Store) {
     let mut server = broker_at(&store.url());
@@ -32,6 +37,34 @@ async fn check_records_outlive_local_segments(store: &Store) {
 #[tokio::test]
 async fn records_in_directory_survive_restarts_and_second_cluster_is_rejected() {
     check_records_outlive_local_segments(&Store::directory()).await;
+}
+
+/// Unlike local records, remote ones stay in memory until the client has read them.
+#[tokio::test]
+async fn connections_that_do_not_read_their_remote_records_are_closed_before_memory_runs_out() {
+    let store = Store::directory();
+    let mut server = broker_at(&store.url());
+    server.launcher = ["sh", "-c", r#"ulimit -d 524288; exec "$0" "$@""#].map(String::from).into();
+    server.start().await;
+    let mut topic = Topic::create(&server, 1, 8).await;
+    topic.produce(&server, 9 * RECORDS_PER_MIB).await;
+    topic.wait_until_only_remote(&server, 0).await;
+
+    // The responses exceed an eighth of the memory together, and each exceeds the buffers of its socket.
+    let partitions = vec![FetchPartition { partition_max_bytes: 8 << 20, ..Default::default() }];
+    let topics = vec![FetchTopic { topic: "orders".to_owned(), partitions, ..Default::default() }];
+    let fetch = FetchRequest { max_wait_ms: 30_000, min_bytes: 1, topics, ..Default::default() };
+    let mut readers = Vec::new();
+    for _ in 0..12 {
+        let mut reader = TcpStream::connect(server.address()).await.unwrap();
+        reader.write_all(&encode(12, &fetch)).await.unwrap();
+        assert!(reader.read_u32().await.unwrap() > 7 << 20);
+        readers.push(reader);
+    }
+
+    let has_closed = async || server.output().contains("too many unsent responses").then_some(());
+    eventually("a slow reader is closed", has_closed).await;
+    topic.verify_from(&server, 0).await;
 }
 
 #[tokio::test]
