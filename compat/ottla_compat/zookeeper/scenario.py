@@ -20,6 +20,10 @@ HARMLESS_KAFKA_ERROR = re.compile(
     r"|under strategy PreferredReplicaPartitionLeaderElectionStrategy"
     r"|can be ignored if the cluster is starting"
 )
+# A broker that stops while the producer runs may have records that no follower has fetched. ZooKeeper does not
+# record how the next leader was elected, so Ottla keeps them (docs/design/recovery.md#stray-copies). The
+# checks of `surviving` prove that no acknowledged record is missing from that topic.
+UNREPLICATED_LIVE_RECORDS = re.compile(rf"kept in a stray directory.*/{topics.LIVE}-\d+\.\w+-stray ")
 
 
 class Scenario:
@@ -163,7 +167,7 @@ class Scenario:
             f"node {node.node_id}: {line}"
             for node, length in lengths.items()
             # The line after a message has its exception.
-            for line in re.sub(r"\n(?=org\.|kafka\.)", " ", node.kafka_log()[length:]).splitlines()
+            for line in re.sub(r"\n(?=org\.|kafka\.|java\.)", " ", node.kafka_log()[length:]).splitlines()
             if re.match(r"\[.{23}\] (ERROR|FATAL)", line) and not HARMLESS_KAFKA_ERROR.search(line)
         ]
         self.checks.expect_no_problem("Kafka logs no error", errors[:5])
@@ -190,4 +194,5 @@ class Scenario:
     def check_ottla_logs(self):
         lines = [line for node in self.cluster.nodes.values() for line in node.output().splitlines()]
         errors = [line for line in lines if re.search(r"\bERROR\b|panicked|-secret", line)]
+        errors = [line for line in errors if not UNREPLICATED_LIVE_RECORDS.search(line)]
         self.checks.expect_no_problem("Ottla logs no error and no secret", errors[:5])

@@ -27,8 +27,12 @@ class Run:
     is_killed: bool = False
 
 
-# Kafka loses a DeleteRecords if it is killed before its next checkpoint.
-FREQUENT_CHECKPOINTS = {"log.flush.start.offset.checkpoint.interval.ms": 100, "log.initial.task.delay.ms": 0}
+# Kafka loses a DeleteRecords if it is killed before its next checkpoint. Without any delay, its first
+# retention check would race with the creation of its log cleaner, and log an error.
+FREQUENT_CHECKPOINTS = {
+    "log.flush.start.offset.checkpoint.interval.ms": 100,
+    "log.initial.task.delay.ms": 3000,
+}
 RUNS = {
     "3.9.1-lagging-replica": Run("3.9.1", has_lagging_replica=True),
     "3.9.1-killed-secured": Run("3.9.1", FREQUENT_CHECKPOINTS, is_secured=True, is_killed=True),
