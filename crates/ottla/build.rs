@@ -11,7 +11,7 @@ fn main() {
     let variable = |name| env::var(name).unwrap_or_default();
     let flags = variable("CARGO_ENCODED_RUSTFLAGS");
 
-    // Cargo does not tell whether a panic aborts. It does in the optimized profiles without debug information.
+    // A build script cannot read the setting `panic`. The optimized profiles without debug information abort.
     let aborts = variable("PROFILE") == "release" && variable("DEBUG") == "false";
     // With this flag of `.cargo/config.toml`, the tables are too incomplete for a backtrace anyway.
     let are_incomplete = flags.contains("force-unwind-tables=no");

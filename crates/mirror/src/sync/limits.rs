@@ -2,7 +2,7 @@
 //!
 //! The other configs of a copy change only while it follows its source. But an operator often raises the
 //! retention just before a forced promotion, when the source is down, or the copy is paused or has diverged.
-//! An override that deletes more must wait: only the source shows whether a copy is a delay topic, for example.
+//! An override that deletes more must wait: for example, only the source shows that a copy is a delay topic.
 
 use ottla_metadata::config::mirrors::MirrorSettings;
 use ottla_metadata::image::{ConfigResource, ConfigResourceType};

@@ -87,8 +87,8 @@ impl Log {
         }
     }
 
-    /// Ends the mark of [`Self::mark_if_empty`] before a roll. The next write goes to another file, so the mark
-    /// would count again if that file were removed.
+    /// Ends the mark of [`Self::mark_if_empty`] before a roll. The next write goes to another file, so the
+    /// mark would count again if that file were removed.
     pub(super) fn unmark_as_empty(&self, now: Timestamp) {
         if self.log_start_offset < self.log_end_offset || self.active().size == 0 {
             return;

@@ -171,6 +171,7 @@ fn retention_change_applies_at_next_check() {
     let second = "00000000000000000002.log";
     let last = "00000000000000000004.log";
     assert_eq!(logs(&host), [format!("{first}.deleted"), format!("{second}.deleted"), last.to_owned()]);
+    host.run_jobs();
     host.advance(Duration::from_secs(60));
     host.run_jobs();
     assert_eq!(logs(&host), [last], "their files go a minute later");

@@ -496,8 +496,8 @@ fn divergence(log: &Log, target: &FetchTarget) -> Result<Option<EpochEndOffset>,
 /// last epoch.
 ///
 /// A cluster that was restored from a backup uses leader epochs a second time. For example, the reader has
-/// epoch 3 at the offsets 30 to 44, and this log has it from offset 70 on. Kafka compares only the ends of the
-/// epoch, and would let that reader continue at offset 45.
+/// epoch 3 at the offsets 30 to 44, and this log has it from offset 70 on. Kafka compares only the ends of
+/// the epoch, and would let that reader continue at offset 45.
 fn earlier_epoch(log: &Log, target: &FetchTarget) -> Option<EpochEndOffset> {
     let epoch = log.epoch_at(target.fetch_offset).filter(|epoch| *epoch < target.last_fetched_epoch)?;
 
