@@ -89,6 +89,8 @@ pub struct RecoveryReport {
     pub torn_tail: Option<TornTail>,
     /// Size in bytes of the batches that were taken from the journal.
     pub bytes_replayed: u64,
+    /// `true` if the segments had lost those batches, and `false` if a truncation had removed them.
+    pub has_restored_lost_records: bool,
     /// Corruption that was truncated under [`OnCorruption::Truncate`].
     pub corruption: Option<Corruption>,
     /// Number of corrupt ranges that the log keeps.

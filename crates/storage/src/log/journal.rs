@@ -157,7 +157,10 @@ impl Log {
         let is_future =
             self.dir.as_os_str().as_encoded_bytes().ends_with(ReplicaDirKind::Future.suffix().as_bytes());
 
-        if fits && !is_sync_due && !is_future && self.is_log_start_known() {
+        // Only a flush of the log's own files removes a truncation marker.
+        let has_marker = self.truncation_markers.first().is_some();
+
+        if fits && !is_sync_due && !is_future && !has_marker && self.is_log_start_known() {
             Some((position, size))
         } else {
             None

@@ -48,8 +48,9 @@ impl Log {
 
         let is_empty = log.log_end_offset <= context.log_start_offset || report.started_over;
         // If the journal had to restore synced records, the unsynced ones after them may be gone.
-        let is_incomplete =
-            report.lacks_newest_segments || report.corrupt_range_count > 0 || report.bytes_replayed > 0;
+        let is_incomplete = report.lacks_newest_segments
+            || report.corrupt_range_count > 0
+            || report.has_restored_lost_records;
         // Whole batches may have been committed after the last checkpoint of the high watermark.
         let has_lost_batches = report.torn_tail.as_ref().is_some_and(|tail| !tail.is_incomplete_batch);
 

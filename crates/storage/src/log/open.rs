@@ -217,7 +217,7 @@ impl Log {
         // A clean shutdown has synced the whole log, so no truncation needs a marker.
         let mut truncation_markers = TruncationMarkers::load(&entries, context.recovery_point);
         if context.had_clean_shutdown {
-            truncation_markers.removal().run(&*disk, dir, context.recovery_point)?;
+            truncation_markers.removal().run(&*disk, dir, Offset(i64::MAX))?;
             truncation_markers = TruncationMarkers::default();
         }
 
@@ -302,7 +302,10 @@ impl Log {
         if let Some(journaled) = validated.journaled.as_deref()
             && !has_bug(Bug::SkipJournalReplay)
         {
-            report.bytes_replayed += log.replay(journaled, marks_loss, validated.now)?;
+            let undoes_truncation = log.truncation_markers.contains(log.log_end_offset);
+            report.bytes_replayed +=
+                log.replay(journaled, marks_loss && !undoes_truncation, validated.now)?;
+            report.has_restored_lost_records = report.bytes_replayed > 0 && !undoes_truncation;
             log.sync.set_recovery_point(durable_to.min(log.log_end_offset), segments_synced_to);
         }
 

@@ -272,6 +272,13 @@ impl Log {
         let recovery_point = self.sync.recovery_point();
         if offset < recovery_point {
             self.truncation_markers.add(&*self.disk, &self.dir, offset, recovery_point)?;
+        } else if offset < self.log_end_offset {
+            // Only the log check needs this marker, so a full disk must not prevent the truncation. Without
+            // the marker, the replica may give way to another one after a kill.
+            match self.truncation_markers.add(&*self.disk, &self.dir, offset, recovery_point) {
+                Err(error) if error.is_transient() => {}
+                result => result?,
+            }
         }
 
         self.sync.on_truncation(offset);

@@ -3,8 +3,11 @@
 //! The recovery point checkpoint is written only periodically. After a truncation below it, new records reuse
 //! offsets that the checkpoint still reports as durable, so recovery would mistake a torn write there for
 //! corruption. An empty file named after the truncation offset is therefore synced before truncating, and
-//! recovery scans from that offset. The first flush that reaches the highest possible checkpoint removes the
-//! marker.
+//! recovery scans from that offset. The first flush that passes that offset, and reaches the highest possible
+//! checkpoint, removes the marker.
+//!
+//! A marker also shows that the log was meant to end at its offset. The journal may still have the truncated
+//! batches, and their replay is then no sign that the log has lost records.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -57,6 +60,11 @@ impl TruncationMarkers {
         lock(self.0.as_ref()?).offsets.first().copied()
     }
 
+    /// Returns `true` if the log was truncated to `offset`, and may have had no record there since.
+    pub(super) fn contains(&self, offset: Offset) -> bool {
+        self.0.as_ref().is_some_and(|markers| lock(markers).offsets.contains(&offset))
+    }
+
     /// Durably creates the marker for a truncation to `offset`. `recovery_point` is the value before the
     /// truncation. Blocks on disk I/O.
     pub(super) fn add(
@@ -103,6 +111,9 @@ impl MarkerRemoval {
         let Some(markers) = &self.markers.0 else { return Ok(()) };
         let mut markers = lock(markers);
         if synced_to < markers.checkpoint_max || self.generation != markers.generation {
+            return Ok(());
+        }
+        if markers.offsets.first().is_some_and(|offset| synced_to <= *offset) {
             return Ok(());
         }
 
