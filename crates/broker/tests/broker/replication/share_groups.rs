@@ -141,6 +141,20 @@ fn write(cluster: &mut Cluster, values: &[&str]) {
 }
 
 #[test]
+fn offsets_of_a_partition_whose_leader_is_unreachable_have_a_retriable_error() {
+    on_three_brokers(|cluster| {
+        write(cluster, &["a"]);
+        assert_eq!(fetch(cluster, "a", 0, &[]), Some((vec![(0, 0, 1)], 0)));
+        cluster.kill(1, None);
+
+        let group = DescribeShareGroupOffsetsRequestGroup { group_id: GROUP.to_owned(), topics: None };
+        let response = call(cluster, 2, &DescribeShareGroupOffsetsRequest { groups: vec![group] }).unwrap();
+        let error = ErrorCode(response.groups[0].topics[0].partitions[0].error_code);
+        assert_eq!(error, ErrorCode::LEADER_NOT_AVAILABLE);
+    });
+}
+
+#[test]
 fn delivery_state_survives_leader_change() {
     on_three_brokers(|cluster| {
         write(cluster, &["a", "b", "c"]);

@@ -315,12 +315,13 @@ pub(crate) fn on_end_offsets(
     let is_last = delayed.missing == 0;
 
     // A partition that still lacks its end offset after the last response was in a request that has failed.
+    // Its leader may be restarting, so the error is one that clients retry.
     for topic in delayed.groups.iter_mut().flat_map(|group| &mut group.topics) {
         for partition in topic.partitions.iter_mut().filter(|partition| partition.has_lag()) {
             let end = ends.get(&(topic.name.as_str(), partition.index)).copied();
             partition.end = end.or(partition.end);
             if is_last {
-                partition.end.get_or_insert(Err(ErrorCode::UNKNOWN_SERVER_ERROR));
+                partition.end.get_or_insert(Err(ErrorCode::LEADER_NOT_AVAILABLE));
             }
         }
     }
