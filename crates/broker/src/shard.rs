@@ -558,6 +558,12 @@ impl Shard {
         self.replicas.is_follower_connection(connection) || self.api.is_heartbeat_connection(connection)
     }
 
+    /// Returns the offset of the last metadata record that this shard has applied.
+    #[must_use]
+    pub fn metadata_offset(&self) -> Offset {
+        self.cx.image.provenance.last_contained_offset
+    }
+
     /// Returns the status of every replica whose log is open, in no particular order.
     pub fn replica_statuses(&self) -> impl Iterator<Item = ReplicaStatus> + '_ {
         self.replicas.statuses()

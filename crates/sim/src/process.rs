@@ -193,6 +193,12 @@ impl Process {
         self.shards.iter().flatten().flat_map(Shard::replica_statuses)
     }
 
+    /// Returns the offset of the last metadata record that the node and all its shards have applied.
+    pub fn applied_offset(&self) -> Offset {
+        let published = self.image().provenance.last_contained_offset;
+        self.shards.iter().flatten().map(Shard::metadata_offset).fold(published, Offset::min)
+    }
+
     /// Returns the offsets of every range that the process reports as corrupt.
     pub fn corrupt_offsets(&self) -> impl Iterator<Item = (PartitionId, Range<Offset>)> + '_ {
         self.shards.iter().flatten().flat_map(Shard::corrupt_offsets)

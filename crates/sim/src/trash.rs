@@ -231,7 +231,7 @@ impl World {
         self.trash.observe(machine, now);
         self.trash.record_reports(machine, now, &mut history);
         if let Some(process) = &machine.process {
-            history.trash.applied_offsets.insert(index, process.image().provenance.last_contained_offset.0);
+            history.trash.applied_offsets.insert(index, process.applied_offset().0);
         }
 
         // The metadata of a recovered cluster does not continue the earlier one.
