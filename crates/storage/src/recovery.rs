@@ -89,7 +89,7 @@ pub struct RecoveryReport {
     pub torn_tail: Option<TornTail>,
     /// Size in bytes of the batches that were taken from the journal.
     pub bytes_replayed: u64,
-    /// `true` if the segments had lost those batches, and `false` if a truncation had removed them.
+    /// `true` if the log was checked, and its segments had lost those batches. A truncation is no loss.
     pub has_restored_lost_records: bool,
     /// Corruption that was truncated under [`OnCorruption::Truncate`].
     pub corruption: Option<Corruption>,

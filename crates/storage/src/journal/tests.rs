@@ -592,3 +592,33 @@ fn concurrent_commits_and_trims_lose_nothing() {
         assert_eq!(dir.values(index).len(), ROUNDS);
     }
 }
+
+/// A marker stays until the log has regained its former length, so it does not prove that nothing was appended.
+#[test]
+fn replay_of_truncated_batches_does_not_hide_the_loss_of_their_replacements() {
+    let mut dir = Directory::new(1, 1 << 20);
+    dir.write("kept");
+    let kept_size = dir.logs[0].log().size();
+    dir.write("removed");
+    dir.write("removed");
+    drop(dir.logs[0].log().truncate_to(Offset(1), at(0).wall).unwrap());
+    dir.logs[0].append(&batch(0, &["acknowledged"]));
+    dir.logs[0].flush();
+    let high_watermark = dir.logs[0].log().log_end_offset();
+
+    dir.crash(CrashMode::ProcessKill);
+    let segment = log_path(0).join("00000000000000000000.log");
+    dir.disk.corrupt(&segment, |bytes| bytes.truncate(kept_size as usize));
+
+    // The second start finds the replayed batches in the segment.
+    for _ in 0..2 {
+        let fixture = &dir.logs[0];
+        let context = OpenContext { journaled: dir.journal.unreplayed("orders-0"), ..fixture.open.clone() };
+        let config = Arc::clone(&fixture.config);
+        let (log, report) =
+            Log::open_checked(dir.disk.shared(), &log_path(0), config, &context, high_watermark).unwrap();
+
+        assert_eq!(log.log_end_offset(), Offset(3));
+        assert!(report.may_lack_records);
+    }
+}

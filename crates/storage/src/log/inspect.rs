@@ -104,7 +104,7 @@ impl Log {
                 // Force the leader epochs to be rebuilt from the batches.
                 disk.remove_file(&dir.join(LEADER_EPOCH_CHECKPOINT))?;
             }
-            Self::open_reading(disk, dir, Arc::clone(config), context, extent, false)
+            Self::open_reading(disk, dir, Arc::clone(config), context, extent, None)
         };
 
         let startup_extent = if context.had_clean_shutdown { Extent::End } else { Extent::Unsynced };

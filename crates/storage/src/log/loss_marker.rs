@@ -23,6 +23,17 @@ use crate::recovery::{OpenError, RecoveryReport};
 /// replaces it.
 pub(super) const LEFT_EMPTY: Timestamp = Timestamp(946_684_800_000);
 
+/// The facts with which the log check compares the end of a log.
+#[derive(Clone, Copy)]
+pub(super) struct ExpectedEnd {
+    /// The lowest acceptable log end offset.
+    end_min: Offset,
+    /// The checkpointed log start offset. A log that ends there is empty.
+    log_start_offset: Offset,
+    /// `true` if it was known before the recovery that the log may be empty.
+    may_be_empty: bool,
+}
+
 impl Log {
     /// Like [`Self::open`], but looks for signs that records were removed while the log was closed, such as
     /// an end below `end_min`. If it finds any, every report has [`RecoveryReport::may_lack_records`] until
@@ -38,15 +49,10 @@ impl Log {
         // log is then suspect, unless the broker itself has left it empty.
         let may_be_empty =
             context.had_clean_shutdown || was_left_empty(&*disk, dir, context.log_start_offset)?;
-        let (log, mut report) = Self::open_reading(disk, dir, config, context, Extent::of(context), true)?;
+        let expected = ExpectedEnd { end_min, log_start_offset: context.log_start_offset, may_be_empty };
+        let extent = Extent::of(context);
+        let (log, mut report) = Self::open_reading(disk, dir, config, context, extent, Some(expected))?;
 
-        // After DeleteRecords, the marked segment may begin below the log start offset. Recovery never
-        // creates a segment that has batches, so its mark can still be read now.
-        let active = log.active();
-        let may_be_empty =
-            may_be_empty || (active.size > 0 && was_left_empty(&*log.disk, dir, active.base_offset)?);
-
-        let is_empty = log.log_end_offset <= context.log_start_offset || report.started_over;
         // If the journal had to restore synced records, the unsynced ones after them may be gone.
         let is_incomplete = report.lacks_newest_segments
             || report.corrupt_range_count > 0
@@ -54,7 +60,7 @@ impl Log {
         // Whole batches may have been committed after the last checkpoint of the high watermark.
         let has_lost_batches = report.torn_tail.as_ref().is_some_and(|tail| !tail.is_incomplete_batch);
 
-        if is_incomplete || has_lost_batches || log.log_end_offset < end_min || (is_empty && !may_be_empty) {
+        if is_incomplete || has_lost_batches || log.is_too_short(expected, &report)? {
             // The caller must learn of the loss even if a full disk prevents the marker.
             if let Err(error) = log.add_loss_marker()
                 && !error.is_transient()
@@ -64,6 +70,31 @@ impl Log {
             report.may_lack_records = true;
         }
         Ok((log, report))
+    }
+
+    /// Returns `true` if the log ends earlier than `expected` allows.
+    fn is_too_short(&self, expected: ExpectedEnd, report: &RecoveryReport) -> Result<bool, StorageError> {
+        // After DeleteRecords, the marked segment may begin below the log start offset. Recovery never
+        // creates a segment that has batches, so its mark can still be read now.
+        let active = self.active();
+        let may_be_empty = expected.may_be_empty
+            || (active.size > 0 && was_left_empty(&*self.disk, &self.dir, active.base_offset)?);
+        let is_empty = self.log_end_offset <= expected.log_start_offset || report.started_over;
+
+        Ok(self.log_end_offset < expected.end_min || (is_empty && !may_be_empty))
+    }
+
+    /// Returns `true` if the log ends where a truncation has left it, so that a replay of the journal is no
+    /// sign of a loss. Call it before the replay.
+    ///
+    /// The marker alone is no proof, because it can outlast later appends. If those were removed, the
+    /// truncated batches would take their offsets, and the log would no longer look too short.
+    pub(super) fn ends_at_truncation(
+        &self,
+        expected: ExpectedEnd,
+        report: &RecoveryReport,
+    ) -> Result<bool, StorageError> {
+        Ok(self.truncation_markers.contains(self.log_end_offset) && !self.is_too_short(expected, report)?)
     }
 
     /// If the log has no record, marks it as meant to be empty, so that [`Self::open_checked`] does not

@@ -17,7 +17,7 @@ use super::fence::FencedDisk;
 use super::flush::SyncState;
 use super::gap_evidence::GapEvidence;
 use super::kept_ranges::KeptRanges;
-use super::loss_marker::LEFT_EMPTY;
+use super::loss_marker::{ExpectedEnd, LEFT_EMPTY};
 use super::lost_end::LOST_ENDS_MAX;
 use super::nonblocking::Deferral;
 use super::recent_batches::RecentBatches;
@@ -149,7 +149,7 @@ impl Log {
         context: &OpenContext,
     ) -> Result<(Self, RecoveryReport), OpenError> {
         let extent = Extent::of(context);
-        let open = || Self::open_reading(Arc::clone(&disk), dir, Arc::clone(&config), context, extent, false);
+        let open = || Self::open_reading(Arc::clone(&disk), dir, Arc::clone(&config), context, extent, None);
 
         // A sole replica that has lost the end of its log seals the loss as a hole, and is then opened again.
         // See `lost_end`.
@@ -161,7 +161,7 @@ impl Log {
             };
             log.seal_lost_end(lost_end, context.now.wall)?;
         }
-        Self::open_reading(disk, dir, config, context, extent, false)
+        Self::open_reading(disk, dir, config, context, extent, None)
     }
 
     /// Truncates a redundant replica at a corrupt range that no batch follows, if its epochs are unknown.
@@ -191,14 +191,15 @@ impl Log {
         Ok(())
     }
 
-    /// Like [`Self::open`], but scans the given `extent`. See [`Self::replay`] for `marks_loss`.
+    /// Like [`Self::open`], but scans the given `extent`. With `expected_end`, a replay of the
+    /// journal that shows a loss adds the loss marker.
     pub(super) fn open_reading(
         disk: Arc<dyn Disk>,
         dir: &Path,
         config: Arc<LogConfig>,
         context: &OpenContext,
         extent: Extent,
-        marks_loss: bool,
+        expected_end: Option<ExpectedEnd>,
     ) -> Result<(Self, RecoveryReport), OpenError> {
         let mut report = RecoveryReport::default();
         let mut entries = match disk.list(dir) {
@@ -302,10 +303,12 @@ impl Log {
         if let Some(journaled) = validated.journaled.as_deref()
             && !has_bug(Bug::SkipJournalReplay)
         {
-            let undoes_truncation = log.truncation_markers.contains(log.log_end_offset);
-            report.bytes_replayed +=
-                log.replay(journaled, marks_loss && !undoes_truncation, validated.now)?;
-            report.has_restored_lost_records = report.bytes_replayed > 0 && !undoes_truncation;
+            let shows_loss = match expected_end {
+                Some(expected) => !log.ends_at_truncation(expected, &report)?,
+                None => false,
+            };
+            report.bytes_replayed += log.replay(journaled, shows_loss, validated.now)?;
+            report.has_restored_lost_records = shows_loss && report.bytes_replayed > 0;
             log.sync.set_recovery_point(durable_to.min(log.log_end_offset), segments_synced_to);
         }
 

@@ -79,9 +79,10 @@ impl TruncationMarkers {
         markers.checkpoint_max = markers.checkpoint_max.max(recovery_point);
 
         disk.open(&dir.join(truncation_marker_name(offset)), OpenMode::Create)?;
-        disk.sync_dir(dir)?;
+
+        // The file exists even if the sync fails, and a flush removes only the markers that are listed.
         markers.offsets.insert(offset);
-        Ok(())
+        disk.sync_dir(dir)
     }
 
     /// Removes the markers at or below `offset`. Blocks on disk I/O.
@@ -113,7 +114,7 @@ impl MarkerRemoval {
         if synced_to < markers.checkpoint_max || self.generation != markers.generation {
             return Ok(());
         }
-        if markers.offsets.first().is_some_and(|offset| synced_to <= *offset) {
+        if markers.offsets.last().is_some_and(|offset| synced_to <= *offset) {
             return Ok(());
         }
 
