@@ -50,6 +50,61 @@ pub fn truncation(leader: EpochEnd, own: Option<EpochEnd>, log_end: Offset) -> O
     shared.min(log_end).max(Offset::ZERO)
 }
 
+/// The number of times that a follower truncates and fetches the same offsets again in one leader epoch.
+const REPEATS_MAX: u8 = 3;
+
+/// Detects a leader that reports a divergence in the records that it has just sent.
+///
+/// A corrupt leader epoch checkpoint has that effect. For example, if it has epoch 2 begin at offset 3
+/// instead of 11, the leader rejects its own batches of epoch 1 from offset 3 on. The follower would
+/// truncate and fetch them forever, and fill its disk with stray copies.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RepeatedTruncations {
+    /// The leader epoch of the last divergence, and the highest truncation offset in that epoch.
+    highest: Option<(LeaderEpoch, Offset)>,
+    /// `true` if records were appended since the last divergence. Without any, the next one only continues
+    /// the search for the shared offset, or retries a truncation that has failed.
+    has_appended: bool,
+    /// The number of divergences since `highest` that have followed an append.
+    repeat_count: u8,
+}
+
+/// The follower's reaction to a divergence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnDivergence {
+    /// Truncate the log.
+    Truncate,
+    /// Keep the log, and report that the leader contradicts itself.
+    Report,
+    /// Keep the log. The leader was reported already.
+    Keep,
+}
+
+impl RepeatedTruncations {
+    /// Records that the follower has appended records of its leader.
+    pub const fn on_append(&mut self) {
+        self.has_appended = true;
+    }
+
+    /// Decides on a truncation to `offset`, which the leader of `leader_epoch` requires.
+    pub fn on_divergence(&mut self, leader_epoch: LeaderEpoch, offset: Offset) -> OnDivergence {
+        let is_new = self.highest.is_none_or(|(epoch, highest)| epoch != leader_epoch || offset > highest);
+        if is_new {
+            *self = Self { highest: Some((leader_epoch, offset)), has_appended: false, repeat_count: 0 };
+            return OnDivergence::Truncate;
+        }
+        if self.repeat_count > REPEATS_MAX {
+            return OnDivergence::Keep;
+        }
+
+        if self.has_appended {
+            self.has_appended = false;
+            self.repeat_count += 1;
+        }
+        if self.repeat_count > REPEATS_MAX { OnDivergence::Report } else { OnDivergence::Truncate }
+    }
+}
+
 /// The follower's reaction to `OFFSET_OUT_OF_RANGE`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OutOfRange {

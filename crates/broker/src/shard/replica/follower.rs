@@ -15,7 +15,7 @@ use ottla_protocol::messages::list_offsets_request::{
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 use ottla_replication::divergence::EpochEnd;
-use ottla_replication::partition::follower::{self, LogBounds, OutOfRange};
+use ottla_replication::partition::follower::{self, LogBounds, OnDivergence, OutOfRange};
 use ottla_storage::append::{AppendError, FollowerContext};
 use ottla_storage::log::Log;
 use ottla_storage::proof::{DeletedPrefix, Divergence, Follower, Superseded};
@@ -318,6 +318,20 @@ impl ReplicaManager {
             let own = own.map(|own| EpochEnd { epoch: own.epoch, end_offset: own.end_offset });
             let truncation_offset = follower::truncation(leader, own, position.offset);
 
+            match partition.truncations_mut().on_divergence(leader_epoch, truncation_offset) {
+                OnDivergence::Truncate => {}
+                OnDivergence::Report => {
+                    tracing::error!(
+                        partition = name(),
+                        offset = %truncation_offset,
+                        "replication has stopped: the leader rejects records that it has sent itself. Its \
+                         leader epoch checkpoint may be corrupt; stop it, and run `ottla doctor` there"
+                    );
+                    return Next::Wait;
+                }
+                OnDivergence::Keep => return Next::Wait,
+            }
+
             // If only an empty leader epoch diverges, no record is removed.
             if truncation_offset < position.offset {
                 tracing::info!(
@@ -338,10 +352,12 @@ impl ReplicaManager {
 
             // If the append has rolled the log, flush the completed segments, as the leader does.
             let active_after = log.active_segment_base_offset();
-            if active_after != active_before
-                && let Some(partition) = self.partitions.get_mut(&id)
-            {
+            let has_appended = log.log_end_offset() > position.offset;
+            if active_after != active_before {
                 partition.request_flush(active_after);
+            }
+            if has_appended {
+                partition.truncations_mut().on_append();
             }
 
             match appended {

@@ -12,6 +12,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::{Monotonic, Timestamp};
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId};
+use ottla_replication::partition::follower::RepeatedTruncations;
 use ottla_replication::standing::{Evidence, Reason, Standing};
 use ottla_storage::conditions::KeyWrites;
 use ottla_storage::io::{Disk, StorageError};
@@ -163,6 +164,8 @@ pub(crate) struct Partition {
     fetch_paused_until: Monotonic,
     /// The leader's high watermark in the last response to this follower's fetch.
     leader_high_watermark: Offset,
+    /// The truncations that the current leader has required of this follower.
+    truncations: RepeatedTruncations,
 }
 
 impl Partition {
@@ -214,6 +217,7 @@ impl Partition {
             copied_up_to: None,
             fetch_paused_until: Monotonic(0),
             leader_high_watermark: Offset::ZERO,
+            truncations: RepeatedTruncations::default(),
         };
         partition.update_tiering();
         partition
@@ -634,6 +638,11 @@ impl Partition {
     /// Records the high watermark in a response of the leader.
     pub fn set_leader_high_watermark(&mut self, high_watermark: Offset) {
         self.leader_high_watermark = high_watermark;
+    }
+
+    /// Returns the truncations that the current leader has required of this follower.
+    pub fn truncations_mut(&mut self) -> &mut RepeatedTruncations {
+        &mut self.truncations
     }
 
     /// Stops fetching until `deadline`, after a resignation.

@@ -7,6 +7,7 @@ use ottla_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
+use ottla_storage::io::Disk;
 use ottla_storage::io::simulated::CrashMode;
 
 use super::*;
@@ -243,4 +244,29 @@ fn follower_catches_up_although_the_leaders_checkpoint_has_its_epoch_begin_later
     cluster.start(2);
     cluster.advance(seconds(5));
     assert_equal_logs(cluster, &[1, 2]);
+}
+
+/// The follower would otherwise truncate forever, and make a stray copy each time.
+#[test]
+fn follower_stops_truncating_if_the_leaders_checkpoint_has_its_epoch_end_earlier() {
+    let cluster = &mut Cluster::new(2, 1, &[("replica.fetch.max.bytes", "1")]);
+    create(cluster, &[1, 2], &[]);
+    acknowledged(cluster, 1, &["a"]);
+    tiered::crash(cluster, 2, None);
+    for _ in 0..8 {
+        acknowledged(cluster, 1, &["b"]);
+    }
+    tiered::change(cluster, 1, &[1, 2], &[1]);
+    acknowledged(cluster, 1, &["c"]);
+
+    cluster.stop(1);
+    let checkpoint = Path::new("/data/orders-0/leader-epoch-checkpoint");
+    cluster.disk(1).corrupt(checkpoint, |bytes| *bytes = b"0\n2\n0 0\n1 3\n".to_vec());
+    cluster.broker(1).boot(true);
+
+    cluster.start(2);
+    cluster.advance(seconds(5));
+    let entries = cluster.disk(2).list(Path::new("/data")).unwrap();
+    let stray_count = entries.iter().filter(|entry| entry.name.ends_with("-stray")).count();
+    assert!((1..=4).contains(&stray_count), "{stray_count} stray copies");
 }
