@@ -82,14 +82,19 @@ impl Synchronizer {
                 return self.failed(&error.context("cannot fence the earlier synchronizations"));
             }
 
-            if let Err(error) = limits::raise(host, &options.name).await {
-                return self.failed(&error.context("cannot apply the mirror's overrides"));
-            }
+            let refusals = match limits::raise(host, &options.name).await {
+                Ok(refusals) => refusals,
+                Err(error) => return self.failed(&error.context("cannot apply the mirror's overrides")),
+            };
 
-            match Round::begin(host, options, extent).await {
+            let mut report = match Round::begin(host, options, extent).await {
                 Ok(round) => self.finish(round).await,
                 Err(error) => self.failed(&error),
+            };
+            for refusal in &refusals {
+                report.verdicts.stays_behind(StateKind::TopicConfigs, refusal);
             }
+            report
         })
     }
 

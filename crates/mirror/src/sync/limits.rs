@@ -13,34 +13,36 @@ use super::host::{Host, Side, code_of};
 /// The topic configs with which a higher value keeps more records, and a negative one keeps all.
 const KEYS: [&str; 4] = ["retention.ms", "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms"];
 
-/// Raises the limits of each copy of the mirror `name` to the mirror's overrides.
+/// Raises the limits of each copy of the mirror `name` to the mirror's overrides. Returns the refusals of the
+/// local cluster, which hold up neither a promotion nor another override.
 ///
 /// Errors: the local cluster has not responded. The source is not needed.
-pub(super) async fn raise(host: &dyn Host, name: &str) -> anyhow::Result<()> {
+pub(super) async fn raise(host: &dyn Host, name: &str) -> anyhow::Result<Vec<anyhow::Error>> {
     let image = host.image();
     let local = Cluster::new(host, Side::Local);
     let overrides = MirrorSettings::of(&image.configs, name).topic_configs;
+    let mut refusals = Vec::new();
 
     for topic in image.configs.mirror_topics().keys().filter(|topic| image.configs.is_copy_of(name, topic)) {
         let configs = image.configs.get_or_empty(&ConfigResource::topic(topic));
-        let mut changes = Vec::new();
         for key in KEYS {
-            if let (Some(wanted), Some(current)) = (overrides.get(key), configs.get(key))
-                && keeps_more(wanted, current)
-            {
-                changes.push((key.to_owned(), Some(wanted.clone())));
+            let (Some(wanted), Some(current)) = (overrides.get(key), configs.get(key)) else { continue };
+            if !keeps_more(wanted, current) {
+                continue;
             }
-        }
 
-        // A refusal must not hold up a promotion, or the other copies.
-        match local.alter_configs(ConfigResourceType::Topic, topic, changes).await {
-            Err(error) if code_of(&error).is_some_and(|code| !code.is_retriable()) => {
-                tracing::warn!(mirror = name, %topic, %error, "failed to apply a mirror's override to a copy");
+            // Each override has its own request, because one invalid config fails all of a request.
+            let change = vec![(key.to_owned(), Some(wanted.clone()))];
+            match local.alter_configs(ConfigResourceType::Topic, topic, change).await {
+                Err(error) if code_of(&error).is_some_and(|code| !code.is_retriable()) => {
+                    refusals
+                        .push(error.context(format!("{topic} keeps {key}={current} instead of {wanted}")));
+                }
+                result => result?,
             }
-            result => result?,
         }
     }
-    Ok(())
+    Ok(refusals)
 }
 
 /// Returns `true` if the limit `wanted` keeps more records than `current`.

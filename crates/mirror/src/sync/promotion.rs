@@ -27,7 +27,9 @@ pub async fn end_promotions(host: &dyn Host, name: &str) -> anyhow::Result<bool>
 
     // Retention applies as soon as a topic is promoted, and a round may still wait for the source.
     if !stopping.is_empty() {
-        limits::raise(host, name).await?;
+        for refusal in limits::raise(host, name).await? {
+            tracing::warn!(mirror = name, "a mirror's override was refused: {refusal:#}");
+        }
     }
 
     for topics in stopping.chunks(TOPICS_MAX) {

@@ -505,6 +505,22 @@ async fn only_overrides_that_keep_more_reach_a_copy_whose_source_is_down() {
 }
 
 #[tokio::test]
+async fn refused_override_is_reported_and_holds_up_no_other() {
+    let (source, copy) = start(node()).await;
+    source.run("topic alter orders --set max.compaction.lag.ms=4567890 --yes");
+    copy.shell.prints("topic describe orders", "", "4567890").await;
+    source.nodes[0].signal(Signal::KILL);
+
+    copy.run("mirror start prod --config retention.ms=7654321 --config min.compaction.lag.ms=86400000");
+    let warning = "orders keeps min.compaction.lag.ms=0";
+    copy.shell.prints("mirror promote prod --force --dry-run", "", warning).await;
+    copy.run("mirror promote prod --force --yes");
+
+    let described = copy.run("topic describe orders");
+    assert!(described.contains("7654321"), "{described}");
+}
+
+#[tokio::test]
 async fn schemas_keep_their_ids_through_the_topic_and_through_the_url() {
     let (source, copy) = start(with_registry(node())).await;
     source.shell.run("schema register first - --type avro", r#""int""#).unwrap();
