@@ -43,6 +43,9 @@ def main():
             "retry.backoff.max.ms": 50,
             "reconnect.backoff.ms": 5,
             "reconnect.backoff.max.ms": 50,
+            # If librdkafka 2.16 bootstraps again at the wrong moment, it never requests metadata again: it
+            # skips each refresh as "already being requested".
+            "metadata.recovery.strategy": "none",
             "log_level": 0,
             "error_cb": fatal,
             "message.send.max.retries": 10000000,
