@@ -539,8 +539,10 @@ impl Quorum {
 
     /// Returns the offset below which the records of the local log are known to be committed.
     fn committed_end(&self) -> Offset {
-        // Offsets below the log start are in a snapshot, which holds only committed records.
-        let current = self.high_watermark.unwrap_or(Offset::ZERO).max(self.log.start_offset());
+        // A snapshot holds only committed records. The log may start before the latest one.
+        let snapshot_end = self.log.latest_snapshot().map_or(Offset::ZERO, |snapshot| snapshot.offset);
+        let current =
+            self.high_watermark.unwrap_or(Offset::ZERO).max(self.log.start_offset()).max(snapshot_end);
 
         // An earlier run may have known more to be committed, but the log may have lost some of that.
         current.max(self.lost_records.committed_at_start().min(self.log.end_offset()))
