@@ -569,6 +569,12 @@ impl Shard {
         self.replicas.statuses()
     }
 
+    /// Returns the leader epochs of a replica, if this shard has its log open.
+    #[must_use]
+    pub fn leader_epochs(&self, id: PartitionId) -> Option<&[ottla_storage::leader_epochs::EpochEntry]> {
+        self.replicas.leader_epochs(id)
+    }
+
     /// Returns the offsets of every known corrupt range of this shard's open logs.
     #[must_use]
     pub fn corrupt_offsets(&self) -> Vec<(PartitionId, Range<Offset>)> {

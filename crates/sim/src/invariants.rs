@@ -371,7 +371,13 @@ impl World {
     /// loss.
     pub(crate) fn check_synced(&self, committed: Offset, history: &mut History) {
         let sets = self.voter_sets();
-        let end = |voter: &usize| synced_metadata_end(&self.machines[*voter]);
+
+        // A machine that the operator has just replaced may have acknowledged the offset before.
+        let replaced = self.operator.twin.as_ref().filter(|twin| !twin.is_clone).map(|twin| &twin.machine);
+        let end = |voter: &usize| {
+            let former = replaced.filter(|machine| machine.index() == *voter);
+            synced_metadata_end(&self.machines[*voter]).max(former.map_or(Offset::ZERO, synced_metadata_end))
+        };
 
         // The element at index `len / 2` exists only if more than half of the voters have synced the offset.
         let has_majority = |voters: &Vec<usize>| {

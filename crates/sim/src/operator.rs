@@ -52,6 +52,8 @@ pub struct Operator {
     pub twin: Option<Twin>,
     /// Whether a clone has run, and may have stopped the cluster's writes to the store.
     has_cloned: bool,
+    /// The nodes that were restored, replaced or cloned. They cannot vouch for themselves as writers.
+    copied: BTreeSet<usize>,
     /// The nodes whose second disk has come back after they ran without it.
     remounted: BTreeSet<usize>,
     claim: Claim,
@@ -74,7 +76,8 @@ struct Claim {
 pub struct Twin {
     /// Its machine, which has the index of the node. New connections go to the node's other machine.
     pub machine: Machine,
-    is_clone: bool,
+    /// `true` for a clone, which runs as a cluster of its own.
+    pub is_clone: bool,
 }
 
 impl Twin {
@@ -139,8 +142,9 @@ impl World {
         }
 
         // If only one broker has written to the store and its disk was discarded, no broker is left that
-        // could confirm the others as writers. The operator must then claim the prefix.
-        if sim.phase() == Phase::Finishing && self.operator.claim.number == 0 && self.writer_count() == 1 {
+        // could confirm the others as writers. The same holds if all writers were copied. The operator must
+        // then claim the prefix.
+        if sim.phase() == Phase::Finishing && self.operator.claim.number == 0 && self.may_lack_writer() {
             self.begin_claim();
         }
 
@@ -199,12 +203,15 @@ impl World {
         }
     }
 
-    /// Returns the number of brokers that have a token in the store.
-    fn writer_count(&self) -> usize {
+    /// Returns `true` if only one broker has written to the store, or all that have were copied.
+    fn may_lack_writer(&self) -> bool {
         let objects = self.sim.tiering.as_ref().map(|tiering| tiering.store.objects()).unwrap_or_default();
-        let brokers =
-            objects.keys().filter_map(|key| Some(key.split_once("/writers/")?.1.split_once('/')?.0));
-        brokers.collect_set().len()
+        let ids =
+            objects.keys().filter_map(|key| key.split_once("/writers/")?.1.split_once('/')?.0.parse().ok());
+        let ids: BTreeSet<usize> = ids.collect_set();
+
+        let is_copied = |id: &usize| self.operator.copied.contains(&(id - 1));
+        ids.len() == 1 || (!ids.is_empty() && ids.iter().all(is_copied))
     }
 
     fn prefix_owner(&self) -> Option<Owner> {

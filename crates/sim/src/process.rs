@@ -21,6 +21,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::mirror::{MirrorPosition, MirrorRequest};
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};
+use ottla_storage::leader_epochs::EpochEntry;
 
 use crate::event::{Event, Work};
 use crate::kernel::{MICRO, Sim};
@@ -197,6 +198,11 @@ impl Process {
     pub fn applied_offset(&self) -> Offset {
         let published = self.image().provenance.last_contained_offset;
         self.shards.iter().flatten().map(Shard::metadata_offset).fold(published, Offset::min)
+    }
+
+    /// Returns the leader epochs of a replica, if its log is open.
+    pub fn leader_epochs(&self, id: PartitionId) -> Option<&[EpochEntry]> {
+        self.shards.iter().flatten().find_map(|shard| shard.leader_epochs(id))
     }
 
     /// Returns the offsets of every range that the process reports as corrupt.

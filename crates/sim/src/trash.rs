@@ -82,6 +82,8 @@ pub(crate) struct TrashChecker {
     deleted_after: BTreeMap<TopicId, u64>,
     /// The time at which a controller has decided each deletion, by the topic and the deletion's timestamp.
     decided_at: BTreeMap<(TopicId, i64), u64>,
+    /// The keys of `decided_at` whose entries a committed image has had.
+    seen: BTreeSet<(TopicId, i64)>,
     /// The number of partitions and the configs of each topic with the name [`DRAFTS`].
     definitions: BTreeMap<TopicId, (usize, ConfigMap)>,
     /// The last time at which a disk was short of space.
@@ -139,6 +141,12 @@ impl TrashChecker {
         }
     }
 
+    /// Returns the time of the latest decided deletion of a topic whose entry no committed image has had.
+    fn unseen_decision(&self, id: TopicId) -> Option<&u64> {
+        let decisions = self.decided_at.range((id, i64::MIN)..=(id, i64::MAX));
+        decisions.filter(|(key, _)| !self.seen.contains(key)).map(|(_, time)| time).max()
+    }
+
     /// Checks that each topic that `image` no longer has, not even in the trash, was erased for a reason.
     fn check_erased(&mut self, image: &MetadataImage, config: TrashConfig, now: u64, history: &mut History) {
         // The candidates are the topics that were deleted since the last image, and those that were in its
@@ -148,12 +156,16 @@ impl TrashChecker {
         let deleted = before.topics.iter().filter(is_deleted).filter(|topic| !topic.name.starts_with("__"));
         let mut candidates: Vec<_> = deleted.collect();
         for topic in &candidates {
-            let entry = image.trash.get(topic.id);
-            let decided_at = entry.and_then(|entry| self.decided_at.get(&(topic.id, entry.deleted_at.0)));
+            // After a long pause, the entry may expire before any committed image shows it.
+            let decided_at = match image.trash.get(topic.id) {
+                Some(entry) => self.decided_at.get(&(topic.id, entry.deleted_at.0)),
+                None => self.unseen_decision(topic.id),
+            };
             let time = decided_at.map_or(self.checked_at, |at| self.checked_at.min(*at));
             self.deleted_after.insert(topic.id, time);
         }
         candidates.extend(before.trash.entries().map(|entry| &entry.topic));
+        self.seen.extend(image.trash.entries().map(|entry| (entry.topic.id, entry.deleted_at.0)));
 
         // A topic may have been created and deleted between the two images.
         let is_new = |topic: &&Arc<TopicImage>| candidates.iter().all(|known| known.id != topic.id);

@@ -232,6 +232,11 @@ impl History {
         })
     }
 
+    /// Returns the number of deliveries to the share group. The delivery limit bounds it.
+    pub fn delivery_count(&self) -> usize {
+        self.sharing.partitions.values().flat_map(|shared| shared.deliveries.values()).map(Vec::len).sum()
+    }
+
     /// Checks that every delivered record matches the log.
     pub(super) fn check_deliveries(&mut self, logs: &Logs) {
         let Sharing { group_config, partitions } = std::mem::take(&mut self.sharing);

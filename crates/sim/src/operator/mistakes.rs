@@ -92,6 +92,10 @@ impl World {
         let kind = kinds[sim.index(kinds.len())];
         sim.log(|| format!("the operator begins {kind:?} on node {}", node + 1));
 
+        if matches!(kind, Kind::Restore | Kind::Replace | Kind::Clone) {
+            self.operator.copied.insert(node);
+        }
+
         let mut stage = Stage::Stopping;
         let machine = &mut self.machines[node];
         machine.has_lost_data |= kind != Kind::Clone;

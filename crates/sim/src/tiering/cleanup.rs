@@ -131,8 +131,11 @@ impl TieringChecker {
 
         // The leader epoch checkpoint must also cover the batches that the replica has only remotely.
         let path = replica.dir.join("leader-epoch-checkpoint");
-        let epochs =
-            read_epochs(&view.machines[replica.machine].disk, &path).ok().flatten().unwrap_or_default();
+        let epochs = match read_epochs(&view.machines[replica.machine].disk, &path) {
+            // A checkpoint that the operator has removed is written again only with the log's next flush.
+            Ok(None) => process.leader_epochs(replica.partition.id)?.to_vec(),
+            stored => stored.ok().flatten().unwrap_or_default(),
+        };
         let kept_start = self.kept_start(replica.partition.id).min(local_start);
         let mut remote = self.copied.get(&replica.partition.dir(""))?.range(kept_start..local_start);
         let (offset, _) = remote.find(|(offset, batch)| {

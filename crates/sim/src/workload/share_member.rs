@@ -126,7 +126,9 @@ pub async fn drain(context: &ClientContext) {
     let mut reader = DeadLetterReader::new(context);
     reader.await_rejected(DELIVERY_TIMEOUT).await;
 
-    // The timeout starts again whenever the oldest undelivered record changes.
+    // The timeout starts again whenever the oldest undelivered record changes, or another one is delivered.
+    // Records near their delivery limit come first, and one at a time.
+    let mut delivery_count = context.history().delivery_count();
     let Some(mut awaited) = context.history().undelivered_record() else { return };
     let mut member = Member::join(context, "share-last".to_owned()).await;
     let mut since = context.sim.now();
@@ -137,8 +139,10 @@ pub async fn drain(context: &ClientContext) {
             return member.client.disconnect_all();
         };
 
-        if undelivered != awaited {
+        let count = context.history().delivery_count();
+        if undelivered != awaited || count > delivery_count {
             awaited = undelivered;
+            delivery_count = count;
             since = context.sim.now();
             context.history().drained_at = since;
         } else if context.sim.now() > since + DELIVERY_TIMEOUT {

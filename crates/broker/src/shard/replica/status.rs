@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};
+use ottla_storage::leader_epochs::EpochEntry;
 
 use super::ReplicaManager;
 use super::partition::LogState;
@@ -41,6 +42,12 @@ impl ReplicaManager {
                 log_end_offset: log.log_end_offset(),
             })
         })
+    }
+
+    /// Returns the leader epochs of a replica, if its log is open.
+    pub fn leader_epochs(&self, id: PartitionId) -> Option<&[EpochEntry]> {
+        let LogState::Open(log) = self.partitions.get(&id)?.log_state() else { return None };
+        Some(log.leader_epochs())
     }
 
     /// Returns the offsets of every known corrupt range of an open log, in no particular order.
