@@ -1,5 +1,6 @@
 """The remedies of the findings about nodes, replicas and leaders."""
 
+import re
 import time
 
 import pytest
@@ -61,7 +62,8 @@ def test_replicas_are_spread_over_the_racks(cluster):
 def test_leaders_are_balanced(cluster):
     cluster.start(3).run(f"topic create orders --replica-assignment {','.join(['1:2:3'] * 30)}")
     finding = cluster.finding("unbalanced_leaders")
-    assert "broker 1 leads 30 partitions" in finding["summary"]
+    # The broker may also lead the three partitions of the audit log and the usage history.
+    assert re.search(r"broker 1 leads 3[0-3] partitions", finding["summary"]), finding["summary"]
     cluster.follow(finding, "cluster rebalance")
     cluster.expect_gone(finding)
 
@@ -113,6 +115,8 @@ def test_lost_broker_is_replaced(cluster):
 def test_lost_voter_is_removed(cluster):
     cluster.start(3).nodes[2].kill()
     finding = cluster.finding("missing_voter")
+    cluster.follow_join(finding)
+    cluster.follow(finding, "cluster drain", NODE=3)
     cluster.follow(finding, "cluster remove", NODE=3)
     cluster.expect_gone(finding)
 

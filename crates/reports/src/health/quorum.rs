@@ -17,8 +17,9 @@ pub const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Minimum number of voters that tolerates one failure. Joining nodes become voters until it is reached.
 pub const TARGET_VOTER_COUNT: usize = 3;
 /// The remedy for voters that are away or lagging.
-pub const VOTER_REMEDY: &str =
-    "Start the node, or check its disk and network. If it is gone for good, run `ottla cluster remove NODE`.";
+pub const VOTER_REMEDY: &str = "Start the node, or check its disk and network. If it is gone for good, run \
+    `ottla cluster remove NODE`. If it has replicas, first start a replacement with \
+    `ottla serve --join HOST:PORT`, and run `ottla cluster drain NODE`.";
 
 /// The kind of the finding for a quorum without a leader.
 pub(crate) const NO_CONTROLLER: &str = "no_controller";
