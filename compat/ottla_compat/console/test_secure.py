@@ -96,7 +96,8 @@ def test_badges_and_retention_need_the_viewers_own_rights(tab, node):
     tab.log_in("alice", password)
     expect(page.locator("h1")).to_have_text("Overview")
     tab.open(node, "/topics")
-    expect(tab.row("orders")).to_contain_text("Healthy")
+    # Without the right to read the topic's configs, its diagnosis is incomplete, and so it is not "Healthy".
+    expect(tab.row("orders")).to_contain_text("In sync")
     expect(tab.row("orders")).not_to_contain_text("3 d")
     expect(page.locator("#sections .badge")).to_have_count(0)
 
