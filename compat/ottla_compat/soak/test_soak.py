@@ -39,6 +39,8 @@ CONFIGS = {
     "producer.id.expiration.ms": "60000",
     # The cleaner's buffers grow with the coordinators' logs, up to their limit, until tombstones expire.
     "log.cleaner.delete.retention.ms": "60000",
+    # Usage rows outlast their topics and groups. With the default, they would reach their limit after hours.
+    "ottla.usage.rows.max": "200",
     "log.segment.bytes": "1048576",
     "log.retention.ms": "60000",
     "log.retention.check.interval.ms": "5000",
