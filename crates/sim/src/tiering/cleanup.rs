@@ -1,17 +1,20 @@
 //! The state that tiered storage must reach once the faults have healed and the clients have finished.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use ottla_metadata::image::ConfigResource;
 use ottla_protocol::record::{batches, records};
-use ottla_protocol::types::{Offset, PartitionId, Uuid};
+use ottla_protocol::types::{Offset, PartitionId, TopicId, Uuid};
 use ottla_storage::checkpoint::read_epochs;
+use ottla_storage::deleted_topics;
 use ottla_storage::remote::record::{SegmentEvent, SegmentState};
 use ottla_storage::remote::{RemotePartition, RemoteSegment};
 
 use super::invariants::{TieringChecker, is_complete};
 use super::view::{Replica, View};
+use crate::machine::Machine;
 use crate::workload::{DRAFTS, is_tiered};
 
 /// The remote segments and their states, by id.
@@ -37,6 +40,11 @@ impl TieringChecker {
                 if is_needed && !is_complete(&objects, &stem) {
                     return Some(format!("{stem} is in the trash, and not readable"));
                 }
+                continue;
+            }
+
+            if has_lost_deletion(view, segment.partition.id.topic_id) {
+                stems.push(stem);
                 continue;
             }
 
@@ -152,6 +160,15 @@ impl TieringChecker {
 fn is_unknown_draft(key: &str, segments: &Segments) -> bool {
     key.starts_with(DRAFTS)
         && segments.values().all(|(segment, _)| !key.starts_with(&segment.partition.dir("")))
+}
+
+/// Returns `true` for a deleted topic if the operator's mistakes have left no node with a record of the
+/// deletion. The brokers must then keep its segments.
+fn has_lost_deletion(view: &View<'_>, id: TopicId) -> bool {
+    let lacks_record = |machine: &Machine| {
+        deleted_topics::read(&machine.disk, Path::new("/data")).is_ok_and(|ids| !ids.contains(&id))
+    };
+    view.sim.has_operator && !view.image.keeps_topic(id) && view.machines.iter().all(lacks_record)
 }
 
 /// Returns the store's directories of the partitions in the trash.
