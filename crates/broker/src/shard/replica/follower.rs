@@ -266,7 +266,6 @@ impl ReplicaManager {
             return Next::Forget;
         };
         let leader_epoch = partition.leader_epoch();
-        let high_watermark = partition.high_watermark();
         let topic = Arc::clone(partition.topic());
         let index = id.partition;
         let name = || format!("{topic}-{index}");
@@ -317,30 +316,8 @@ impl ReplicaManager {
             let own = log.end_offset_for_epoch(leader.epoch);
             let own = own.map(|own| EpochEnd { epoch: own.epoch, end_offset: own.end_offset });
             let truncation_offset = follower::truncation(leader, own, position.offset);
-
-            match partition.truncations_mut().on_divergence(leader_epoch, truncation_offset) {
-                OnDivergence::Truncate => {}
-                OnDivergence::Report => {
-                    tracing::error!(
-                        partition = name(),
-                        offset = %truncation_offset,
-                        "replication has stopped: the leader rejects records that it has sent itself. Its \
-                         leader epoch checkpoint may be corrupt; stop it, and run `ottla doctor` there"
-                    );
-                    return Next::Wait;
-                }
-                OnDivergence::Keep => return Next::Wait,
-            }
-
-            // If only an empty leader epoch diverges, no record is removed.
-            if truncation_offset < position.offset {
-                tracing::info!(
-                    partition = name(),
-                    from = %position.offset,
-                    to = %truncation_offset,
-                    %high_watermark,
-                    "truncating the log: it diverges from the leader"
-                );
+            if !admit_truncation(partition, position.offset, truncation_offset) {
+                return Next::Wait;
             }
             return self.truncate(cx, id, truncation_offset, now);
         }
@@ -528,4 +505,31 @@ impl ReplicaManager {
             }
         }
     }
+}
+
+/// Logs the truncation of a log that ends at `log_end` to `offset`, where it diverges from the leader's.
+/// Returns `false` if the log must stay as it is, because the leader has required that too often.
+fn admit_truncation(partition: &mut Partition, log_end: Offset, offset: Offset) -> bool {
+    let leader_epoch = partition.leader_epoch();
+    let decision = partition.truncations_mut().on_divergence(leader_epoch, offset);
+    let name = || format!("{}-{}", partition.topic(), partition.id().partition);
+
+    match decision {
+        // If only an empty leader epoch diverges, no record is removed.
+        OnDivergence::Truncate if offset < log_end => tracing::info!(
+            partition = name(),
+            from = %log_end,
+            to = %offset,
+            high_watermark = %partition.high_watermark(),
+            "truncating the log: it diverges from the leader"
+        ),
+        OnDivergence::Report => tracing::error!(
+            partition = name(),
+            %offset,
+            "replication has stopped: the leader rejects records that it has sent itself. Its leader epoch \
+             checkpoint may be corrupt; stop it, and run `ottla doctor` there"
+        ),
+        OnDivergence::Truncate | OnDivergence::Keep => {}
+    }
+    decision == OnDivergence::Truncate
 }

@@ -1,5 +1,7 @@
 //! The read of one partition for a Fetch: its records, offsets, divergence and preferred replica.
 
+use std::ops::ControlFlow;
+
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_response::{
@@ -141,31 +143,10 @@ pub(super) fn read_one(
         return Ok(Read::Done(fetched));
     }
 
-    // If the follower's last epoch seems to begin later in this log, a batch must confirm that. The leader
-    // epochs may be from a corrupt checkpoint, or from a log whose first batches of that epoch are compacted.
-    let mut diverging_epoch = divergence(log, target)?;
-    if is_follower
-        && diverging_epoch.is_none()
-        && let Some(earlier) = earlier_epoch(log, target)
-    {
-        let request = ReadRequest {
-            offset: target.fetch_offset,
-            upper_bound: Offset(earlier.end_offset),
-            max_bytes: 1,
-            min_one_batch: true,
-        };
-        let probe = LocalRead { is_throttled: false, ..disk };
-        match read_local(cx, partition, target.fetch_offset, &request, probe, reader, Fetched::default())? {
-            Read::Done(Fetched { region: Some(region), .. }) => {
-                let epoch = region.first_leader_epoch().map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
-                if epoch.0 == earlier.epoch {
-                    diverging_epoch = Some(earlier);
-                }
-            }
-            Read::Done(_) => {}
-            job => return Ok(job),
-        }
-    }
+    let diverging_epoch = match confirmed_divergence(cx, partition, target, disk, reader)? {
+        ControlFlow::Continue(diverging_epoch) => diverging_epoch,
+        ControlFlow::Break(job) => return Ok(job),
+    };
 
     // A follower's fetch offset shows its progress only if its log has not diverged. A retry of the same
     // request shows no further progress.
@@ -239,6 +220,41 @@ pub(super) fn read_one(
     }
 
     read_local(cx, partition, target.fetch_offset, &request, disk, reader, fetched)
+}
+
+/// Returns the point at which the reader's log diverges, if it does, or the job that must run first.
+/// Errors: those of [`divergence`], or the disk has failed.
+fn confirmed_divergence(
+    cx: &mut ShardContext,
+    partition: &mut Partition,
+    target: &FetchTarget,
+    disk: LocalRead,
+    reader: &Reader<'_>,
+) -> Result<ControlFlow<Read, Option<EpochEndOffset>>, ErrorCode> {
+    let log = partition.get_or_open_log(cx, reader.now)?;
+    let diverging_epoch = divergence(log, target)?;
+    if diverging_epoch.is_some() || reader.params.reader() != ReaderKind::Follower {
+        return Ok(ControlFlow::Continue(diverging_epoch));
+    }
+    let Some(earlier) = earlier_epoch(log, target) else { return Ok(ControlFlow::Continue(None)) };
+
+    // If the follower's last epoch seems to begin later in this log, a batch must confirm that. The leader
+    // epochs may be from a corrupt checkpoint, or from a log whose first batches of that epoch are compacted.
+    let request = ReadRequest {
+        offset: target.fetch_offset,
+        upper_bound: Offset(earlier.end_offset),
+        max_bytes: 1,
+        min_one_batch: true,
+    };
+    let probe = LocalRead { is_throttled: false, ..disk };
+    match read_local(cx, partition, target.fetch_offset, &request, probe, reader, Fetched::default())? {
+        Read::Done(Fetched { region: Some(region), .. }) => {
+            let epoch = region.first_leader_epoch().map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
+            Ok(ControlFlow::Continue((epoch.0 == earlier.epoch).then_some(earlier)))
+        }
+        Read::Done(_) => Ok(ControlFlow::Continue(None)),
+        job => Ok(ControlFlow::Break(job)),
+    }
 }
 
 /// Returns the error for another broker that probes a corrupt log, or that fetches from a hole.
