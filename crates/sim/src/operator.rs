@@ -52,7 +52,7 @@ pub struct Operator {
     pub twin: Option<Twin>,
     /// Whether a clone has run, and may have stopped the cluster's writes to the store.
     has_cloned: bool,
-    /// The nodes that were restored, replaced or cloned. They cannot vouch for themselves as writers.
+    /// The nodes that were restored, replaced or cloned. Another writer must confirm each of them.
     copied: BTreeSet<usize>,
     /// The nodes whose second disk has come back after they ran without it.
     remounted: BTreeSet<usize>,

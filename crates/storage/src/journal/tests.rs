@@ -593,7 +593,7 @@ fn concurrent_commits_and_trims_lose_nothing() {
     }
 }
 
-/// A marker stays until the log has regained its former length, so it does not prove that nothing was appended.
+/// A marker stays until the log has regained its former length, so records may have been appended since.
 #[test]
 fn replay_of_truncated_batches_does_not_hide_the_loss_of_their_replacements() {
     let mut dir = Directory::new(1, 1 << 20);
