@@ -20,8 +20,8 @@ HARMLESS_KAFKA_ERROR = re.compile(
     r"|under strategy PreferredReplicaPartitionLeaderElectionStrategy"
     r"|can be ignored if the cluster is starting"
 )
-# A broker that stops while the producer runs may have records that no follower has fetched. ZooKeeper does not
-# record how the next leader was elected, so Ottla keeps them (docs/design/recovery.md#stray-copies). The
+# A broker that stops while the producer runs may have records that no follower has fetched. ZooKeeper does
+# not record how the next leader was elected, so Ottla keeps them (docs/design/recovery.md#stray-copies). The
 # checks of `surviving` prove that no acknowledged record is missing from that topic.
 UNREPLICATED_LIVE_RECORDS = re.compile(rf"kept in a stray directory.*/{topics.LIVE}-\d+\.\w+-stray ")
 
