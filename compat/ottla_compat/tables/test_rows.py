@@ -9,7 +9,7 @@ import pytest
 from pyiceberg.expressions import And, EqualTo, GreaterThanOrEqual, IsNull, LessThan, StartsWith
 
 from ottla_compat.lib import clients
-from ottla_compat.tables import columns, json_schemas, samples
+from ottla_compat.tables import avro_schemas, columns, json_schemas, samples
 from ottla_compat.tables.columns import EPOCH, YEAR_10000_MS, AnyReason
 from ottla_compat.tables.manifests import check_statistics
 from ottla_compat.tables.node import NO_TIMESTAMP, TIMEOUT_S, TOPIC_CONFIGS, Record, committed_records
@@ -81,6 +81,23 @@ def test_mode_json_gives_text_and_keeps_other_bytes(node):
 def test_mode_schema_gives_all_types_and_evolves(node):
     samples.write_all_types(node, "types").check()
     check_statistics(node.lake, "types")
+
+
+def test_columns_of_a_row_do_not_depend_on_the_records_after_it(node_of):
+    note = {"name": "note", "type": "string"}
+    renamed = {"name": "amount", "type": "string", "aliases": ["note"]}
+
+    # The table is enabled last, so that all records are read together. The second version's field goes to the
+    # column `note`, although the third adds a column `amount`.
+    node = node_of("directory")
+    node.create_topic("aliases", 1, TOPIC_CONFIGS)
+    series = Series(node, node.registry(), "aliases")
+    for fields in ([note], [renamed], [renamed, note]):
+        version = avro_schemas.Version("Event", {"Event": {"type": "record", "fields": fields}})
+        series.write(version, [{field["name"]: "a value" for field in fields}])
+    node.run("topic", "alter", "aliases", "--set=ottla.iceberg.mode=schema")
+
+    series.check()
 
 
 def test_value_that_does_not_decode_keeps_its_bytes_and_the_reason(node_of):

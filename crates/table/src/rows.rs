@@ -3,7 +3,7 @@
 //! Each row starts with the *envelope*, the fields that every record has. The fields of its decoded value
 //! follow. Both get their columns by the same rules.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use anyhow::Context;
@@ -168,10 +168,27 @@ impl Rows {
     ///
     /// Errors: Parquet's library has failed. All files are then unusable.
     pub fn add_columns(&mut self, decoded: &[Decoded], host: &dyn Host) -> anyhow::Result<()> {
+        let mut seen = BTreeSet::new();
+        let mut shapes = Vec::new();
         for value in decoded {
-            if let Decoded::Row(row_type, _) = value {
-                let _binding = self.binding(Shape::Decoded(row_type), host)?;
+            if let Decoded::Row(row_type, _) = value
+                && seen.insert(row_type.number)
+            {
+                shapes.push(Shape::Decoded(row_type));
             }
+        }
+        if shapes.iter().all(|shape| self.bindings.contains_key(&shape.id())) {
+            return Ok(());
+        }
+
+        // A row's columns must not depend on the later records that happen to be read with it. If they would,
+        // each row adds its own columns.
+        if !self.evolution.keeps_assignments(shapes.iter().map(|shape| shape.fields())) {
+            return Ok(());
+        }
+
+        for shape in shapes {
+            let _binding = self.binding(shape, host)?;
         }
         Ok(())
     }

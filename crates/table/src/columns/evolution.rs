@@ -87,7 +87,7 @@ pub(crate) struct Evolution {
 }
 
 /// The column of one field.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Assignment {
     /// The index of the column in its struct.
     pub index: usize,
@@ -147,6 +147,16 @@ impl Evolution {
 
         *self = next;
         Ok(assignments)
+    }
+
+    /// Returns `true` if the fields of each schema keep their columns when the later schemas are assigned.
+    ///
+    /// For example, a field `b` with the alias `a` goes to the column `a`. If the next schema has both `a`
+    /// and `b`, it adds a column `b`, which that field then prefers.
+    pub fn keeps_assignments(&self, schemas: impl Iterator<Item = Vec<Field>> + Clone) -> bool {
+        let mut trial = self.clone();
+        let in_turn: Vec<_> = schemas.clone().map(|fields| trial.assign(&fields)).collect();
+        schemas.zip(in_turn).all(|(fields, assignments)| trial.assign(&fields) == assignments)
     }
 
     fn assign_fields(
