@@ -24,6 +24,8 @@ struct PartitionSegments {
     finished: Option<Arc<[Arc<RemoteSegment>]>>,
     /// The highest end offset of the segments whose deletion this process has read.
     deleted_end: Offset,
+    /// The segment whose deletion has finished last. It represents an empty entry in a snapshot.
+    last_deleted: Option<Arc<RemoteSegment>>,
 }
 
 impl Segments {
@@ -39,7 +41,7 @@ impl Segments {
                 self.count += usize::from(is_new);
             }
             SegmentEvent::Update { id: segment_id, state, custom_metadata, .. } => {
-                let Some(PartitionSegments { by_id, finished, deleted_end, .. }) =
+                let Some(PartitionSegments { by_id, finished, deleted_end, last_deleted, .. }) =
                     self.partitions.get_mut(&id)
                 else {
                     return;
@@ -63,7 +65,7 @@ impl Segments {
                     Arc::make_mut(segment).custom_metadata = custom_metadata;
                 }
                 if state == SegmentState::DeleteFinished {
-                    by_id.remove(&segment_id);
+                    *last_deleted = by_id.remove(&segment_id).map(|(segment, _)| segment);
                     self.count -= 1;
                 }
             }
@@ -78,6 +80,7 @@ impl Segments {
             by_id: BTreeMap::new(),
             finished: None,
             deleted_end: Offset::ZERO,
+            last_deleted: None,
         };
         self.partitions.entry(partition.id).or_insert_with(empty)
     }
@@ -134,6 +137,50 @@ impl Segments {
                 events.push(SegmentEvent::new(segment, *state));
             }
         }
+
+        // A partition without segments may still have a log start marker, so its entry must survive a restart.
+        let empty = self.partitions.values().filter(|entry| entry.by_id.is_empty());
+        for segment in empty.filter_map(|entry| entry.last_deleted.as_ref()) {
+            events.push(SegmentEvent::Add(Arc::clone(segment)));
+            events.push(SegmentEvent::new(segment, SegmentState::DeleteFinished));
+        }
         events
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::time::Timestamp;
+    use ottla_protocol::types::TopicId;
+
+    use super::*;
+
+    #[test]
+    fn snapshot_keeps_a_partition_whose_segments_are_all_deleted() {
+        let id = PartitionId { topic_id: TopicId::ZERO, partition: 0 };
+        let partition = RemotePartition { topic: "orders".into(), id };
+        let segment = Arc::new(RemoteSegment {
+            partition: partition.clone(),
+            id: Uuid::ZERO,
+            start_offset: Offset::ZERO,
+            end_offset: Offset(10),
+            max_timestamp: Timestamp(0),
+            size: 100,
+            epochs: Box::default(),
+            may_have_aborts: false,
+            custom_metadata: None,
+        });
+        let mut segments = Segments::default();
+        segments.apply(SegmentEvent::Add(Arc::clone(&segment)));
+        segments.apply(SegmentEvent::new(&segment, SegmentState::DeleteFinished));
+
+        // The second restart loads a snapshot of the state that the first one has loaded.
+        for _ in 0..2 {
+            let events = std::mem::take(&mut segments).events();
+            events.into_iter().for_each(|event| segments.apply(event));
+
+            assert_eq!(segments.partitions().collect::<Vec<_>>(), [&partition]);
+            assert_eq!(segments.count(), 0);
+        }
     }
 }
