@@ -264,7 +264,7 @@ impl Host {
     fn apply(&mut self, operation: Operation) -> Result<MirrorPosition, ShardError> {
         let has_last_batch = !self.is_only_remote || operation.remote_batch().is_some();
         match operation.prepare()?.action {
-            MirrorAction::Describe => {}
+            MirrorAction::Describe | MirrorAction::Poll => {}
             MirrorAction::AllowCleanup { duration, .. } => {
                 self.cleanup_allowed_until = self.now.mono + duration
             }

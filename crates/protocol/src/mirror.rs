@@ -22,8 +22,10 @@ pub struct MirrorRequest {
 /// An operation on a mirrored log. Each is harmless if it is repeated.
 #[derive(Debug)]
 pub enum MirrorAction {
-    /// Changes nothing, and also reads [`MirrorPosition::last_batch`].
+    /// Changes nothing, and also reads [`MirrorPosition::last_batch`]. That verifies the whole batch.
     Describe,
+    /// Changes nothing, and reads no batch.
+    Poll,
     /// Appends batches with their offsets, if the log ends at `expected_end`.
     Append {
         /// The log end offset that the batches continue.

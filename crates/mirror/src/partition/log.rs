@@ -37,10 +37,11 @@ const ROLL_SIZE_MIN: usize = 64 << 10;
 #[derive(Debug)]
 pub(super) enum Running {
     Describe,
+    /// A poll or a deletion of records, neither of which changes the log's end.
+    Poll,
     /// An append of this size, with this last batch.
     Append(usize, BatchHeader),
-    /// A stop, or a deletion of records.
-    Other,
+    Stop,
 }
 
 impl Partition {
@@ -72,10 +73,10 @@ impl Partition {
                 if !is_poll_due {
                     return None;
                 }
-                (Running::Other, MirrorAction::Stop)
+                (Running::Stop, MirrorAction::Stop)
             }
             Some(position) if self.is_active() && position.log_start < start.min(position.committed_end) => {
-                (Running::Other, MirrorAction::DeleteBefore(start))
+                (Running::Poll, MirrorAction::DeleteBefore(start))
             }
             Some(position) => {
                 if self.has_room()
@@ -95,7 +96,7 @@ impl Partition {
                         let action = MirrorAction::Append { expected_end, batches: Vec::new(), skips_gap };
                         (Running::Append(batches.len(), chunk.last), action)
                     }
-                    None if is_poll_due => (Running::Describe, MirrorAction::Describe),
+                    None if is_poll_due => (Running::Poll, MirrorAction::Poll),
                     None => return None,
                 }
             }
@@ -132,14 +133,13 @@ impl Partition {
                 self.waiting_since = now.mono;
                 self.errors = None;
             }
-            Running::Describe => {
-                self.last_batch = position.last_batch;
-                // A repair may have truncated the log.
-                if previous_end.is_some_and(|end| end != position.log_end) {
-                    self.drop_pending();
-                }
+            Running::Describe => self.last_batch = position.last_batch,
+            // A repair has truncated the log. Without a position, the next operation reads the new last batch.
+            Running::Poll if previous_end != Some(position.log_end) => {
+                self.position = None;
+                self.drop_pending();
             }
-            Running::Other => {}
+            Running::Poll | Running::Stop => {}
         }
 
         self.uncommitted.retain(|(end, _)| (position.committed_end.next()..=position.log_end).contains(end));

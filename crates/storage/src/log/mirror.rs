@@ -7,7 +7,7 @@ use ottla_protocol::record::control::{
     EndTransactionMarker, TransactionResult, may_reset_producers, producer_reset_batch, resets_producers,
 };
 use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
-use ottla_protocol::record::{BatchHeader, BatchMut};
+use ottla_protocol::record::{BatchHeader, BatchMut, BatchView};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch};
 
@@ -15,12 +15,9 @@ use super::Log;
 use crate::batch_scanner::{Access, ReadFault, read_batch};
 use crate::error::StorageError;
 
-/// Maximum size in bytes of a reset batch.
-const RESET_SIZE_MAX: usize = 256;
-
 impl Log {
     /// Returns the header of the last batch, and `true` if that batch resets the producers. Returns `None` if
-    /// no local segment has it, or if it is in a corrupt range.
+    /// no local segment has it, or if it is corrupt. It reads the whole batch.
     pub fn last_batch(&mut self) -> Result<Option<(BatchHeader, bool)>, StorageError> {
         let offset = self.log_end_offset.plus(-1);
         if offset < self.local_log_start_offset() {
@@ -31,7 +28,6 @@ impl Log {
         let found = self.find_batch(index, offset, Access::Wait).map_err(ReadFault::into_storage)?;
         let Some(location) = found else { return Ok(None) };
 
-        // A flipped bit in the header would look like a difference between the copy and its source.
         if self.corrupt.check_readable(&self.dir, offset).is_err() {
             return Ok(None);
         }
@@ -39,8 +35,16 @@ impl Log {
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
         let file = self.segments[index].file(&*disk, &dir)?;
-        let bytes = read_batch(&file, location.position, RESET_SIZE_MAX.min(location.size as usize))?;
-        let Ok(header) = BatchHeader::parse(&bytes) else { return Ok(None) };
+        let bytes = read_batch(&file, location.position, location.size as usize)?;
+        let Ok(batch) = BatchView::first_of(&bytes) else { return Ok(None) };
+
+        // A flipped bit in the header would look like a difference between the copy and its source, and the
+        // scrubber may not have found it yet.
+        if batch.verify_crc().is_err() {
+            return Ok(None);
+        }
+
+        let header = *batch.header();
         let is_reset =
             may_reset_producers(&header) && resets_producers(&header, &bytes[RECORD_BATCH_OVERHEAD..]);
         Ok(Some((header, is_reset)))

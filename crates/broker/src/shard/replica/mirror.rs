@@ -49,7 +49,7 @@ impl ReplicaManager {
         }
 
         let is_allowed = match (&action, partition.topic_config().topic.mirror_state) {
-            (MirrorAction::Describe, _) => true,
+            (MirrorAction::Describe | MirrorAction::Poll, _) => true,
             (MirrorAction::Stop, state) => state == MirrorState::Stopping,
             (_, state) => state == MirrorState::Mirroring,
         };
@@ -79,6 +79,7 @@ impl ReplicaManager {
 
         match action {
             MirrorAction::Describe => last_batch = self.last_batch(cx, id, now)?.map(|(header, _)| header),
+            MirrorAction::Poll => {}
             MirrorAction::Append { expected_end, .. } if expected_end != end => {
                 return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
             }

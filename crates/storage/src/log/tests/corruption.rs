@@ -307,6 +307,19 @@ fn sole_replica_keeps_the_offsets_of_a_corrupt_last_batch() {
     }
 }
 
+#[test]
+fn last_batch_is_unknown_if_a_bit_has_flipped_since_the_log_was_opened() {
+    let mut log = written();
+    log.restart_cleanly();
+    assert!(log.log().last_batch().unwrap().is_some());
+
+    // This byte is the first of the checksum.
+    log.disk.flip_bit(&log.path(SECOND), ((3 * batch_size() + 17) * 8) as u64);
+    log.disk.evict();
+
+    assert_eq!(log.log().last_batch().unwrap(), None);
+}
+
 /// Each case has the batches whose epoch changes, and the new one.
 #[test]
 fn leader_epoch_checkpoint_decides_which_batch_has_the_wrong_epoch() {
