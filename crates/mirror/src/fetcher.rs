@@ -51,8 +51,6 @@ pub(crate) const FETCH_BY_NAME_MAX: i16 = 12;
 const STORE_PARTITIONS_MAX: usize = 200;
 /// Maximum number of operations in one call of the shards.
 const SHARD_OPERATIONS_MAX: usize = 16;
-/// The ListOffsets timestamp of the log start offset.
-const EARLIEST: i64 = -2;
 
 /// The settings of a fetcher that can change while it runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -262,7 +260,7 @@ impl Fetcher {
     fn visit_changed(&mut self, now: Now) {
         let mut operations = Vec::new();
         let mut epoch_checks = BTreeMap::<Endpoint, Vec<_>>::new();
-        let mut start_checks = BTreeMap::<Endpoint, Vec<_>>::new();
+        let mut offset_checks = BTreeMap::<Endpoint, Vec<_>>::new();
 
         for id in std::mem::take(&mut self.changed) {
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
@@ -294,12 +292,11 @@ impl Fetcher {
                         entry,
                     });
                 }
-                Some(SourceNeed::LogStart(leader)) => {
+                Some(SourceNeed::Offset(leader, timestamp)) => {
                     let partition_index = id.partition;
                     let current_leader_epoch = leader.epoch.0;
-                    let entry =
-                        ListOffsetsPartition { partition_index, current_leader_epoch, timestamp: EARLIEST };
-                    start_checks.entry(leader.stream.endpoint).or_default().push(Check {
+                    let entry = ListOffsetsPartition { partition_index, current_leader_epoch, timestamp };
+                    offset_checks.entry(leader.stream.endpoint).or_default().push(Check {
                         member,
                         topic,
                         entry,
@@ -329,7 +326,7 @@ impl Fetcher {
             self.send(Kind::Check(endpoint.clone()), members, Call::EpochEnds(endpoint, request), now);
         }
 
-        for (endpoint, checks) in start_checks {
+        for (endpoint, checks) in offset_checks {
             let topics = by_topic(&checks).map(|(name, partitions)| ListOffsetsTopic { name, partitions });
             let request = ListOffsetsRequest {
                 replica_id: -1,
@@ -338,7 +335,7 @@ impl Fetcher {
                 ..Default::default()
             };
             let members = checks.iter().map(|check| check.member).collect();
-            self.send(Kind::Check(endpoint.clone()), members, Call::LogStarts(endpoint, request), now);
+            self.send(Kind::Check(endpoint.clone()), members, Call::Offsets(endpoint, request), now);
         }
     }
 

@@ -77,6 +77,8 @@ struct Host {
     source_id: SourceId,
     source_start: i64,
     source: Vec<u8>,
+    /// `true` if the source's high watermark is below the start of its leader's epoch.
+    has_stale_high_watermark: bool,
     /// Bytes that the source returns after its log.
     tail: Vec<u8>,
     copy: Vec<u8>,
@@ -125,6 +127,7 @@ impl Host {
             source_id,
             source_start: 0,
             source,
+            has_stale_high_watermark: false,
             tail,
             copy,
             first_open_offset: None,
@@ -223,11 +226,10 @@ impl Host {
                 let topics = vec![epochs::OffsetForLeaderTopicResult { topic: name, partitions }];
                 Reply::EpochEnds(epochs::OffsetForLeaderEpochResponse { topics, ..Default::default() })
             }
-            Call::LogStarts(..) => {
-                let start =
-                    list::ListOffsetsPartitionResponse { offset: self.source_start, ..Default::default() };
-                let topics = vec![list::ListOffsetsTopicResponse { name, partitions: vec![start] }];
-                Reply::LogStarts(list::ListOffsetsResponse { topics, ..Default::default() })
+            Call::Offsets(_, request) => {
+                let found = self.list_offset(request.topics[0].partitions[0].timestamp);
+                let topics = vec![list::ListOffsetsTopicResponse { name, partitions: vec![found] }];
+                Reply::Offsets(list::ListOffsetsResponse { topics, ..Default::default() })
             }
             Call::Fetch { request, .. } => Reply::Fetch(read(&self.source, &self.tail, &request)),
             Call::Configs(_) => Reply::Configs(self.describe_configs()),
@@ -244,6 +246,15 @@ impl Host {
                 Reply::Audit(audit)
             }
         }
+    }
+
+    fn list_offset(&self, timestamp: i64) -> list::ListOffsetsPartitionResponse {
+        let (error, offset) = match timestamp {
+            -2 => (ErrorCode::NONE, self.source_start),
+            _ if self.has_stale_high_watermark => (ErrorCode::OFFSET_NOT_AVAILABLE, -1),
+            _ => (ErrorCode::NONE, end_of(&self.source)),
+        };
+        list::ListOffsetsPartitionResponse { error_code: error.0, offset, ..Default::default() }
     }
 
     fn describe_configs(&self) -> configs::DescribeConfigsResponse {

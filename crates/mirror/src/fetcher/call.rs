@@ -70,7 +70,7 @@ pub enum Call {
     /// Send to this broker of the source.
     EpochEnds(Endpoint, OffsetForLeaderEpochRequest),
     /// Send to this broker of the source.
-    LogStarts(Endpoint, ListOffsetsRequest),
+    Offsets(Endpoint, ListOffsetsRequest),
     /// Send on the stream's connection. If that has closed since the last fetch, the call must fail, because
     /// the broker may have restarted with another log.
     Fetch {
@@ -97,7 +97,7 @@ pub enum Reply {
     Configs(DescribeConfigsResponse),
     Audit(Box<Audit>),
     EpochEnds(OffsetForLeaderEpochResponse),
-    LogStarts(ListOffsetsResponse),
+    Offsets(ListOffsetsResponse),
     Fetch(FetchResponse),
 }
 

@@ -96,18 +96,16 @@ impl Fetcher {
                     },
                 );
             }
-            (Kind::Check(_), Ok(Reply::LogStarts(response))) => {
-                let starts = response.topics.iter().flat_map(|topic| {
-                    topic.partitions.iter().map(|start| ((&*topic.name, start.partition_index), start))
+            (Kind::Check(_), Ok(Reply::Offsets(response))) => {
+                let offsets = response.topics.iter().flat_map(|topic| {
+                    topic.partitions.iter().map(|found| ((&*topic.name, found.partition_index), found))
                 });
                 self.on_checked(
                     members,
-                    &starts.collect_map(),
-                    |start| start.error_code,
+                    &offsets.collect_map(),
+                    |found| found.error_code,
                     now,
-                    |partition, start| {
-                        partition.on_log_start(Offset(start.offset), now);
-                    },
+                    |partition, found| partition.on_offset(Offset(found.offset), now),
                 );
             }
             (Kind::Check(endpoint), Err(error)) => {

@@ -203,7 +203,7 @@ impl Partition {
         // A new pass drops a running closing audit, whose verdict would not cover the whole log.
         self.start_over();
         self.source_start = source_start;
-        self.step = Step::Auditing(leader);
+        self.step = Step::FindingEnd(leader, false);
     }
 
     /// Records that a pending chunk crosses a gap. Its append waits until that is saved, so that the next

@@ -35,6 +35,10 @@ use crate::state::FailureKind;
 /// partition fails. A broker that has just started may lack metadata.
 const MISSING_TIME_MIN: Duration = Duration::from_secs(60);
 
+/// The timestamps with which ListOffsets returns the log start offset and the high watermark.
+const EARLIEST: i64 = -2;
+const LATEST: i64 = -1;
+
 /// The leader of the partition at the source.
 #[derive(Clone, Debug)]
 pub(crate) struct Leader {
@@ -55,8 +59,8 @@ pub(crate) enum SourceNeed {
     Leader,
     /// The end offset of this leader epoch, from OffsetForLeaderEpoch.
     EpochEnd(Leader, LeaderEpoch),
-    /// The log start offset, from ListOffsets.
-    LogStart(Leader),
+    /// The offset for this timestamp, which is [`EARLIEST`] or [`LATEST`], from ListOffsets.
+    Offset(Leader, i64),
     /// The fetches of this stream, for the rest of the pass.
     Stream(StreamId),
 }
@@ -69,6 +73,12 @@ pub(super) enum Step {
     CheckingEpoch(Leader, bool),
     FindingStart(Leader, bool),
     Fetching(Fetching),
+    /// A blocking audit is needed, and waits until the source's high watermark is current.
+    ///
+    /// A new leader's high watermark can be below records that its cleaner has relied on. An audit could not
+    /// read those, and would blame a tombstone for each record that they replace. Until the high watermark has
+    /// caught up, the leader refuses to list it (KIP-207).
+    FindingEnd(Leader, bool),
     /// The partition waits for a blocking audit. The next pass begins after it.
     Auditing(Leader),
 }
@@ -115,7 +125,11 @@ impl Partition {
             }
             Step::FindingStart(leader, is_sent @ false) => {
                 *is_sent = true;
-                Some(SourceNeed::LogStart(leader.clone()))
+                Some(SourceNeed::Offset(leader.clone(), EARLIEST))
+            }
+            Step::FindingEnd(leader, is_sent @ false) => {
+                *is_sent = true;
+                Some(SourceNeed::Offset(leader.clone(), LATEST))
             }
             Step::Fetching(Fetching { leader, is_in_stream: is_sent @ false, .. }) => {
                 *is_sent = true;
@@ -239,8 +253,16 @@ impl Partition {
         self.fail(FailureKind::Diverged, &detail);
     }
 
+    /// Handles the response to [`SourceNeed::Offset`].
+    pub fn on_offset(&mut self, offset: Offset, now: Now) {
+        match &self.step {
+            Step::FindingEnd(leader, _) => self.step = Step::Auditing(leader.clone()),
+            _ => self.on_log_start(offset, now),
+        }
+    }
+
     /// Handles the source's log start offset, which is the last check of a pass, and begins to fetch.
-    pub fn on_log_start(&mut self, start: Offset, now: Now) {
+    fn on_log_start(&mut self, start: Offset, now: Now) {
         let (Step::FindingStart(leader, _), Some(position)) = (&self.step, self.position) else { return };
         if !(Offset::ZERO..OFFSET_MAX).contains(&start) {
             return self.on_source_failed(&format!("the source reports the log start offset {start}"), now);
@@ -359,7 +381,7 @@ impl Partition {
 
         // Until the last batch is compared, the source's end says nothing about the copy.
         let is_compared =
-            matches!(self.step, Step::Fetching(Fetching { overlap: None, .. }) | Step::Auditing(_));
+            matches!(self.step, Step::Fetching(Fetching { overlap: None, .. }) | Step::FindingEnd(..));
         if is_compared && let Some(end) = source_end {
             self.mark(end, now.wall);
             let is_saved = self.storing.is_none() && self.store_need(Monotonic::NEVER).is_none();

@@ -1,6 +1,7 @@
 //! Audits of compaction gaps, and cleanup leases.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_metadata::config::mirrors::MirrorState;
 use ottla_protocol::error::ErrorCode;
@@ -72,6 +73,19 @@ fn compaction_gap_fails_a_copy_only_if_it_has_missed_a_tombstone() {
     check("a b", ". . . . b", Some(Tombstones));
     check("a b", ". . . b a@1 abort@1", Some(Tombstones));
     check("a@1 commit@1 b", ". . b . c", Some(Tombstones));
+}
+
+#[test]
+fn audit_waits_while_the_high_watermark_of_a_new_leader_hides_the_record_that_replaces_another() {
+    let mut host = Host::with_copy_of(log("a b"));
+    host.source = log(". b . c");
+    host.has_stale_high_watermark = true;
+    assert_eq!(host.run(), (2, None));
+
+    host.source = log(". b . c a");
+    host.has_stale_high_watermark = false;
+    host.advance(Duration::from_secs(10));
+    assert_eq!(host.run(), (5, None));
 }
 
 #[test]

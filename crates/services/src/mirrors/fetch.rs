@@ -183,8 +183,8 @@ impl Host<'_> {
             Call::EpochEnds(broker, request) => {
                 self.call_source(Some(broker), &request).await.map(Reply::EpochEnds)
             }
-            Call::LogStarts(broker, request) => {
-                self.call_source(Some(broker), &request).await.map(Reply::LogStarts)
+            Call::Offsets(broker, request) => {
+                self.call_source(Some(broker), &request).await.map(Reply::Offsets)
             }
             Call::Fetch { stream, request, version_max, response_size_max } => {
                 self.fetch(stream, &request, version_max, response_size_max).await.map(Reply::Fetch)

@@ -128,9 +128,7 @@ async fn perform(mirror: &Mirror, node: usize, streams: &Streams, call: Call) ->
         Call::EpochEnds(broker, request) => {
             source.call(machine(broker.id), &request).await.map(Reply::EpochEnds)
         }
-        Call::LogStarts(broker, request) => {
-            source.call(machine(broker.id), &request).await.map(Reply::LogStarts)
-        }
+        Call::Offsets(broker, request) => source.call(machine(broker.id), &request).await.map(Reply::Offsets),
         Call::Fetch { stream, mut request, .. } => {
             let mut client =
                 streams.borrow_mut().remove(&stream).unwrap_or_else(|| mirror.client(&mirror.source));
