@@ -248,6 +248,8 @@ impl Partition {
         let detail = if Some(epoch) == self.last_epoch() {
             format!("the source has lost the records at the offsets {end} to {last}, which the copy has")
         } else {
+            // A replica of the source that was filled after a compaction lacks the epochs of which no batch
+            // was left. That cannot be told from a loss (docs/design/copies.md#fetching).
             format!("the source has lost the leader epoch of the record at offset {last}")
         };
         self.fail(FailureKind::Diverged, &detail);

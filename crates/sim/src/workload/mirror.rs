@@ -24,7 +24,7 @@ use std::sync::Arc;
 use ottla_metadata::config::mirrors::MIRROR_CLIENT_ID;
 use ottla_metadata::image::{ConfigResource, MetadataImage};
 use ottla_mirror::PartitionStatus;
-use ottla_mirror::state::FailureKind;
+use ottla_mirror::state::{Failure, FailureKind};
 use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
@@ -171,14 +171,19 @@ impl Mirror {
 
     /// Records a status. A partition may fail only if its source has deleted or lost records.
     fn observe(&self, status: PartitionStatus) {
-        let is_expected = |kind| match kind {
+        let is_expected = |failure: &Failure| match failure.kind {
             FailureKind::Gap => *status.topic == *ARCHIVE,
+            // Compaction can remove a leader epoch, which a mirror must take for a loss
+            // (docs/design/copies.md#fetching).
+            FailureKind::Diverged if failure.detail.contains("lost the leader epoch") => {
+                self.source.sim.nodes() == 1 || *status.topic == *ledger::TOPIC
+            }
             FailureKind::Diverged => self.source.sim.nodes() == 1,
             FailureKind::Tombstones => self.may_miss_tombstones.get(),
             _ => false,
         };
 
-        if let Some(failure) = status.failure.as_ref().filter(|failure| !is_expected(failure.kind)) {
+        if let Some(failure) = status.failure.as_ref().filter(|failure| !is_expected(failure)) {
             let detail = format!("{}-{}: {failure:?}", status.topic, status.id.partition);
             self.target.history().fail("an intact source fails no partition", detail);
         }
