@@ -39,12 +39,13 @@ impl Log {
         let Ok(batch) = BatchView::first_of(&bytes) else { return Ok(None) };
 
         // A flipped bit in the header would look like a difference between the copy and its source, and the
-        // scrubber may not have found it yet.
-        if batch.verify_crc().is_err() {
+        // scrubber may not have found it yet. The checksum does not cover the base offset.
+        let header = *batch.header();
+        let base_offset = offset.plus(-i64::from(header.last_offset_delta));
+        if batch.verify_crc().is_err() || header.base_offset != base_offset {
             return Ok(None);
         }
 
-        let header = *batch.header();
         let is_reset =
             may_reset_producers(&header) && resets_producers(&header, &bytes[RECORD_BATCH_OVERHEAD..]);
         Ok(Some((header, is_reset)))

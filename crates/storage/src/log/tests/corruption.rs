@@ -309,15 +309,17 @@ fn sole_replica_keeps_the_offsets_of_a_corrupt_last_batch() {
 
 #[test]
 fn last_batch_is_unknown_if_a_bit_has_flipped_since_the_log_was_opened() {
-    let mut log = written();
-    log.restart_cleanly();
-    assert!(log.log().last_batch().unwrap().is_some());
+    // These bytes are in the base offset, and in the checksum.
+    for byte in [6, 17] {
+        let mut log = written();
+        log.flush();
+        assert!(log.log().last_batch().unwrap().is_some());
 
-    // This byte is the first of the checksum.
-    log.disk.flip_bit(&log.path(SECOND), ((3 * batch_size() + 17) * 8) as u64);
-    log.disk.evict();
+        log.disk.flip_bit(&log.path(SECOND), ((3 * batch_size() + byte) * 8) as u64);
+        log.disk.evict();
 
-    assert_eq!(log.log().last_batch().unwrap(), None);
+        assert_eq!(log.log().last_batch().unwrap(), None, "byte {byte}");
+    }
 }
 
 /// Each case has the batches whose epoch changes, and the new one.
