@@ -129,7 +129,8 @@ impl Partition {
 
     /// Handles the verdict of an audit of this pass, its [`Audit::digest`] and its [`Audit::aborts`].
     pub fn on_audited(&mut self, verdict: Result<(), Fault>, digest: Option<u64>, aborts: &Aborts) {
-        self.audit_errors = None;
+        // The series of errors continues if a blocking audit must follow, which may be unable to begin.
+        let errors = self.audit_errors.take();
 
         let is_incomparable = digest.is_none() && matches!(verdict, Err((FailureKind::Tombstones, _)));
         let verdict = self.check_transactions_audited(is_incomparable).and(verdict);
@@ -140,7 +141,10 @@ impl Partition {
                 self.change_state(|state| state.accepted_digest = digest);
             }
             // The copy may have got the tombstone during a closing audit, so a blocking one decides.
-            Err(_) if matches!(self.step, Step::Fetching(_)) => return self.await_audit(),
+            Err(_) if matches!(self.step, Step::Fetching(_)) => {
+                self.audit_errors = errors;
+                return self.await_audit();
+            }
             Err((kind, detail)) => return self.fail(kind, &detail),
         }
 

@@ -173,7 +173,13 @@ impl Partition {
     }
 
     pub fn on_source_error(&mut self, code: ErrorCode, now: Now) {
-        self.on_source_failed(&format!("the source responds with {}", code.name()), now);
+        let reason = format!("the source responds with {}", code.name());
+
+        // The next fetch ends an ordinary series of errors, and a closing audit would follow at once.
+        if matches!(self.step, Step::FindingEnd(..)) {
+            return self.on_audit_failed(&reason, now);
+        }
+        self.on_source_failed(&reason, now);
     }
 
     /// Handles the source's metadata, and checks that it is still that of the same cluster and topic.
