@@ -204,6 +204,7 @@ impl Rows {
         host: &dyn Host,
     ) -> anyhow::Result<Option<String>> {
         let (shape, mut error) = self.interpret(input, mode);
+        self.evolution.origins.has_schemas |= matches!(shape, Shape::Decoded(_));
 
         let binding = match self.encode(input, shape, error.as_deref(), host)? {
             Ok(binding) => binding,
@@ -273,7 +274,6 @@ impl Rows {
         let fields = shape.fields();
         let changes_before = self.evolution.change_count;
         let assignments = self.evolution.assign(&fields);
-        self.evolution.origins.has_schemas |= matches!(shape, Shape::Decoded(_));
 
         // New columns move the leaves of the other bindings.
         if self.evolution.change_count > changes_before {
