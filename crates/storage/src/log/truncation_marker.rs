@@ -107,18 +107,16 @@ impl TruncationMarkers {
 }
 
 impl MarkerRemoval {
-    /// Removes the markers if they are obsolete, given that everything below `synced_to` is durable.
+    /// Removes the markers that are obsolete, given that everything below `synced_to` is durable.
     pub(super) fn run(&self, disk: &dyn Disk, dir: &Path, synced_to: Offset) -> Result<(), StorageError> {
         let Some(markers) = &self.markers.0 else { return Ok(()) };
         let mut markers = lock(markers);
         if synced_to < markers.checkpoint_max || self.generation != markers.generation {
             return Ok(());
         }
-        if markers.offsets.last().is_some_and(|offset| synced_to <= *offset) {
-            return Ok(());
-        }
 
-        while let Some(offset) = markers.offsets.first().copied() {
+        // A marker stays while the log may have had no record at its offset since the truncation.
+        while let Some(offset) = markers.offsets.first().copied().filter(|offset| *offset < synced_to) {
             disk.remove_file(&dir.join(truncation_marker_name(offset)))?;
             markers.offsets.remove(&offset);
         }
@@ -128,4 +126,25 @@ impl MarkerRemoval {
 
 fn lock(markers: &Arc<Mutex<Markers>>) -> MutexGuard<'_, Markers> {
     markers.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::simulated::SimulatedDisk;
+
+    #[test]
+    fn flush_removes_each_marker_that_it_has_passed() {
+        let disk = SimulatedDisk::new(0);
+        let dir = Path::new("/orders-0");
+        disk.create_dir_all(dir).unwrap();
+        let mut markers = TruncationMarkers::default();
+        for offset in [2, 8] {
+            markers.add(&disk, dir, Offset(offset), Offset(4)).unwrap();
+        }
+
+        markers.removal().run(&disk, dir, Offset(8)).unwrap();
+
+        assert_eq!(markers.first(), Some(Offset(8)));
+    }
 }
