@@ -4,6 +4,10 @@
 //! may also be newer than the image, or the metadata may be from a backup. So a broker acts only if its node
 //! has read the record of the deletion. A leader that has caught up from a snapshot has not, and other
 //! brokers then take over.
+//!
+//! The record of a partition's last segment stays until its final purge, and so tells all brokers whether that
+//! is still due. A partition that had no segment left may still have the object with its log start offset.
+//! No record shows the end of its purge, so each broker that knows of it purges it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,6 +49,8 @@ pub(super) struct DeletedTopics {
     next_load: Monotonic,
     /// The partitions of the other topics, with their numbers of segments.
     unknown: Vec<(RemotePartition, usize)>,
+    /// The partitions of the missing topics that have had a segment since they were first missed.
+    with_segments: BTreeSet<PartitionId>,
     /// The time of each partition's last successful purge, and `true` if that was the final one.
     purged: BTreeMap<PartitionId, (Monotonic, bool)>,
     /// Partitions whose final purge is in flight.
@@ -61,6 +67,7 @@ impl DeletedTopics {
             missing: BTreeMap::new(),
             next_load: Monotonic(0),
             unknown: Vec::new(),
+            with_segments: BTreeSet::new(),
             purged: BTreeMap::new(),
             finishing: BTreeSet::new(),
             purge_count: 0,
@@ -187,6 +194,7 @@ impl RemoteLogManager {
         let since = |id| (id, state.missing.get(&id).copied().unwrap_or(now.mono));
         state.missing = missing.iter().map(|partition| since(partition.id.topic_id)).collect_map();
         state.confirmed.retain(|id| state.missing.contains_key(id));
+        state.with_segments.retain(|id| state.missing.contains_key(&id.topic_id));
         state.purged.retain(|id, _| state.missing.contains_key(&id.topic_id));
 
         // The node may have read the deletion of the others before this shard started, so its list is loaded.
@@ -203,20 +211,23 @@ impl RemoteLogManager {
             let is_leader = self.consumer.partition_of(id).is_some_and(|index| led.contains(&index));
             let age = now.mono.since(state.missing[&id.topic_id]);
             let count = self.segments.of(id).count();
+            if count > 0 {
+                state.with_segments.insert(id);
+            }
+            let is_purged_by_another = count == 0 && state.with_segments.contains(&id);
 
             // The leader of the metadata partition purges a deleted topic, and any broker does after the
             // delay. A topic without a record of its deletion is only reported.
             match DeletedTopic::check(&partition, &state.confirmed) {
-                Some(topic) if is_leader || (count > 0 && age >= takeover_delay) => {
+                Some(topic) if is_leader || (!is_purged_by_another && age >= takeover_delay) => {
                     own.push((partition, topic))
                 }
-                // A partition without segments may still have the object with its log start offset. The
-                // leader may be down, and this broker may be about to succeed it.
+                // The leader may be down, and this broker may be about to succeed it.
                 Some(_) if age < takeover_delay => {}
                 None if is_leader && count > 0 && age >= REPORT_DELAY => {
                     state.unknown.push((partition, count))
                 }
-                None if is_leader && age < REPORT_DELAY => {}
+                None if age < REPORT_DELAY => {}
                 _ => self.segments.remove_if_empty(id),
             }
         }
