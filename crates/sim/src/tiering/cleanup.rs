@@ -55,8 +55,9 @@ impl TieringChecker {
                 return Some(format!("{stem} is {state:?}, and its records are deleted"));
             }
 
-            // An earlier leader may still finish its copy, so that is deleted only once it is redundant.
-            let is_awaited = *state == SegmentState::CopyStarted
+            // An earlier leader may still finish its copy, and a replica may have relied on a segment whose
+            // deletion has begun. So either is deleted only once it is redundant.
+            let is_awaited = *state != SegmentState::CopyFinished
                 && leader.is_some_and(|leader| segment.end_offset > copied_end(leader, &segments));
             if !is_awaited && (*state != SegmentState::CopyFinished || !is_complete(&objects, &stem)) {
                 return Some(format!("{stem} is {state:?}, and not readable"));
