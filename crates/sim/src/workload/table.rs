@@ -50,6 +50,8 @@ pub struct Table {
     resume: RefCell<Resume>,
     /// `ottla.iceberg.memo`, as the last writer to end a step has stored it.
     memo: Cell<Option<TableMemo>>,
+    /// Whether a former leader has reported to a writer that its log diverges from the writer's position.
+    has_stale_divergence: Cell<bool>,
     /// Share of the effects that fail, in thousandths.
     fault_permille: u64,
     /// The writer that has ended last, for the audit.
@@ -65,6 +67,7 @@ pub fn start(context: &ClientContext) {
         warehouse: RefCell::new(Warehouse::new(topic, sim.chance(400))),
         resume: RefCell::default(),
         memo: Cell::new(None),
+        has_stale_divergence: Cell::new(false),
         fault_permille: [2, 10, 30][sim.index(3)],
         last_writer: RefCell::default(),
     });

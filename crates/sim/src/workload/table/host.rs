@@ -17,7 +17,7 @@ use ottla_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
-use ottla_protocol::types::{Offset, Uuid};
+use ottla_protocol::types::{Offset, PartitionId, TopicId, Uuid};
 use ottla_table::{CatalogRequest, CatalogResponse, Decoded, EncodedValue, PartitionFetch, Reply};
 
 use super::super::fetch::Isolation;
@@ -165,7 +165,7 @@ impl ottla_table::Host for Host {
         Box::pin(async move {
             self.maybe_interrupt(1).await;
             let mut client = self.take_client();
-            let responses = fetch(&mut client, self.table.topic, &partitions, size_max).await;
+            let responses = fetch(&mut client, &self.table, &partitions, size_max).await;
             self.client.set(Some(client));
             Ok(responses)
         })
@@ -245,11 +245,11 @@ fn long_delay(sim: &Kernel) -> u64 {
 /// Sends one Fetch request to each leader.
 async fn fetch(
     client: &mut Client,
-    name: &str,
+    table: &Table,
     partitions: &[PartitionFetch],
     size_max: usize,
 ) -> Vec<PartitionData> {
-    let topic = client.topic(name).await;
+    let topic = client.topic(table.topic).await;
     let mut by_leader = BTreeMap::<i32, Vec<FetchPartition>>::new();
     for &PartitionFetch { partition, offset, last_fetched_epoch } in partitions {
         by_leader.entry(topic.leaders[partition as usize]).or_default().push(FetchPartition {
@@ -275,6 +275,16 @@ async fn fetch(
             Some(fetched) => responses.extend(fetched),
             None => responses.extend(partitions.iter().map(unavailable)),
         }
+    }
+
+    let is_stale_divergence = |data: &PartitionData| {
+        let id = PartitionId { topic_id: TopicId(topic.id), partition: data.partition_index };
+        let current = client.sim.image.borrow().topics.partition(id).map(|state| state.leader_epoch.0);
+        data.diverging_epoch.end_offset >= 0 && current > Some(client.leader_epoch(topic.id, id.partition))
+    };
+    if responses.iter().any(is_stale_divergence) {
+        table.has_stale_divergence.set(true);
+        client.refresh();
     }
 
     if responses.iter().any(|data| data.error_code != 0) {

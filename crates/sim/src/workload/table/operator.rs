@@ -22,6 +22,11 @@ pub async fn resume(context: &ClientContext, table: &Table, stop: &Stop) {
     }
     sim.log(|| format!("the table has stopped: {stop:?}"));
 
+    // This stop must end without a decision (docs/design/copies.md#table-stops).
+    if cause == StopCause::Truncated && sim.nodes() > 1 && table.has_stale_divergence.get() {
+        return;
+    }
+
     let has_cause = match cause {
         StopCause::RolledBack => table.warehouse.borrow().checker.rolled_back_commits.contains(&commit_id),
         // Only a single node serves records that it can lose (docs/design/durability.md#acknowledgements).
