@@ -185,7 +185,16 @@ impl Log {
         {
             let offset = range.offsets.start;
             tracing::warn!(dir = %self.dir.display(), %offset, "truncating a corrupt range at the end of the log; it is fetched again");
-            self.truncate_to(offset, context.now.wall)?.run(&*self.disk)?;
+
+            // The first segment may be lost with its snapshot. Only a later snapshot then has the producers of
+            // the remote records, and the truncation removes that one. So the log is emptied, and the replica
+            // downloads a snapshot as a new one does.
+            let loses_producers = self.is_tiered()
+                && offset == self.segments[0].base_offset
+                && self.snapshots.floor(offset).is_none();
+            let end = if loses_producers { Offset::ZERO } else { offset };
+
+            self.truncate_to(end, context.now.wall)?.run(&*self.disk)?;
             report.corrupt_range_count = self.corrupt_ranges().len();
         }
         Ok(())

@@ -232,6 +232,25 @@ fn redundant_replica_gives_up_a_hole_at_its_end_whose_epochs_are_unknown() {
 }
 
 #[test]
+fn redundant_replica_starts_over_if_a_hole_at_its_end_has_taken_the_snapshot_of_its_remote_records() {
+    let follower = Role { leadership: Leadership::Other, membership: Membership::None, ..Role::default() };
+    let mut log = written();
+    let tiering = TieringConfig { local_retention_bytes: Some(0), ..TieringConfig::default() };
+    Arc::make_mut(&mut log.config).tiering = Some(tiering);
+    log.log().roll(Timestamp(0)).unwrap();
+    log.restart_cleanly();
+    let retained = log.log().apply_retention(Offset(16), Offset(12), usize::MAX, Timestamp(0)).unwrap();
+    assert_eq!(retained.dropped.len(), 3);
+    log.flush();
+
+    log.open.on_corruption = OnCorruption::Keep { redundant: Redundant::check(follower) };
+    lose(&log, 12, Loss::AllFiles);
+    log.restart_uncleanly().unwrap();
+
+    assert_eq!(log.log().log_end_offset(), Offset::ZERO);
+}
+
+#[test]
 fn replica_without_newest_segments_ends_before_them() {
     let mut log = written();
     log.open.on_corruption = OnCorruption::Keep { redundant: None };
