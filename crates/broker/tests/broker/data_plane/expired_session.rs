@@ -6,7 +6,7 @@ use ottla_broker::message::Session;
 use ottla_broker::shard::ShardInput;
 use ottla_broker::testkit::BrokerHost;
 use ottla_broker::testkit::requests::{
-    TOPIC, batch, fetch, fetched, fetched_bytes, list_offsets, produce, produced,
+    TOPIC, batch, fetch, fetched, fetched_bytes, idempotent, list_offsets, produce, produced,
 };
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::delete_records_request::{
@@ -70,6 +70,23 @@ fn offsets_beyond_log_get_retriable_error_while_session_is_expired() {
     assert_eq!(fetched(&host.call(&fetch(60, 0, 1))).current_leader.leader_id, -1);
     renew_session(&mut host);
     assert_eq!(errors_beyond_the_log(&mut host), usual);
+}
+
+#[test]
+fn sequence_beyond_log_gets_retriable_error_without_lease() {
+    let mut host = start();
+    let send = |host: &mut BrokerHost, sequence| {
+        produced(&host.call(&produce(1, idempotent(host.now, 7, 0, sequence, &["c"])))).0
+    };
+    assert_eq!(send(&mut host, 0), 0);
+    assert_eq!(send(&mut host, 2), ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER.0);
+
+    let session = Session { expires_at: host.now.mono + SESSION, lease_expires_at: host.now.mono };
+    host.handle_all(|| ShardInput::Session(session));
+    host.advance(Duration::from_millis(1));
+
+    assert_eq!(send(&mut host, 2), RETRIABLE);
+    assert_eq!(send(&mut host, 1), 0);
 }
 
 #[test]

@@ -49,7 +49,15 @@ pub(super) fn append(
         {
             (PartitionProduceResponse::default(), Pending::Validation)
         }
-        Err(rejection) => {
+        Err(mut rejection) => {
+            // A new leader may have the batches that this log lacks. The client must then retry there, and not
+            // take them for lost.
+            if rejection.is_out_of_order()
+                && let Some(error) = apis.cx.beyond_log_end_error(now)
+            {
+                rejection = Rejection::Code(error);
+            }
+
             // After a rejection for overload, the producer's later batches must not overtake its retry. After
             // a final rejection, they must not wait for one.
             let retries = &mut apis.state.validation_queue.expected_retries;
@@ -86,6 +94,17 @@ pub(super) enum Rejection {
     Append(AppendError),
     /// The client must refresh its metadata, and then send the batch again (see `refresh_hints`).
     RefreshHint,
+}
+
+impl Rejection {
+    /// Returns `true` if the batch's sequence number does not continue those of its producer in the log.
+    const fn is_out_of_order(&self) -> bool {
+        matches!(
+            self,
+            Self::Code(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER)
+                | Self::Append(AppendError::OutOfOrderSequence { .. })
+        )
+    }
 }
 
 /// Does the work of [`append`], and leaves the handling of a rejection to it.
