@@ -134,7 +134,8 @@ impl Partition {
                 self.errors = None;
             }
             Running::Describe => self.last_batch = position.last_batch,
-            // A repair has truncated the log. Without a position, the next operation reads the new last batch.
+            // A repair has truncated the log. Without a position, the next operation reads the new last
+            // batch.
             Running::Poll if previous_end != Some(position.log_end) => {
                 self.position = None;
                 self.drop_pending();

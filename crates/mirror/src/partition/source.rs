@@ -76,8 +76,8 @@ pub(super) enum Step {
     /// A blocking audit is needed, and waits until the source's high watermark is current.
     ///
     /// A new leader's high watermark can be below records that its cleaner has relied on. An audit could not
-    /// read those, and would blame a tombstone for each record that they replace. Until the high watermark has
-    /// caught up, the leader refuses to list it (KIP-207).
+    /// read those, and would blame a tombstone for each record that they replace. Until the high watermark
+    /// has caught up, the leader refuses to list it (KIP-207).
     FindingEnd(Leader, bool),
     /// The partition waits for a blocking audit. The next pass begins after it.
     Auditing(Leader),

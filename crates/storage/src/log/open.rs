@@ -186,9 +186,9 @@ impl Log {
             let offset = range.offsets.start;
             tracing::warn!(dir = %self.dir.display(), %offset, "truncating a corrupt range at the end of the log; it is fetched again");
 
-            // The first segment may be lost with its snapshot. Only a later snapshot then has the producers of
-            // the remote records, and the truncation removes that one. So the log is emptied, and the replica
-            // downloads a snapshot as a new one does.
+            // The first segment may be lost with its snapshot. Only a later snapshot then has the producers
+            // of the remote records, and the truncation removes that one. So the log is emptied, and the
+            // replica downloads a snapshot as a new one does.
             let loses_producers = self.is_tiered()
                 && offset == self.segments[0].base_offset
                 && self.snapshots.floor(offset).is_none();

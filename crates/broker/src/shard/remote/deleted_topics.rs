@@ -5,9 +5,9 @@
 //! has read the record of the deletion. A leader that has caught up from a snapshot has not, and other
 //! brokers then take over.
 //!
-//! The record of a partition's last segment stays until its final purge, and so tells all brokers whether that
-//! is still due. A partition that had no segment left may still have the object with its log start offset.
-//! No record shows the end of its purge, so each broker that knows of it purges it.
+//! The record of a partition's last segment stays until its final purge, and so tells all brokers whether
+//! that is still due. A partition that had no segment left may still have the object with its log start
+//! offset. No record shows the end of its purge, so each broker that knows of it purges it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

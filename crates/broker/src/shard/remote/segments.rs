@@ -138,7 +138,8 @@ impl Segments {
             }
         }
 
-        // A partition without segments may still have a log start marker, so its entry must survive a restart.
+        // A partition without segments may still have a log start marker, so its entry must survive a
+        // restart.
         let empty = self.partitions.values().filter(|entry| entry.by_id.is_empty());
         for segment in empty.filter_map(|entry| entry.last_deleted.as_ref()) {
             events.push(SegmentEvent::Add(Arc::clone(segment)));

@@ -50,8 +50,8 @@ pub(super) fn append(
             (PartitionProduceResponse::default(), Pending::Validation)
         }
         Err(mut rejection) => {
-            // A new leader may have the batches that this log lacks. The client must then retry there, and not
-            // take them for lost.
+            // A new leader may have the batches that this log lacks. The client must then retry there, and
+            // not take them for lost.
             if rejection.is_out_of_order()
                 && let Some(error) = apis.cx.beyond_log_end_error(now)
             {
