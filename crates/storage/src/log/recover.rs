@@ -425,12 +425,18 @@ impl Log {
 
     /// Detects an offset gap before the segment at `index`, which means that the unsynced tail of the
     /// previous segment was lost. A compacted log may have such gaps, unless a [roll
-    /// marker](super::roll_marker) excludes them.
+    /// marker](super::roll_marker) excludes them, or that segment is shorter than its seal says.
     fn check_gap(&self, index: usize, first: usize, context: &OpenContext) -> Option<BadBatch> {
+        if index <= first {
+            return None;
+        }
+
+        let previous = &self.segments[index - 1];
+        let seal = self.seals.of(previous.base_offset).filter(|seal| !seal.state.is_broken());
+        let is_cut_short = seal.is_some_and(|seal| previous.size < seal.size);
         let may_be_intact =
             self.may_have_gaps(context) || self.gaps.may_have_fetched(self.segments[index].base_offset);
-        let is_gap = index > first
-            && (!may_be_intact || self.gaps.is_marked_gapless(self.segments[index - 1].base_offset))
+        let is_gap = (!may_be_intact || is_cut_short || self.gaps.is_marked_gapless(previous.base_offset))
             && self.segments[index].base_offset > self.log_end_offset
             && self.log_end_offset >= context.recovery_point;
         if !is_gap {

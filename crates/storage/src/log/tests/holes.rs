@@ -200,6 +200,28 @@ fn lost_end_above_the_recovery_point_is_a_torn_tail_unless_the_segment_is_empty(
 }
 
 #[test]
+fn compacted_log_ends_at_a_segment_that_is_shorter_than_its_unsynced_seal() {
+    let mut log = written();
+    Arc::make_mut(&mut log.config).cleanup_policy.compact = true;
+    log.open.on_corruption = OnCorruption::Keep { redundant: None };
+    log.open.had_clean_shutdown = false;
+    log.open.recovery_point = Offset::ZERO;
+
+    // The log has no roll marker, and the seals from offset 8 on do not show the flush.
+    let entries = log.disk.list(Path::new(DIR)).unwrap();
+    for synced in entries.iter().filter_map(|entry| Seal::parse(&entry.name)) {
+        if synced.base_offset >= Offset(8) {
+            let closed = Seal { state: crate::layout::SealState::Closed, ..synced };
+            log.disk.rename(&synced.in_dir(Path::new(DIR)), &closed.in_dir(Path::new(DIR))).unwrap();
+        }
+    }
+    lose(&log, 8, Loss::CutTo(batch_size()));
+    log.reopen().unwrap();
+
+    assert_eq!(log.log().log_end_offset(), Offset(10));
+}
+
+#[test]
 fn former_end_from_before_a_truncation_shows_no_hole() {
     let mut log = written();
     log.log().truncate_to(Offset(14), Timestamp(0)).unwrap().run(&log.disk).unwrap();
