@@ -115,7 +115,8 @@ def test_value_that_does_not_decode_keeps_its_bytes_and_the_reason(node_of):
 
     series.check()
     node.until(
-        lambda: node.status("errors")["contents"]["error_row_count"] == len(invalid), "errors are counted"
+        lambda: (node.status("errors")["contents"] or {}).get("error_row_count") == len(invalid),
+        "errors are counted",
     )
 
 
