@@ -89,6 +89,11 @@ impl<'a> HeaderReader<'a> {
         Self { file, end, access, buffer, held_from: 0, held: 0, is_sparse: false }
     }
 
+    /// Returns the position at which the batches end.
+    pub(crate) const fn end(&self) -> u32 {
+        self.end
+    }
+
     /// Reads the header of the batch at `position`, which must be before the end. Returns `Ok(Err)` if the
     /// batch is invalid or incomplete.
     pub(crate) fn at(&mut self, position: u32) -> Result<Result<AnyHeader, BatchError>, ReadFault> {
@@ -161,6 +166,8 @@ pub(crate) enum BatchFault {
     Order { expected: i64, got: i64 },
     #[error("its offset is beyond that of the next batch, {next} at position {position}")]
     Misplaced { next: i64, position: u32 },
+    #[error("its offsets overlap those of the next batch, and either may be wrong up to position {position}")]
+    Overlap { next: i64, position: u32 },
     #[error("leader epoch {got} after {before}")]
     Epoch { before: i32, got: i32 },
     #[error("its leader epoch {got} is beyond that of the next batch, {next_epoch} at position {position}")]

@@ -42,6 +42,7 @@ mod lost_end;
 mod mirror;
 mod nonblocking;
 mod open;
+mod overlap;
 mod patch;
 mod producer_batches;
 mod read;

@@ -11,7 +11,8 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 use super::Log;
 use super::epoch_check::{EpochCheck, checkpoint_complete_to};
 use super::open::{Extent, OpenContext};
-use super::recover::{BadBatch, BatchBounds, Previous, locate_corruption};
+use super::overlap::locate_corruption;
+use super::recover::{BadBatch, BatchBounds, Previous};
 use crate::batch_scanner::{Access, BatchFault, CHUNK_SIZE, HeaderReader, SCAN_SIZE};
 use crate::checkpoint::read_epochs;
 use crate::config::LogConfig;
@@ -373,7 +374,7 @@ pub(super) fn find_corrupt_ranges_in_segment(
             {
                 first.with_raised_epoch(&bad, *got, expected)
             }
-            _ => locate_corruption(before.as_ref(), bad),
+            _ => locate_corruption(&mut reader, before.as_ref(), bad, next.unwrap_or(check.complete_to))?,
         };
 
         let search = Search {
@@ -384,20 +385,18 @@ pub(super) fn find_corrupt_ranges_in_segment(
             expected: bad.expected,
             may_be_torn: false,
         };
-        let next_valid = match bad.fault {
-            BatchFault::Misplaced { next, position } | BatchFault::EpochAhead { next, position, .. } => {
-                Some((position, Offset(next)))
-            }
-            _ => search.run()?.next_valid.map(|next_valid| (next_valid.position, next_valid.base_offset)),
+        let next_valid = match bad.next_valid() {
+            Some(next_valid) => Some(next_valid),
+            None => search.run()?.next_valid,
         };
 
-        let to = next_valid.map_or(size, |(position, _)| position);
-        let resumes_at = next_valid.map(|(_, offset)| offset).or(next);
+        let to = next_valid.map_or(size, |next_valid| next_valid.position);
+        let resumes_at = next_valid.map(|next_valid| next_valid.base_offset).or(next);
         corruption.push(bad.range_to(&**file, to, resumes_at));
         *epoch = bad.epoch_before;
-        let Some((next_position, offset)) = next_valid else { break };
-        position = next_position;
-        expected = offset;
+        let Some(next_valid) = next_valid else { break };
+        position = next_valid.position;
+        expected = next_valid.base_offset;
     }
     Ok(corruption)
 }

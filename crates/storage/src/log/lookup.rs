@@ -6,7 +6,8 @@ use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::types::Offset;
 
 use super::nonblocking::DeferredWork;
-use super::recover::{BadBatch, BatchBounds, Previous, check_batch, locate_corruption};
+use super::overlap::locate_corruption;
+use super::recover::{BadBatch, BatchBounds, Previous, check_batch};
 use super::{KeptRange, Log};
 use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault, check_crc};
 use crate::error::StorageError;
@@ -363,12 +364,18 @@ impl Log {
                 before = None;
             }
 
-            let bad = locate_corruption(before.as_ref().map(|batch| &batch.previous), bad);
-            expected = bad.expected;
-            if bad.has_valid_crc() {
-                // The previous batch was the corrupt one, so check the current one again.
+            let bad = locate_corruption(&mut reader, before.as_ref().map(|batch| &batch.previous), bad, end)?;
+            if let Some(next_valid) = bad.next_valid() {
+                // The corruption begins with the previous batch, which therefore gets no entry.
+                position = next_valid.position;
+
+                // The offset must not rise. After a truncation, the corruption can seem to reach the former
+                // end of the log.
+                expected = expected.min(next_valid.base_offset);
                 continue;
             }
+
+            expected = bad.expected;
             if let Some(batch) = before {
                 segment.index_batch(batch.position, &batch.header, index_interval_bytes);
             }

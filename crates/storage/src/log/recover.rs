@@ -11,6 +11,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 use super::before_scan::BeforeScan;
 use super::lost_end::would_lose_end;
 use super::open::{Extent, OpenContext};
+use super::overlap::locate_corruption;
 use super::snapshots::Snapshots;
 use super::{CorruptRange, Log};
 use crate::batch_scanner::{
@@ -40,7 +41,19 @@ impl BadBatch {
     /// Returns `true` if the CRC is valid, and only the next batch revealed an error in a field outside the
     /// CRC.
     pub const fn has_valid_crc(&self) -> bool {
-        matches!(self.fault, BatchFault::Misplaced { .. } | BatchFault::EpochAhead { .. })
+        self.next_valid().is_some()
+    }
+
+    /// Returns the end of the corruption, if the batches that have revealed it also show where it ends.
+    pub const fn next_valid(&self) -> Option<NextValidBatch> {
+        match self.fault {
+            BatchFault::Misplaced { next, position }
+            | BatchFault::Overlap { next, position }
+            | BatchFault::EpochAhead { next, position, .. } => {
+                Some(NextValidBatch { position, base_offset: Offset(next) })
+            }
+            _ => None,
+        }
     }
 
     /// Returns the corrupt range of `file` that starts with this batch, and ends at the position `to`.
@@ -85,9 +98,10 @@ impl BadBatch {
 #[derive(Clone, Copy)]
 pub(super) struct Previous {
     position: u32,
-    expected: Offset,
+    /// The end offset of the batch before this one.
+    pub expected: Offset,
     epoch_before: Option<LeaderEpoch>,
-    header: AnyHeader,
+    pub header: AnyHeader,
 }
 
 impl Previous {
@@ -487,7 +501,8 @@ impl Log {
         let mut headers = vec![0; SCAN_SIZE.min(size as usize).max(64)];
         let mut bytes = vec![0; CHUNK_SIZE.min(size as usize).max(64)];
         let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut headers);
-        let end = self.segments.get(index + 1).map_or(Offset(i64::MAX), |next| next.base_offset);
+        let next_segment = self.segments.get(index + 1).map(|next| next.base_offset);
+        let end = next_segment.unwrap_or(Offset(i64::MAX));
         let mut previous = None::<Previous>;
         let check = self.epoch_check_of_scan(index, &file, context);
 
@@ -519,7 +534,8 @@ impl Log {
                 Ok(header) => header,
                 Err(fault) => {
                     let bad = BadBatch { position, expected, epoch_before: epoch, fault };
-                    return Ok(Some(locate_corruption(previous.as_ref(), bad)));
+                    let known_end = next_segment.unwrap_or(self.synced_end(context));
+                    return locate_corruption(&mut reader, previous.as_ref(), bad, known_end).map(Some);
                 }
             };
 
@@ -637,8 +653,8 @@ impl Log {
         }
 
         let mut damage = search.run()?;
-        if let BatchFault::Misplaced { next, position } = bad.fault {
-            damage.next_valid = Some(NextValidBatch { position, base_offset: Offset(next) });
+        if let Some(next_valid) = bad.next_valid() {
+            damage.next_valid = Some(next_valid);
             return Ok(Some(damage));
         }
 
@@ -901,22 +917,4 @@ pub(crate) fn epoch_of(header: &AnyHeader) -> LeaderEpoch {
         AnyHeader::Current(header) => header.leader_epoch,
         AnyHeader::Legacy(_) => LeaderEpoch::UNKNOWN,
     }
-}
-
-/// Decides which of two overlapping batches is corrupt, since the CRC does not cover the base offset. The
-/// previous batch is blamed if it follows a gap, and would fit before the current one without that gap.
-///
-/// For example, after a batch that ends before 10 come one with the offsets 74 to 78, and one that begins at
-/// 15. The batch at 74 is corrupt: it belongs at 10.
-pub(super) fn locate_corruption(previous: Option<&Previous>, bad: BadBatch) -> BadBatch {
-    let Some(&Previous { position, expected, epoch_before, header }) = previous else { return bad };
-    let BatchFault::Order { got, .. } = bad.fault else { return bad };
-
-    let gap = header.base_offset().map_or(0, |base_offset| base_offset.0 - expected.0);
-    if gap == 0 || got < header.next_offset().0 - gap {
-        return bad;
-    }
-
-    let fault = BatchFault::Misplaced { next: got, position: bad.position };
-    BadBatch { position, expected, epoch_before, fault }
 }

@@ -18,8 +18,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::epoch_check::EpochCheck;
+use super::overlap::locate_corruption;
 use super::read::{ColdRead, Region};
-use super::recover::{BadBatch, BatchBounds, Previous, locate_corruption};
+use super::recover::{BadBatch, BatchBounds, Previous};
 use super::{KeptRange, Log};
 use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, SCAN_SIZE};
 use crate::error::StorageError;
@@ -177,10 +178,8 @@ impl BatchVerification {
                     position += header.size_bytes() as u32;
                 }
                 Err(fault) => {
-                    let bad = locate_corruption(
-                        previous.as_ref(),
-                        BadBatch { position, expected, epoch_before: epoch, fault },
-                    );
+                    let bad = BadBatch { position, expected, epoch_before: epoch, fault };
+                    let bad = locate_corruption(&mut reader, previous.as_ref(), bad, end)?;
                     self.verified.add(good_to(bad.position, bad.expected, bad.epoch_before));
                     if bad.position >= self.to {
                         return Ok(());

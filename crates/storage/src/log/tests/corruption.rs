@@ -1,12 +1,15 @@
 //! Tests of logs that keep their corrupt ranges, and of the patches for them.
 
+use std::path::Path;
+
+use ottla_protocol::record::BatchOptions;
 use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId, Uuid};
 
-use crate::config::{LogConfig, TieringConfig};
+use crate::config::{CleanupPolicy, LogConfig, TieringConfig};
 use crate::io::simulated::{CrashMode, Fault, FaultKind};
-use crate::layout::CorruptionMarker;
+use crate::layout::{CorruptionMarker, FileKind, FileName};
 use crate::log::{Patch, ReadError, ReadRequest};
 use crate::recovery::OnCorruption;
 use crate::remote::RemotePartition;
@@ -100,6 +103,69 @@ fn flipped_bit_costs_only_its_batch_until_another_replica_provides_it() {
         assert_eq!(log.log().corrupt_ranges().len(), 1, "byte {byte}: the range is remembered");
         patch(&mut log, Some(&mut intact));
         assert_eq!(log.records_from(0)[..16], intact.records_from(0), "byte {byte}");
+    }
+}
+
+/// Builds a log whose batches of two records begin at `base_offsets`, as after a compaction. The first five
+/// are in one segment.
+fn with_gaps(base_offsets: &[i64]) -> Fixture {
+    let cleanup_policy = CleanupPolicy { delete: false, compact: true };
+    let mut log = Fixture::new(LogConfig { cleanup_policy, ..small_segments(5 * batch_size() as u32) });
+    log.open.on_corruption = OnCorruption::Keep { redundant: None };
+
+    for &base_offset in base_offsets {
+        let options = BatchOptions {
+            base_offset: Offset(base_offset),
+            leader_epoch: LeaderEpoch(0),
+            ..BatchOptions::default()
+        };
+        log.append_as_follower(&build(options, base_offset, &["some value", "b"])).unwrap();
+    }
+    log.flush();
+    log
+}
+
+/// Flips each low bit of each base offset, so that its batch overlaps a neighbor. For example, 28 becomes 20,
+/// and the batch at 22 could then be the corrupt one too: it fits at 18.
+#[test]
+fn batch_that_overlaps_a_neighbor_is_never_served_in_a_log_with_gaps() {
+    const BASE_OFFSETS: [i64; 9] = [8, 14, 22, 28, 30, 32, 44, 50, 62];
+    let mut intact = with_gaps(&BASE_OFFSETS);
+    let intact_batches = BASE_OFFSETS.map(|offset| intact.read_up_to(offset, i64::MAX, 1));
+
+    for (index, base_offset) in BASE_OFFSETS.into_iter().enumerate() {
+        let previous_end = BASE_OFFSETS[..index].last().map_or(0, |previous| previous + 2);
+        let next_start = BASE_OFFSETS.get(index + 1).copied().unwrap_or(i64::MAX);
+
+        for (bit, is_crash) in (0..7).flat_map(|bit| [(bit, false), (bit, true)]) {
+            // A batch that stays within the gaps around it overlaps no neighbor.
+            let flipped = base_offset ^ (1 << bit);
+            if previous_end <= flipped && flipped + 2 <= next_start {
+                continue;
+            }
+
+            let mut log = with_gaps(&BASE_OFFSETS);
+            if !is_crash {
+                log.restart_cleanly();
+            }
+            let segment = FileName::live(Offset([0, 32][index / 5]), FileKind::Log).in_dir(Path::new(DIR));
+            log.disk.flip_bit(&segment, (index % 5 * batch_size() + 7) as u64 * 8 + bit);
+            log.disk.evict();
+            log.open.recovery_point = Offset(64);
+            log.reopen().unwrap();
+
+            let case = format!("{base_offset} has become {flipped}, after a crash: {is_crash}");
+            assert_eq!(log.log().log_end_offset(), Offset(64), "{case}");
+            for served in (0..64).filter_map(|offset| read(&mut log, offset)) {
+                assert!(intact_batches.contains(&served), "{case}: a batch has the wrong offsets");
+            }
+
+            let [range] = log.log().corrupt_ranges() else { panic!("{case}: one range is corrupt") };
+            assert!(range.offsets.contains(&Offset(base_offset)), "{case}: {range:?}");
+
+            patch(&mut log, Some(&mut intact));
+            assert_eq!(log.records_from(0), intact.records_from(0), "{case}");
+        }
     }
 }
 
