@@ -98,7 +98,11 @@ fn run(runtime: &Runtime, mut server: Option<HttpServer>, setup: oneshot::Receiv
     // Until the node has booted, only the probes are served. If its start fails, the channel closes.
     let starting = async {
         let Some(server) = &mut server else { return setup.await };
+
+        // If this thread was delayed, the setup and a connection can both be waiting. The setup must come
+        // first, or a client that has seen the line "ready" would get the response "starting".
         tokio::select! {
+            biased;
             setup = setup => setup,
             never = server.serve_probes() => match never {},
         }
