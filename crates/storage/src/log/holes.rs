@@ -189,12 +189,8 @@ impl Log {
             };
 
             // A power loss may drop the end of an unsynced segment. Recovery truncates the log there.
-            let excludes_lost_write = seal.state == SealState::Synced
-                || seal.end_offset <= context.recovery_point
-                || context.had_clean_shutdown
-                || !context.may_have_lost_writes;
-            let is_cut_short = excludes_lost_write && self.segments[index].size < seal.size;
-            if is_cut_short || seal.state.is_broken() {
+            let is_cut_short = self.segments[index].size < seal.size;
+            if seal.state.is_broken() || (is_cut_short && !self.may_have_lost_write(seal, context)?) {
                 self.keep_hole(index, seal)?;
             }
         }
@@ -214,6 +210,18 @@ impl Log {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Returns `true` if a power loss can explain why the segment with this `seal` is too short.
+    fn may_have_lost_write(&self, seal: Seal, context: &OpenContext) -> Result<bool, StorageError> {
+        let is_synced = seal.state == SealState::Synced || seal.end_offset <= context.recovery_point;
+        if is_synced || context.had_clean_shutdown || !context.may_have_lost_writes {
+            return Ok(false);
+        }
+
+        // The part of the segment below the recovery point was synced too.
+        let path = FileName::live(seal.base_offset, FileKind::Log).in_dir(&self.dir);
+        Ok(recovery::end_offset(&*self.disk, &path, seal.base_offset)? >= context.recovery_point)
     }
 
     /// Keeps the unexplained gap after the segment at `index`, which recovery has just scanned, as a hole

@@ -199,13 +199,13 @@ fn lost_end_above_the_recovery_point_is_a_torn_tail_unless_the_segment_is_empty(
     }
 }
 
-#[test]
-fn compacted_log_ends_at_a_segment_that_is_shorter_than_its_unsynced_seal() {
+/// Builds a compacted log after a power loss, whose segment at 8 has an unsynced seal.
+fn compacted_with_unsynced_seal(recovery_point: Offset) -> Fixture {
     let mut log = written();
     Arc::make_mut(&mut log.config).cleanup_policy.compact = true;
     log.open.on_corruption = OnCorruption::Keep { redundant: None };
     log.open.had_clean_shutdown = false;
-    log.open.recovery_point = Offset::ZERO;
+    log.open.recovery_point = recovery_point;
 
     // The log has no roll marker, and the seals from offset 8 on do not show the flush.
     let entries = log.disk.list(Path::new(DIR)).unwrap();
@@ -215,10 +215,25 @@ fn compacted_log_ends_at_a_segment_that_is_shorter_than_its_unsynced_seal() {
             log.disk.rename(&synced.in_dir(Path::new(DIR)), &closed.in_dir(Path::new(DIR))).unwrap();
         }
     }
+    log
+}
+
+#[test]
+fn compacted_log_ends_at_a_segment_that_is_shorter_than_its_unsynced_seal() {
+    let mut log = compacted_with_unsynced_seal(Offset(10));
     lose(&log, 8, Loss::CutTo(batch_size()));
     log.reopen().unwrap();
 
     assert_eq!(log.log().log_end_offset(), Offset(10));
+}
+
+#[test]
+fn unsynced_segment_that_ends_below_the_recovery_point_has_a_hole() {
+    let mut log = compacted_with_unsynced_seal(Offset(10));
+    lose(&log, 8, Loss::CutTo(0));
+    log.reopen().unwrap();
+
+    assert_eq!(holes(&mut log), [(8, 12)]);
 }
 
 #[test]
