@@ -22,6 +22,7 @@ use ottla_protocol::types::Offset;
 
 use super::inspect::{CorruptRange, find_corrupt_ranges_in_segment};
 use super::nonblocking::DeferredWork;
+use super::overlap::SegmentEnd;
 use super::patch::CRC;
 use super::{KeptRange, Log};
 use crate::error::StorageError;
@@ -89,8 +90,12 @@ impl Log {
         // This also forgets that a verification has failed.
         self.segments[index].verified = None;
 
-        let found =
-            find_corrupt_ranges_in_segment(&file, (base_offset, size), Some(end), (&mut None, &check))?;
+        let found = find_corrupt_ranges_in_segment(
+            &file,
+            (base_offset, size),
+            SegmentEnd::Known(end),
+            (&mut None, &check),
+        )?;
 
         // The known ranges are replaced only after the last step that can fail. A later verification would
         // find them again, but not that they are unreplayed.

@@ -10,8 +10,9 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::Log;
 use super::epoch_check::{EpochCheck, checkpoint_complete_to};
+use super::gap_evidence::GapEvidence;
 use super::open::{Extent, OpenContext};
-use super::overlap::locate_corruption;
+use super::overlap::{SegmentEnd, locate_corruption};
 use super::recover::{BadBatch, BatchBounds, Previous};
 use crate::batch_scanner::{Access, BatchFault, CHUNK_SIZE, HeaderReader, SCAN_SIZE};
 use crate::checkpoint::read_epochs;
@@ -282,9 +283,13 @@ fn find_corrupt_ranges(
     let mut epoch = None;
     let entries = read_epochs(&**disk, &dir.join(LEADER_EPOCH_CHECKPOINT)).ok().flatten();
     let checkpoint = LeaderEpochs::new(entries.unwrap_or_default());
+    let gaps = GapEvidence::load(&disk.list(dir)?);
 
     for (index, segment) in files.iter().enumerate() {
-        let next = files.get(index + 1).map(|next| next.base_offset);
+        let end = match files.get(index + 1) {
+            Some(next) => SegmentEnd::Known(next.base_offset),
+            None => SegmentEnd::Unknown(&gaps),
+        };
         let file = disk.open(&segment.path, OpenMode::ReadOnly)?;
         let size = u32::try_from(segment.size).unwrap_or(u32::MAX);
         let check = EpochCheck {
@@ -299,7 +304,7 @@ fn find_corrupt_ranges(
         };
 
         for range in
-            find_corrupt_ranges_in_segment(&file, (segment.base_offset, size), next, (&mut epoch, &check))?
+            find_corrupt_ranges_in_segment(&file, (segment.base_offset, size), end, (&mut epoch, &check))?
         {
             // Recovery truncates the log at such a hole, and replays the journal. A repair would fill the
             // hole with an empty batch instead.
@@ -327,18 +332,22 @@ fn find_corrupt_ranges(
     Ok(corruption)
 }
 
-/// Verifies the segment with this base offset and size. `next` is the base offset of the next one, `epoch`
-/// that of the preceding batch, and `check` has the evidence for the leader epochs.
+/// Verifies the segment with this base offset and size. `epoch` is that of the preceding batch, and `check`
+/// has the evidence for the leader epochs.
 pub(super) fn find_corrupt_ranges_in_segment(
     file: &Arc<dyn DiskFile>,
     (base_offset, size): (Offset, u32),
-    next: Option<Offset>,
+    segment_end: SegmentEnd<'_>,
     (epoch, check): (&mut Option<LeaderEpoch>, &EpochCheck),
 ) -> Result<Vec<CorruptRange>, StorageError> {
     let epochs = &check.epochs;
     let mut headers = vec![0; SCAN_SIZE];
     let mut bytes = vec![0; CHUNK_SIZE];
     let mut reader = HeaderReader::new(file, size, Access::Wait, &mut headers);
+    let next = match segment_end {
+        SegmentEnd::Known(end) => Some(end),
+        SegmentEnd::Unknown(_) => None,
+    };
     let end = next.unwrap_or(Offset(i64::MAX));
     let mut position = 0;
     let mut expected = base_offset;
@@ -374,7 +383,7 @@ pub(super) fn find_corrupt_ranges_in_segment(
             {
                 first.with_raised_epoch(&bad, *got, expected)
             }
-            _ => locate_corruption(&mut reader, before.as_ref(), bad, next.unwrap_or(check.complete_to))?,
+            _ => locate_corruption(&mut reader, before.as_ref(), bad, segment_end)?,
         };
 
         let search = Search {
@@ -387,6 +396,7 @@ pub(super) fn find_corrupt_ranges_in_segment(
         };
         let next_valid = match bad.next_valid() {
             Some(next_valid) => Some(next_valid),
+            None if matches!(bad.fault, BatchFault::OverlapAtEnd { .. }) => None,
             None => search.run()?.next_valid,
         };
 

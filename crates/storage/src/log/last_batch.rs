@@ -5,6 +5,7 @@ use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
+use super::overlap::SegmentEnd;
 use super::recover::{BadBatch, epoch_of};
 use super::{Log, OpenContext};
 use crate::batch_scanner::{BatchFault, CHUNK_SIZE, HeaderReader, check_crc};
@@ -19,6 +20,22 @@ impl Log {
             Some(closed_at) if context.had_clean_shutdown => closed_at.max(context.recovery_point),
             _ => context.recovery_point,
         }
+    }
+
+    /// Returns the end of the segment at `index`, as far as it is known during a scan.
+    pub(super) fn end_of_scanned_segment(&self, index: usize, context: &OpenContext) -> SegmentEnd<'_> {
+        match self.segments.get(index + 1) {
+            Some(next) => SegmentEnd::Known(next.base_offset),
+            None if context.had_clean_shutdown => SegmentEnd::Known(self.synced_end(context)),
+            None => SegmentEnd::Unknown(&self.gaps),
+        }
+    }
+
+    /// Returns `true` if the log may end anywhere after `bad`, the last batch of the segment at `index`: its
+    /// base offset is corrupt, and a gap of unknown length may precede it.
+    pub(super) fn may_end_later(&self, index: usize, bad: &BadBatch, context: &OpenContext) -> bool {
+        let SegmentEnd::Unknown(gaps) = self.end_of_scanned_segment(index, context) else { return false };
+        has_wrong_offset(bad) && gaps.may_have_fetched(bad.expected.next())
     }
 
     /// Returns `true` if the end offset and the last epoch of a closed log can be taken from `header`, that
@@ -121,9 +138,12 @@ impl Log {
         damage: &Damage,
         context: &OpenContext,
     ) -> Result<Option<(u32, Offset)>, StorageError> {
-        let Some(batch) = &damage.batch else { return Ok(None) };
-
         let synced_end = self.synced_end(context);
+        if let BatchFault::OverlapAtEnd { end } = bad.fault {
+            return Ok(Some((search.size, Offset(end).max(synced_end))));
+        }
+
+        let Some(batch) = &damage.batch else { return Ok(None) };
         let was_written_whole = if bad.expected < synced_end {
             true
         } else if context.may_have_lost_writes {
@@ -138,9 +158,8 @@ impl Log {
             return Ok(None);
         }
 
-        let has_wrong_offset = matches!(bad.fault, BatchFault::Order { .. } | BatchFault::Range(_))
-            || !is_in_range(bad.expected, batch.header.base_offset);
-        let base_offset = if has_wrong_offset { bad.expected } else { batch.header.base_offset };
+        let is_misplaced = has_wrong_offset(bad) || !is_in_range(bad.expected, batch.header.base_offset);
+        let base_offset = if is_misplaced { bad.expected } else { batch.header.base_offset };
         let mut end = batch.offset_count().map_or(bad.expected, |count| base_offset.plus(count));
         if batch.end() == search.size {
             end = end.max(synced_end);
@@ -151,4 +170,9 @@ impl Log {
 
         if end > bad.expected { Ok(Some((batch.end(), end))) } else { Ok(None) }
     }
+}
+
+/// Returns `true` if the base offset of `bad` is its fault.
+const fn has_wrong_offset(bad: &BadBatch) -> bool {
+    matches!(bad.fault, BatchFault::Order { .. } | BatchFault::Range(_))
 }

@@ -6,7 +6,7 @@ use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::types::Offset;
 
 use super::nonblocking::DeferredWork;
-use super::overlap::locate_corruption;
+use super::overlap::{SegmentEnd, locate_corruption};
 use super::recover::{BadBatch, BatchBounds, Previous, check_batch};
 use super::{KeptRange, Log};
 use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault, check_crc};
@@ -364,7 +364,8 @@ impl Log {
                 before = None;
             }
 
-            let bad = locate_corruption(&mut reader, before.as_ref().map(|batch| &batch.previous), bad, end)?;
+            let previous = before.as_ref().map(|batch| &batch.previous);
+            let bad = locate_corruption(&mut reader, previous, bad, SegmentEnd::Known(end))?;
             if let Some(next_valid) = bad.next_valid() {
                 // The corruption begins with the previous batch, which therefore gets no entry.
                 position = next_valid.position;

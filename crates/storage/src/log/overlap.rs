@@ -18,9 +18,20 @@ use std::ops::Range;
 use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::types::Offset;
 
-use super::recover::{BadBatch, Previous};
+use super::gap_evidence::GapEvidence;
+use super::recover::{BadBatch, Previous, epoch_of};
 use crate::batch_scanner::{BatchFault, HeaderReader, ReadFault};
 use crate::error::StorageError;
+
+/// The offset at which the batches of a segment end.
+#[derive(Clone, Copy)]
+pub(super) enum SegmentEnd<'a> {
+    /// The base offset of the next segment, or the log end offset.
+    Known(Offset),
+    /// The segment is the last one of a log that was not closed, and that has this evidence of gaps. The
+    /// checkpoints give only a lower bound of its end.
+    Unknown(&'a GapEvidence),
+}
 
 /// The corruption that could have moved a batch from its true offsets. A later variant is more likely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,15 +51,12 @@ enum Explanation {
 /// 84 instead, the batch at 15 could also belong at 79. Then both count as corrupt, because a wrong guess
 /// would serve records at the wrong offsets.
 ///
-/// `segment_end` is the base offset of the next segment, or an offset that the log is known to have reached.
-/// Blocks on disk I/O.
-///
-/// Errors: the disk fails.
+/// Blocks on disk I/O. Errors: the disk fails.
 pub(super) fn locate_corruption(
     reader: &mut HeaderReader<'_>,
     previous: Option<&Previous>,
     bad: BadBatch,
-    segment_end: Offset,
+    segment_end: SegmentEnd<'_>,
 ) -> Result<BadBatch, StorageError> {
     let (Some(previous), BatchFault::Order { .. }) = (previous, &bad.fault) else { return Ok(bad) };
     let Some(header) = header_at(reader, bad.position)? else { return Ok(bad) };
@@ -63,38 +71,59 @@ pub(super) fn locate_corruption(
         return Ok(bad);
     }
 
-    // The second batch cannot belong after the one that follows it. If that one is unreadable, nothing shows
-    // that there is space.
     let after = bad.position + header.size_bytes() as u32;
-    let space_end = if after == reader.end() {
-        segment_end
-    } else {
-        header_at(reader, after)?.map_or(second.end, |following| offsets_of(&following).start)
-    };
-    let second_lowered = explain(&second, &(first.end..space_end));
-
-    Ok(match first_raised.cmp(&second_lowered) {
-        Ordering::Less => bad,
-        Ordering::Greater => {
-            previous.with_fault(BatchFault::Misplaced { next: second.start.0, position: bad.position })
+    let space_end = match segment_end {
+        // The second batch cannot belong after the one that follows it. If that one is unreadable, nothing
+        // shows that there is space.
+        _ if after < reader.end() => {
+            Some(header_at(reader, after)?.map_or(second.end, |following| offsets_of(&following).start))
         }
-        Ordering::Equal => previous.with_fault(BatchFault::Overlap { next: space_end.0, position: after }),
-    })
+        SegmentEnd::Known(end) => Some(end),
+        // If the first batch is intact, the gap before it is real. Compaction spares the last segment, so
+        // the log must have fetched that gap.
+        SegmentEnd::Unknown(gaps) if !gaps.may_have_fetched(first.start) => Some(second.end),
+        SegmentEnd::Unknown(_) => None,
+    };
+    let space = first.end..space_end.unwrap_or(Offset(i64::MAX));
+
+    let fault = match (first_raised.cmp(&explain(&second, &space)), space_end) {
+        (Ordering::Less, _) => return Ok(bad),
+        (Ordering::Greater, _) => BatchFault::Misplaced { next: second.start.0, position: bad.position },
+        (Ordering::Equal, Some(next)) => {
+            let epoch = if epoch_of(&header) == previous.epoch() { Some(previous.epoch().0) } else { None };
+            BatchFault::Overlap { next: next.0, position: after, epoch }
+        }
+        // The log continues at this end. It must leave space for the second batch, or the next verification
+        // would blame only the first.
+        (Ordering::Equal, None) => {
+            BatchFault::OverlapAtEnd { end: lowest_end_after_flip(&second, &space).unwrap_or(first.end).0 }
+        }
+    };
+    Ok(previous.with_fault(fault))
 }
 
 /// Returns the most likely corruption that gives a batch its `stored` offsets, if it belongs within `space`.
 fn explain(stored: &Range<Offset>, space: &Range<Offset>) -> Explanation {
-    // Corrupt offsets can have any value, so the arithmetic must not overflow.
-    let count = stored.end.0.saturating_sub(stored.start.0);
-    let base_offsets = space.start.0..=space.end.0.saturating_sub(count);
-
-    if base_offsets.is_empty() {
+    if count_of(stored) > count_of(space) {
         Explanation::None
-    } else if (0..i64::BITS).any(|bit| base_offsets.contains(&(stored.start.0 ^ (1 << bit)))) {
+    } else if lowest_end_after_flip(stored, space).is_some() {
         Explanation::OneBit
     } else {
         Explanation::SeveralBits
     }
+}
+
+/// Returns the lowest end offset that a batch has if one flipped bit moves its `stored` offsets into `space`.
+fn lowest_end_after_flip(stored: &Range<Offset>, space: &Range<Offset>) -> Option<Offset> {
+    let starts =
+        (0..i64::BITS).map(|bit| stored.start.0 ^ (1 << bit)).filter(|start| *start >= space.start.0);
+    let end = Offset(starts.min()?.saturating_add(count_of(stored)));
+    if end <= space.end { Some(end) } else { None }
+}
+
+/// Returns the number of `offsets`, which is negative if they are reversed. Corrupt ones can have any value.
+const fn count_of(offsets: &Range<Offset>) -> i64 {
+    offsets.end.0.saturating_sub(offsets.start.0)
 }
 
 /// Returns the offsets that a header claims. A compressed legacy message reveals only its last one.

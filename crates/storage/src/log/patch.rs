@@ -12,7 +12,7 @@ use ottla_protocol::types::Offset;
 use super::suspected_holes::has_all_records;
 use super::{CorruptRange, KeptRange, Log, Staged};
 use crate::error::StorageError;
-use crate::io::{Disk, OpenMode};
+use crate::io::{Disk, DiskFile, OpenMode};
 use crate::layout::{CorruptionMarker, FileKind, FileName, Suspicion};
 use crate::repair::{Copy, backup_path, splice};
 
@@ -409,6 +409,45 @@ impl Log {
     }
 }
 
+impl CorruptRange {
+    /// Returns those of `batches`, which have offsets of this range, that the range certainly had. Any other
+    /// may have been removed by a compaction, and could bring back a deleted key. `file` is the segment.
+    ///
+    /// Errors: the disk fails.
+    pub fn select_lost_batches(
+        &self,
+        file: &dyn DiskFile,
+        batches: Vec<Vec<u8>>,
+    ) -> Result<Vec<Vec<u8>>, StorageError> {
+        // If the batches begin with the range and fill it, compaction has removed nothing.
+        let first = batches.first().and_then(|batch| BatchHeader::parse(batch).ok());
+        let size: u64 = batches.iter().map(|batch| batch.len() as u64).sum();
+        if first.is_some_and(|first| first.base_offset == self.offset) && size == self.to - self.from {
+            return Ok(batches);
+        }
+
+        Ok(self.find_lost_batch(file, &batches)?.into_iter().cloned().collect())
+    }
+
+    /// Returns the one of `batches` that has the size of this range of `file`, and its CRC or its base
+    /// offset.
+    fn find_lost_batch<'a>(
+        &self,
+        file: &dyn DiskFile,
+        batches: &'a [Vec<u8>],
+    ) -> Result<Option<&'a Vec<u8>>, StorageError> {
+        let size = (self.to - self.from) as usize;
+        let mut head = [0; ATTRIBUTES_OFFSET];
+        file.read_at(&mut head, self.from)?;
+
+        // The CRC counts more, because a flipped bit may have turned the offset into a neighbor's.
+        let likeness =
+            |batch: &[u8]| (batch[CRC] == head[CRC], batch[..LENGTH_OFFSET] == head[..LENGTH_OFFSET]);
+        let alike = batches.iter().filter(|batch| batch.len() == size && likeness(batch) != (false, false));
+        Ok(alike.max_by_key(|batch| likeness(batch)))
+    }
+}
+
 /// Applies `patches`, in order of position, to the segment with the base offset `segment` of the closed log
 /// in `dir`. A patch of the same size as its range is written in place. Any other makes the segment be
 /// rewritten. Blocks on disk I/O.
@@ -424,17 +463,10 @@ fn patch_segment(
     let mut resized = Vec::new();
     for patch @ Patch { range, batches, .. } in patches {
         let size = (range.end() - range.start()) as usize;
-        let mut head = [0; ATTRIBUTES_OFFSET];
-        file.read_at(&mut head, range.bytes.from)?;
 
         // The patch may have more batches than the range had, if compaction has removed the neighbors of the
-        // lost batch here, but not yet on the other replica. So look for the one batch that has the size of
-        // the range, and its CRC or its base offset. The CRC counts more, because a flipped bit may have
-        // turned the offset into a neighbor's.
-        let likeness =
-            |batch: &[u8]| (batch[CRC] == head[CRC], batch[..LENGTH_OFFSET] == head[..LENGTH_OFFSET]);
-        let alike = batches.iter().filter(|batch| batch.len() == size && likeness(batch) != (false, false));
-        let lost_batch = alike.max_by_key(|batch| likeness(batch));
+        // lost batch here, but not yet on the other replica.
+        let lost_batch = range.bytes.find_lost_batch(&*file, batches)?;
 
         let bytes = lost_batch.map_or_else(|| batches.concat(), Vec::clone);
         let is_whole = patch.staged.is_none() || lost_batch.is_some();

@@ -41,14 +41,14 @@ impl BadBatch {
     /// Returns `true` if the CRC is valid, and only the next batch revealed an error in a field outside the
     /// CRC.
     pub const fn has_valid_crc(&self) -> bool {
-        self.next_valid().is_some()
+        self.next_valid().is_some() || matches!(self.fault, BatchFault::OverlapAtEnd { .. })
     }
 
     /// Returns the end of the corruption, if the batches that have revealed it also show where it ends.
     pub const fn next_valid(&self) -> Option<NextValidBatch> {
         match self.fault {
             BatchFault::Misplaced { next, position }
-            | BatchFault::Overlap { next, position }
+            | BatchFault::Overlap { next, position, .. }
             | BatchFault::EpochAhead { next, position, .. } => {
                 Some(NextValidBatch { position, base_offset: Offset(next) })
             }
@@ -79,8 +79,13 @@ impl BadBatch {
         }
     }
 
-    /// Returns the leader epoch of a corrupt range that ends at the position `to`, if it is only this batch.
+    /// Returns the leader epoch of a corrupt range that ends at the position `to`, if it is only this batch,
+    /// or two overlapping ones of the same epoch.
     fn epoch_of_range(&self, damage: &Damage, to: u32) -> Option<LeaderEpoch> {
+        if let BatchFault::Overlap { epoch, .. } = self.fault {
+            return epoch.map(LeaderEpoch);
+        }
+
         let batch = damage.batch.as_ref().filter(|batch| batch.end() == to)?;
         match self.fault {
             BatchFault::WrongEpoch { expected, .. } => Some(LeaderEpoch(expected)),
@@ -501,8 +506,7 @@ impl Log {
         let mut headers = vec![0; SCAN_SIZE.min(size as usize).max(64)];
         let mut bytes = vec![0; CHUNK_SIZE.min(size as usize).max(64)];
         let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut headers);
-        let next_segment = self.segments.get(index + 1).map(|next| next.base_offset);
-        let end = next_segment.unwrap_or(Offset(i64::MAX));
+        let end = self.segments.get(index + 1).map_or(Offset(i64::MAX), |next| next.base_offset);
         let mut previous = None::<Previous>;
         let check = self.epoch_check_of_scan(index, &file, context);
 
@@ -534,8 +538,8 @@ impl Log {
                 Ok(header) => header,
                 Err(fault) => {
                     let bad = BadBatch { position, expected, epoch_before: epoch, fault };
-                    let known_end = next_segment.unwrap_or(self.synced_end(context));
-                    return locate_corruption(&mut reader, previous.as_ref(), bad, known_end).map(Some);
+                    let segment_end = self.end_of_scanned_segment(index, context);
+                    return locate_corruption(&mut reader, previous.as_ref(), bad, segment_end).map(Some);
                 }
             };
 
@@ -652,6 +656,10 @@ impl Log {
             return Ok(None);
         }
 
+        if matches!(bad.fault, BatchFault::OverlapAtEnd { .. }) {
+            return Ok(Some(Damage { batch: None, next_valid: None }));
+        }
+
         let mut damage = search.run()?;
         if let Some(next_valid) = bad.next_valid() {
             damage.next_valid = Some(next_valid);
@@ -708,9 +716,15 @@ impl Log {
             context.journaled.iter().flat_map(|batches| batches.batches_in(&(bad.expected..end), &[]));
         let has_epoch =
             |header: BatchHeader| epoch.or(self.epoch_at(header.base_offset)) == Some(header.leader_epoch);
-        let intact: Vec<u8> =
-            journaled.filter(|batch| BatchHeader::parse(batch).is_ok_and(has_epoch)).flatten().collect();
+        let mut batches: Vec<Vec<u8>> =
+            journaled.filter(|batch| BatchHeader::parse(batch).is_ok_and(has_epoch)).collect();
+        let is_journaled = !batches.is_empty();
+        let corrupt = bad.range_to(&*file, to, Some(end));
+        if self.may_have_gaps(context) {
+            batches = corrupt.select_lost_batches(&*file, batches)?;
+        }
 
+        let intact = batches.concat();
         if intact.len() == (to - bad.position) as usize
             && intact != read_batch(&file, bad.position, intact.len())?
         {
@@ -719,16 +733,20 @@ impl Log {
             return Ok(true);
         }
 
-        if damage.next_valid.is_none() && !intact.is_empty() {
+        if damage.next_valid.is_none() && is_journaled {
             // The range is the end of the log, so it is truncated, and the replay appends the journal's
             // batches.
             return Ok(false);
         }
 
-        if let Some(epoch) = epoch {
+        // With the range's epoch, a leader would truncate its followers to the end of the range.
+        let is_end_guessed = damage.next_valid.is_none() && self.may_end_later(index, bad, context);
+        if let Some(epoch) = epoch
+            && !is_end_guessed
+        {
             self.corrupt.add_range_epoch(EpochEntry { epoch, start_offset: bad.expected });
         }
-        let range = self.describe_range(index, bad.range_to(&*file, to, Some(end)), None)?;
+        let range = self.describe_range(index, corrupt, None)?;
         self.keep_range(range);
         Ok(true)
     }

@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::epoch_check::EpochCheck;
-use super::overlap::locate_corruption;
+use super::overlap::{SegmentEnd, locate_corruption};
 use super::read::{ColdRead, Region};
 use super::recover::{BadBatch, BatchBounds, Previous};
 use super::{KeptRange, Log};
@@ -179,7 +179,7 @@ impl BatchVerification {
                 }
                 Err(fault) => {
                     let bad = BadBatch { position, expected, epoch_before: epoch, fault };
-                    let bad = locate_corruption(&mut reader, previous.as_ref(), bad, end)?;
+                    let bad = locate_corruption(&mut reader, previous.as_ref(), bad, SegmentEnd::Known(end))?;
                     self.verified.add(good_to(bad.position, bad.expected, bad.epoch_before));
                     if bad.position >= self.to {
                         return Ok(());

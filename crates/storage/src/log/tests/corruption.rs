@@ -9,8 +9,9 @@ use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId, Uuid};
 
 use crate::config::{CleanupPolicy, LogConfig, TieringConfig};
 use crate::io::simulated::{CrashMode, Fault, FaultKind};
+use crate::io::{Disk, OpenMode};
 use crate::layout::{CorruptionMarker, FileKind, FileName};
-use crate::log::{Patch, ReadError, ReadRequest};
+use crate::log::{Log, Patch, ReadError, ReadRequest, ScanDepth};
 use crate::recovery::OnCorruption;
 use crate::remote::RemotePartition;
 use crate::testing::*;
@@ -167,6 +168,70 @@ fn batch_that_overlaps_a_neighbor_is_never_served_in_a_log_with_gaps() {
             assert_eq!(log.records_from(0), intact.records_from(0), "{case}");
         }
     }
+}
+
+/// Builds a log with batches at 8, 14, 26 and 28, and lowers the last to 20. The batch at 26 would fit at 18.
+fn with_overlap_at_end(had_clean_shutdown: bool) -> Fixture {
+    let mut log = with_gaps(&[8, 14, 26, 28]);
+    if had_clean_shutdown {
+        log.restart_cleanly();
+    }
+    log.disk.corrupt(&log.path(FIRST), |bytes| bytes[3 * batch_size() + 7] ^= 8);
+    log.open.may_have_lost_writes = false;
+    log.open.recovery_point = Offset::ZERO;
+    log
+}
+
+#[test]
+fn overlap_at_an_unknown_log_end_stays_corrupt_in_both_batches() {
+    let mut log = with_overlap_at_end(false);
+    log.reopen().unwrap();
+    assert_eq!(unreadable(&mut log), Vec::from_iter(16..30));
+
+    log.restart_cleanly();
+    assert_eq!(unreadable(&mut log), Vec::from_iter(16..30));
+}
+
+#[test]
+fn leader_compares_followers_with_an_overlap_only_if_its_end_is_known() {
+    for had_clean_shutdown in [false, true] {
+        let mut log = with_overlap_at_end(had_clean_shutdown);
+        log.reopen().unwrap();
+        log.epoch = 1;
+        let end = Offset(log.append(&batch(0, &["of a new leader"])));
+
+        assert_eq!(log.log().may_hide_divergence(end, Offset(30)), !had_clean_shutdown);
+    }
+}
+
+#[test]
+fn inspection_blames_both_batches_of_an_overlap_at_the_log_end() {
+    let mut log = with_overlap_at_end(false);
+    log.open.recovery_point = Offset(30);
+    log.open.on_corruption = OnCorruption::Fail;
+
+    let disk = log.disk.shared();
+    let found = Log::inspect(&disk, Path::new(DIR), &log.config, &log.open, ScanDepth::Thorough).unwrap();
+
+    let size = batch_size() as u64;
+    let positions: Vec<_> = found.corruption.iter().map(|range| (range.from, range.to)).collect();
+    assert_eq!(positions, [(2 * size, 4 * size)]);
+}
+
+#[test]
+fn batches_that_compaction_has_removed_from_a_range_are_not_selected() {
+    let mut uncompacted = with_gaps(&[0, 2, 4, 6, 8]);
+    let [before, lost, after] = [2, 4, 6].map(|offset| uncompacted.read_up_to(offset, i64::MAX, 1));
+
+    let mut log = with_gaps(&[0, 4, 8]);
+    log.disk.corrupt(&log.path(FIRST), |bytes| bytes[batch_size() + 70] ^= 1);
+    log.reopen().unwrap();
+    let range = log.log().corrupt_ranges()[0].bytes.clone();
+    let file = log.disk.open(&range.path, OpenMode::ReadOnly).unwrap();
+    let select = |batches| range.select_lost_batches(&*file, batches).unwrap();
+
+    assert_eq!(select(vec![before, lost.clone(), after.clone()]), [lost]);
+    assert!(select(vec![after]).is_empty(), "the batch has the size of the range only by chance");
 }
 
 #[test]
