@@ -155,7 +155,7 @@ impl Quorum {
         log: LogState,
         seed: u64,
     ) -> Self {
-        let bootstrap = bootstrap_servers(&config, &static_voters);
+        let bootstrap = bootstrap_servers(&config, &VoterSet::default());
         let limits = config.limits;
 
         Self {
@@ -728,26 +728,25 @@ impl Quorum {
     }
 }
 
-/// Returns the servers to query for the leader, excluding this replica. Configured bootstrap servers have no
-/// node id, so they get negative ids.
-fn bootstrap_servers(config: &QuorumReplicaConfig, static_voters: &VoterSet) -> Vec<Destination> {
+/// Returns the servers to query for the leader, excluding this replica: the configured bootstrap servers, and
+/// those of `voters` that have another address. The former have no node id, so they get negative ids.
+fn bootstrap_servers(config: &QuorumReplicaConfig, voters: &VoterSet) -> Vec<Destination> {
+    // The ids are -2, -3 and so on, because -1 means no node.
+    let ids = (2..).map(|number: i32| BrokerId(-number));
+    let configured = config.bootstrap_servers.iter().zip(ids);
+    let configured = configured.map(|((host, port), id)| Destination { id, host: host.clone(), port: *port });
+
+    let is_configured = |to: &Destination| {
+        config.bootstrap_servers.iter().any(|(host, port)| *host == to.host && *port == to.port)
+    };
+    let of_voters = voters.voters().filter_map(|voter| config.destination(voter.key.id, &voter.endpoints));
+    let of_voters = of_voters.filter(|to| !is_configured(to));
+
     let is_other = |to: &Destination| {
         let local = &config.local.endpoints;
         to.id != config.local.key.id && !local.iter().any(|at| at.host == to.host && at.port == to.port)
     };
-
-    if config.bootstrap_servers.is_empty() {
-        let of_voter = |voter: &Voter| config.destination(voter.key.id, &voter.endpoints);
-        return static_voters.voters().filter_map(of_voter).filter(is_other).collect();
-    }
-
-    // The ids are -2, -3 and so on, because -1 means no node.
-    let ids = (2..).map(|number: i32| BrokerId(-number));
-    let servers = config.bootstrap_servers.iter().zip(ids);
-    servers
-        .map(|((host, port), id)| Destination { id, host: host.clone(), port: *port })
-        .filter(is_other)
-        .collect()
+    configured.chain(of_voters).filter(is_other).collect()
 }
 
 #[cfg(test)]

@@ -20,7 +20,8 @@ pub struct QuorumReplicaConfig {
     pub can_become_voter: bool,
     /// The listener that replicas use to reach each other: the first of `controller.listener.names`.
     pub listener: String,
-    /// `controller.quorum.bootstrap.servers` as host and port. If empty, the voters are used instead.
+    /// `controller.quorum.bootstrap.servers` as host and port. The voters are used too if this is
+    /// empty, or once a leader has responded.
     pub bootstrap_servers: Vec<(String, u16)>,
     /// `controller.quorum.auto.join.enable`: an observer that can become a voter adds itself to the voter
     /// set.

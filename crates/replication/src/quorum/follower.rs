@@ -197,7 +197,10 @@ impl Quorum {
             return Monotonic::NEVER;
         }
 
-        if self.config.bootstrap_servers.is_empty() {
+        // The configured servers may all be gone: a node that has joined a cluster of one voter has only that
+        // one. So the voters are asked too, once a leader has confirmed the log. Before that, the log may be
+        // a copy that names the voters of another cluster.
+        if self.config.bootstrap_servers.is_empty() || self.high_watermark.is_some() {
             // The voter set may have changed, and may no longer contain this replica.
             let voters = self.lost_records.former_voters(&self.log).unwrap_or(self.membership.voters());
             self.connections.set_bootstrap(super::bootstrap_servers(&self.config, voters));

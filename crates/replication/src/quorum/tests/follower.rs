@@ -1,5 +1,7 @@
 //! Tests of the Follower role.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use super::*;
@@ -252,6 +254,27 @@ fn unknown_leader_endpoint_is_learned_from_leader_response() {
     replica
         .deliver_response(correlation_id, fetched::FetchResponse { node_endpoints: vec![node], ..response });
     assert_eq!(replica.quorum.role(), Role::Follower { leader: BrokerId(1) });
+}
+
+/// A node that has joined a cluster of one voter has only that voter as its bootstrap server.
+#[test]
+fn observer_asks_the_other_voters_if_its_only_bootstrap_server_is_lost() {
+    let bootstrap_servers = vec![("localhost".to_string(), 9001)];
+    let with_bootstrap = QuorumReplicaConfig { bootstrap_servers, ..config(4) };
+    let durable = Some(state(5, Some(1), None));
+    let quorum = Quorum::new(with_bootstrap, voters(&[1, 2, 3]), durable, log(&[(4, 10)]), 1);
+    let mut replica = Replica::started(quorum);
+    let (correlation_id, _) = fetch(&mut replica).unwrap();
+    replica.deliver_response(correlation_id, fetch_response(1, 5, records(&[], 10)));
+
+    // No request gets a response from here on.
+    let mut asked = BTreeSet::new();
+    for _ in 0..40 {
+        replica.after(1000);
+        asked.extend(replica.sent().into_iter().map(|(to, ..)| to));
+    }
+
+    assert_eq!(asked, BTreeSet::from([-2, 1, 2, 3]));
 }
 
 #[test]
