@@ -38,6 +38,7 @@ mod last_batch;
 mod log_start;
 mod lookup;
 mod loss_marker;
+mod lost_batches;
 mod lost_end;
 mod mirror;
 mod nonblocking;

@@ -11,7 +11,7 @@ use ottla_protocol::types::{Offset, TopicPartition};
 use ottla_storage::StorageError;
 use ottla_storage::checkpoint::read_epochs;
 use ottla_storage::config::{CleanupPolicy, LogConfig, TieringConfig};
-use ottla_storage::io::{Disk, Entry, OpenMode};
+use ottla_storage::io::{Disk, Entry};
 use ottla_storage::journal::JournaledBatches;
 use ottla_storage::layout::{FileKind, FileName, LEADER_EPOCH_CHECKPOINT, Seal};
 use ottla_storage::log::{CorruptRange, Log, LogInspection, OpenContext, ScanDepth, StaleFile};
@@ -57,12 +57,8 @@ impl ReplicaCheck<'_> {
             let epochs = epochs.ok().flatten().unwrap_or_default();
             for range in &mut found.corruption {
                 let offsets = range.offset..range.resumes_at.unwrap_or(range.offset);
-                let mut batches = journaled.batches_in(&offsets, &epochs);
-                if self.may_be_compacted() {
-                    let file = self.disk.open(&range.path, OpenMode::ReadOnly)?;
-                    batches = range.select_lost_batches(&*file, batches)?;
-                }
-                range.intact_batches = batches;
+                let batches = journaled.batches_in(&offsets, &epochs);
+                range.intact_batches = range.select_lost_batches(&**self.disk, batches)?;
             }
         }
 

@@ -93,6 +93,7 @@ impl Log {
         let found = find_corrupt_ranges_in_segment(
             &file,
             (base_offset, size),
+            Some(end),
             SegmentEnd::Known(end),
             (&mut None, &check),
         )?;

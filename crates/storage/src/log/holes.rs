@@ -189,8 +189,12 @@ impl Log {
             };
 
             // A power loss may drop the end of an unsynced segment. Recovery truncates the log there.
-            let is_cut_short = self.segments[index].size < seal.size;
-            if seal.state.is_broken() || (is_cut_short && !self.may_have_lost_write(seal, context)?) {
+            let excludes_lost_write = seal.state == SealState::Synced
+                || seal.end_offset <= context.recovery_point
+                || context.had_clean_shutdown
+                || !context.may_have_lost_writes;
+            let is_cut_short = excludes_lost_write && self.segments[index].size < seal.size;
+            if is_cut_short || seal.state.is_broken() {
                 self.keep_hole(index, seal)?;
             }
         }
@@ -212,18 +216,6 @@ impl Log {
         }
     }
 
-    /// Returns `true` if a power loss can explain why the segment with this `seal` is too short.
-    fn may_have_lost_write(&self, seal: Seal, context: &OpenContext) -> Result<bool, StorageError> {
-        let is_synced = seal.state == SealState::Synced || seal.end_offset <= context.recovery_point;
-        if is_synced || context.had_clean_shutdown || !context.may_have_lost_writes {
-            return Ok(false);
-        }
-
-        // The part of the segment below the recovery point was synced too.
-        let path = FileName::live(seal.base_offset, FileKind::Log).in_dir(&self.dir);
-        Ok(recovery::end_offset(&*self.disk, &path, seal.base_offset)? >= context.recovery_point)
-    }
-
     /// Keeps the unexplained gap after the segment at `index`, which recovery has just scanned, as a hole
     /// unless it is a torn tail. One of several replicas fetches the later records again instead.
     pub(super) fn maybe_keep_gap_as_hole(
@@ -236,8 +228,15 @@ impl Log {
 
         // A flush covers all earlier segments, so if the next segment is synced, this one was too.
         let excludes_lost_write = !context.may_have_lost_writes || self.seals.is_synced(end_offset);
+
+        // No power loss explains an end below the recovery point either. But if no batch follows, the log is
+        // truncated, so that the journal can restore its batches after the lost end.
+        let has_later_batches = self.segments.range(index + 1..).any(|segment| segment.size > 0);
+        let lacks_synced_records = self.log_end_offset < context.recovery_point && has_later_batches;
+
+        let is_hole = excludes_lost_write || lacks_synced_records;
         let fits_segment = is_in_range(base_offset, end_offset.plus(-1));
-        if context.on_corruption != OnCorruption::KeepAll || !excludes_lost_write || !fits_segment {
+        if context.on_corruption != OnCorruption::KeepAll || !is_hole || !fits_segment {
             return Ok(());
         }
 

@@ -283,13 +283,19 @@ fn find_corrupt_ranges(
     let mut epoch = None;
     let entries = read_epochs(&**disk, &dir.join(LEADER_EPOCH_CHECKPOINT)).ok().flatten();
     let checkpoint = LeaderEpochs::new(entries.unwrap_or_default());
-    let gaps = GapEvidence::load(&disk.list(dir)?);
+
+    // A close leaves a producer snapshot at the log end offset.
+    let listing = disk.list(dir)?;
+    let gaps = GapEvidence::load(&listing);
+    let names = listing.iter().filter_map(|entry| FileName::parse(&entry.name));
+    let snapshots = names.filter(|name| name.kind == FileKind::ProducerSnapshot).map(|name| name.offset);
+    let closed_at = snapshots.fold(context.recovery_point, Offset::max);
+    let log_end =
+        if context.had_clean_shutdown { SegmentEnd::Known(closed_at) } else { SegmentEnd::Unknown(&gaps) };
 
     for (index, segment) in files.iter().enumerate() {
-        let end = match files.get(index + 1) {
-            Some(next) => SegmentEnd::Known(next.base_offset),
-            None => SegmentEnd::Unknown(&gaps),
-        };
+        let next = files.get(index + 1).map(|next| next.base_offset);
+        let end = next.map_or(log_end, SegmentEnd::Known);
         let file = disk.open(&segment.path, OpenMode::ReadOnly)?;
         let size = u32::try_from(segment.size).unwrap_or(u32::MAX);
         let check = EpochCheck {
@@ -303,9 +309,13 @@ fn find_corrupt_ranges(
             epoch_max: context.leader_epoch_max,
         };
 
-        for range in
-            find_corrupt_ranges_in_segment(&file, (segment.base_offset, size), end, (&mut epoch, &check))?
-        {
+        for range in find_corrupt_ranges_in_segment(
+            &file,
+            (segment.base_offset, size),
+            next,
+            end,
+            (&mut epoch, &check),
+        )? {
             // Recovery truncates the log at such a hole, and replays the journal. A repair would fill the
             // hole with an empty batch instead.
             let is_unsynced = journaled.is_some() && range.offset >= recovery_point;
@@ -332,11 +342,13 @@ fn find_corrupt_ranges(
     Ok(corruption)
 }
 
-/// Verifies the segment with this base offset and size. `epoch` is that of the preceding batch, and `check`
-/// has the evidence for the leader epochs.
+/// Verifies the segment with this base offset and size. No batch may reach `next`, whereas `segment_end` only
+/// decides between two overlapping batches. `epoch` is that of the preceding batch, and `check` has the
+/// evidence for the leader epochs.
 pub(super) fn find_corrupt_ranges_in_segment(
     file: &Arc<dyn DiskFile>,
     (base_offset, size): (Offset, u32),
+    next: Option<Offset>,
     segment_end: SegmentEnd<'_>,
     (epoch, check): (&mut Option<LeaderEpoch>, &EpochCheck),
 ) -> Result<Vec<CorruptRange>, StorageError> {
@@ -344,10 +356,6 @@ pub(super) fn find_corrupt_ranges_in_segment(
     let mut headers = vec![0; SCAN_SIZE];
     let mut bytes = vec![0; CHUNK_SIZE];
     let mut reader = HeaderReader::new(file, size, Access::Wait, &mut headers);
-    let next = match segment_end {
-        SegmentEnd::Known(end) => Some(end),
-        SegmentEnd::Unknown(_) => None,
-    };
     let end = next.unwrap_or(Offset(i64::MAX));
     let mut position = 0;
     let mut expected = base_offset;

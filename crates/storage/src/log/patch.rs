@@ -5,14 +5,15 @@ use std::io::IoSlice;
 use std::ops::Range;
 use std::sync::Arc;
 
-use ottla_protocol::record::header::{ATTRIBUTES_OFFSET, LENGTH_OFFSET};
+use ottla_protocol::record::header::ATTRIBUTES_OFFSET;
 use ottla_protocol::record::{BatchHeader, batches};
 use ottla_protocol::types::Offset;
 
+use super::lost_batches::find_lost_batch;
 use super::suspected_holes::has_all_records;
 use super::{CorruptRange, KeptRange, Log, Staged};
 use crate::error::StorageError;
-use crate::io::{Disk, DiskFile, OpenMode};
+use crate::io::{Disk, OpenMode};
 use crate::layout::{CorruptionMarker, FileKind, FileName, Suspicion};
 use crate::repair::{Copy, backup_path, splice};
 
@@ -409,45 +410,6 @@ impl Log {
     }
 }
 
-impl CorruptRange {
-    /// Returns those of `batches`, which have offsets of this range, that the range certainly had. Any other
-    /// may have been removed by a compaction, and could bring back a deleted key. `file` is the segment.
-    ///
-    /// Errors: the disk fails.
-    pub fn select_lost_batches(
-        &self,
-        file: &dyn DiskFile,
-        batches: Vec<Vec<u8>>,
-    ) -> Result<Vec<Vec<u8>>, StorageError> {
-        // If the batches begin with the range and fill it, compaction has removed nothing.
-        let first = batches.first().and_then(|batch| BatchHeader::parse(batch).ok());
-        let size: u64 = batches.iter().map(|batch| batch.len() as u64).sum();
-        if first.is_some_and(|first| first.base_offset == self.offset) && size == self.to - self.from {
-            return Ok(batches);
-        }
-
-        Ok(self.find_lost_batch(file, &batches)?.into_iter().cloned().collect())
-    }
-
-    /// Returns the one of `batches` that has the size of this range of `file`, and its CRC or its base
-    /// offset.
-    fn find_lost_batch<'a>(
-        &self,
-        file: &dyn DiskFile,
-        batches: &'a [Vec<u8>],
-    ) -> Result<Option<&'a Vec<u8>>, StorageError> {
-        let size = (self.to - self.from) as usize;
-        let mut head = [0; ATTRIBUTES_OFFSET];
-        file.read_at(&mut head, self.from)?;
-
-        // The CRC counts more, because a flipped bit may have turned the offset into a neighbor's.
-        let likeness =
-            |batch: &[u8]| (batch[CRC] == head[CRC], batch[..LENGTH_OFFSET] == head[..LENGTH_OFFSET]);
-        let alike = batches.iter().filter(|batch| batch.len() == size && likeness(batch) != (false, false));
-        Ok(alike.max_by_key(|batch| likeness(batch)))
-    }
-}
-
 /// Applies `patches`, in order of position, to the segment with the base offset `segment` of the closed log
 /// in `dir`. A patch of the same size as its range is written in place. Any other makes the segment be
 /// rewritten. Blocks on disk I/O.
@@ -466,7 +428,8 @@ fn patch_segment(
 
         // The patch may have more batches than the range had, if compaction has removed the neighbors of the
         // lost batch here, but not yet on the other replica.
-        let lost_batch = range.bytes.find_lost_batch(&*file, batches)?;
+        let lost_batch = find_lost_batch(&*file, range.bytes.from..range.bytes.to, batches)?;
+        let lost_batch = lost_batch.map(|index| &batches[index]).filter(|batch| batch.len() == size);
 
         let bytes = lost_batch.map_or_else(|| batches.concat(), Vec::clone);
         let is_whole = patch.staged.is_none() || lost_batch.is_some();

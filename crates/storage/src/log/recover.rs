@@ -455,9 +455,10 @@ impl Log {
         let is_cut_short = seal.is_some_and(|seal| previous.size < seal.size);
         let may_be_intact =
             self.may_have_gaps(context) || self.gaps.may_have_fetched(self.segments[index].base_offset);
-        let is_gap = (!may_be_intact || is_cut_short || self.gaps.is_marked_gapless(previous.base_offset))
-            && self.segments[index].base_offset > self.log_end_offset
-            && self.log_end_offset >= context.recovery_point;
+        let is_unexplained = !may_be_intact || self.gaps.is_marked_gapless(previous.base_offset);
+        let is_unsynced = self.log_end_offset >= context.recovery_point;
+        let is_gap = self.segments[index].base_offset > self.log_end_offset
+            && (is_cut_short || (is_unexplained && is_unsynced));
         if !is_gap {
             return None;
         }
@@ -716,15 +717,12 @@ impl Log {
             context.journaled.iter().flat_map(|batches| batches.batches_in(&(bad.expected..end), &[]));
         let has_epoch =
             |header: BatchHeader| epoch.or(self.epoch_at(header.base_offset)) == Some(header.leader_epoch);
-        let mut batches: Vec<Vec<u8>> =
+        let batches: Vec<Vec<u8>> =
             journaled.filter(|batch| BatchHeader::parse(batch).is_ok_and(has_epoch)).collect();
         let is_journaled = !batches.is_empty();
         let corrupt = bad.range_to(&*file, to, Some(end));
-        if self.may_have_gaps(context) {
-            batches = corrupt.select_lost_batches(&*file, batches)?;
-        }
 
-        let intact = batches.concat();
+        let intact = corrupt.select_lost_batches(&*self.disk, batches)?.concat();
         if intact.len() == (to - bad.position) as usize
             && intact != read_batch(&file, bad.position, intact.len())?
         {
@@ -733,9 +731,10 @@ impl Log {
             return Ok(true);
         }
 
-        if damage.next_valid.is_none() && is_journaled {
-            // The range is the end of the log, so it is truncated, and the replay appends the journal's
-            // batches.
+        // A range at the end of the log is truncated, and the replay appends the journal's batches. But of
+        // two overlapping batches, the journal has only one if they have not filled the range.
+        let is_overlap = matches!(bad.fault, BatchFault::OverlapAtEnd { .. });
+        if damage.next_valid.is_none() && is_journaled && !is_overlap {
             return Ok(false);
         }
 

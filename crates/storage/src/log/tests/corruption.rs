@@ -10,7 +10,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId, Uuid};
 use crate::config::{CleanupPolicy, LogConfig, TieringConfig};
 use crate::io::simulated::{CrashMode, Fault, FaultKind};
 use crate::io::{Disk, OpenMode};
-use crate::layout::{CorruptionMarker, FileKind, FileName};
+use crate::layout::{COMPACTION_MARKER, CorruptionMarker, FileKind, FileName};
 use crate::log::{Log, Patch, ReadError, ReadRequest, ScanDepth};
 use crate::recovery::OnCorruption;
 use crate::remote::RemotePartition;
@@ -206,32 +206,42 @@ fn leader_compares_followers_with_an_overlap_only_if_its_end_is_known() {
 
 #[test]
 fn inspection_blames_both_batches_of_an_overlap_at_the_log_end() {
-    let mut log = with_overlap_at_end(false);
-    log.open.recovery_point = Offset(30);
-    log.open.on_corruption = OnCorruption::Fail;
+    for (had_clean_shutdown, resumes_at) in [(false, None), (true, Some(Offset(30)))] {
+        let mut log = with_overlap_at_end(had_clean_shutdown);
+        log.open.recovery_point = Offset(30);
+        log.open.on_corruption = OnCorruption::Fail;
 
-    let disk = log.disk.shared();
-    let found = Log::inspect(&disk, Path::new(DIR), &log.config, &log.open, ScanDepth::Thorough).unwrap();
+        let disk = log.disk.shared();
+        let found = Log::inspect(&disk, Path::new(DIR), &log.config, &log.open, ScanDepth::Thorough).unwrap();
 
-    let size = batch_size() as u64;
-    let positions: Vec<_> = found.corruption.iter().map(|range| (range.from, range.to)).collect();
-    assert_eq!(positions, [(2 * size, 4 * size)]);
+        let size = batch_size() as u64;
+        let ranges: Vec<_> =
+            found.corruption.iter().map(|range| (range.from..range.to, range.resumes_at)).collect();
+        assert_eq!(ranges, [(2 * size..4 * size, resumes_at)]);
+    }
 }
 
 #[test]
 fn batches_that_compaction_has_removed_from_a_range_are_not_selected() {
-    let mut uncompacted = with_gaps(&[0, 2, 4, 6, 8]);
-    let [before, lost, after] = [2, 4, 6].map(|offset| uncompacted.read_up_to(offset, i64::MAX, 1));
+    let mut uncompacted = with_gaps(&[0, 2, 4, 6, 8, 10, 12, 14]);
+    let mut batches_at = |offsets: &[i64]| -> Vec<Vec<u8>> {
+        offsets.iter().map(|offset| uncompacted.read_up_to(*offset, i64::MAX, 1)).collect()
+    };
 
-    let mut log = with_gaps(&[0, 4, 8]);
-    log.disk.corrupt(&log.path(FIRST), |bytes| bytes[batch_size() + 70] ^= 1);
+    // The batches at 4 and 8 are corrupt.
+    let mut log = with_gaps(&[0, 4, 8, 14, 16, 18]);
+    for index in [1, 2] {
+        log.disk.corrupt(&log.path(FIRST), |bytes| bytes[index * batch_size() + 70] ^= 1);
+    }
     log.reopen().unwrap();
     let range = log.log().corrupt_ranges()[0].bytes.clone();
-    let file = log.disk.open(&range.path, OpenMode::ReadOnly).unwrap();
-    let select = |batches| range.select_lost_batches(&*file, batches).unwrap();
+    let select = |batches| range.select_lost_batches(&log.disk, batches).unwrap();
 
-    assert_eq!(select(vec![before, lost.clone(), after.clone()]), [lost]);
-    assert!(select(vec![after]).is_empty(), "the batch has the size of the range only by chance");
+    assert_eq!(select(batches_at(&[10, 12])), batches_at(&[10, 12]), "the log was never cleaned");
+
+    log.disk.open(&log.path(COMPACTION_MARKER), OpenMode::Create).unwrap();
+    assert_eq!(select(batches_at(&[2, 4, 6, 8, 10, 12])), batches_at(&[4, 8]));
+    assert!(select(batches_at(&[10, 12])).is_empty(), "they have the size of the range only by chance");
 }
 
 #[test]

@@ -228,12 +228,17 @@ fn compacted_log_ends_at_a_segment_that_is_shorter_than_its_unsynced_seal() {
 }
 
 #[test]
-fn unsynced_segment_that_ends_below_the_recovery_point_has_a_hole() {
-    let mut log = compacted_with_unsynced_seal(Offset(10));
-    lose(&log, 8, Loss::CutTo(0));
-    log.reopen().unwrap();
+fn unsynced_segment_that_ends_below_the_recovery_point_is_no_compaction_gap() {
+    let mut replica = compacted_with_unsynced_seal(Offset(10));
+    lose(&replica, 8, Loss::CutTo(0));
+    assert!(replica.reopen().unwrap().lacks_synced_records);
+    assert_eq!(replica.log().log_end_offset(), Offset(8));
 
-    assert_eq!(holes(&mut log), [(8, 12)]);
+    let mut sole = compacted_with_unsynced_seal(Offset(10));
+    sole.open.on_corruption = OnCorruption::KeepAll;
+    lose(&sole, 8, Loss::CutTo(0));
+    sole.reopen().unwrap();
+    assert_eq!(holes(&mut sole), [(8, 12)]);
 }
 
 #[test]
