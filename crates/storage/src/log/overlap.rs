@@ -66,7 +66,8 @@ pub(super) fn locate_corruption(
         return Ok(bad);
     }
 
-    let first_raised = explain(&first, &(previous.expected..second.start));
+    let before_second = previous.expected..second.start;
+    let first_raised = explain(&first, &before_second);
     if first_raised == Explanation::None {
         return Ok(bad);
     }
@@ -79,9 +80,7 @@ pub(super) fn locate_corruption(
             Some(header_at(reader, after)?.map_or(second.end, |following| offsets_of(&following).start))
         }
         SegmentEnd::Known(end) => Some(end),
-        // If the first batch is intact, the gap before it is real. Compaction spares the last segment, so
-        // the log must have fetched that gap.
-        SegmentEnd::Unknown(gaps) if !gaps.may_have_fetched(first.start) => Some(second.end),
+        SegmentEnd::Unknown(gaps) if !may_follow_gap(&first, &before_second, gaps) => Some(second.end),
         SegmentEnd::Unknown(_) => None,
     };
     let space = first.end..space_end.unwrap_or(Offset(i64::MAX));
@@ -100,6 +99,18 @@ pub(super) fn locate_corruption(
         }
     };
     Ok(previous.with_fault(fault))
+}
+
+/// Returns `true` if the gap before the `first` of two overlapping batches in the last segment may be real.
+/// If that batch was raised instead, it belongs within `space`.
+fn may_follow_gap(first: &Range<Offset>, space: &Range<Offset>, gaps: &GapEvidence) -> bool {
+    // Compaction spares the last segment, so it has only the gaps that the log has fetched.
+    if gaps.has_gap_marker() {
+        return gaps.may_have_fetched(first.start);
+    }
+
+    // Apache Kafka writes no marker. But a log has gaps in any case if the batch would not fill its space.
+    count_of(first) < count_of(space)
 }
 
 /// Returns the most likely corruption that gives a batch its `stored` offsets, if it belongs within `space`.

@@ -184,12 +184,19 @@ fn with_overlap_at_end(had_clean_shutdown: bool) -> Fixture {
 
 #[test]
 fn overlap_at_an_unknown_log_end_stays_corrupt_in_both_batches() {
-    let mut log = with_overlap_at_end(false);
-    log.reopen().unwrap();
-    assert_eq!(unreadable(&mut log), Vec::from_iter(16..30));
+    for is_written_by_kafka in [false, true] {
+        let mut log = with_overlap_at_end(false);
+        if is_written_by_kafka {
+            let marker = log.names().into_iter().find(|name| name.ends_with(".gaps")).unwrap();
+            log.disk.remove_file(&log.path(&marker)).unwrap();
+        }
 
-    log.restart_cleanly();
-    assert_eq!(unreadable(&mut log), Vec::from_iter(16..30));
+        log.reopen().unwrap();
+        assert_eq!(unreadable(&mut log), Vec::from_iter(16..30));
+
+        log.restart_cleanly();
+        assert_eq!(unreadable(&mut log), Vec::from_iter(16..30));
+    }
 }
 
 #[test]
