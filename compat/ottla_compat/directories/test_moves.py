@@ -22,6 +22,7 @@ from ottla_compat.lib import broker, wire
 REASSIGN = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand"
 LOG_DIRS = "org.apache.kafka.tools.LogDirsCommand"
 ALTER_REPLICA_LOG_DIRS = 34
+NOT_LEADER_OR_FOLLOWER = 6
 TOPIC, PARTITIONS = "orders", 3
 DIRS = ("data", "more")
 
@@ -109,13 +110,24 @@ class Harness:
         text = re.sub(rf"DIR/({'|'.join(DIRS)})\b", "DIR/OTHER", text)
         return sorted(line.strip() for line in text.splitlines() if line.strip() and "{" not in line)
 
+    def produce(self, connection, partition, batch):
+        """Returns the error and the offset. Apache Kafka can list a leader before it has opened the log, so
+        its NOT_LEADER_OR_FOLLOWER is retried.
+        """
+        deadline = time.monotonic() + 30
+        while True:
+            error, offset = wire.produce(connection, TOPIC, partition, batch)
+            if self.node.kind != "kafka" or error != NOT_LEADER_OR_FOLLOWER or time.monotonic() > deadline:
+                return error, offset
+            time.sleep(0.1)
+
     def write(self, count, size=1000):
         """Produces `count` batches round-robin to the partitions, and records the acknowledged ones."""
         with wire.Connection(self.node.address, timeout=30) as connection:
             for at in range(count):
                 partition = at % PARTITIONS
                 values = [f"{len(self.written[partition])}/{n} ".encode() + b"x" * size for n in range(50)]
-                error, offset = wire.produce(connection, TOPIC, partition, wire.batch(values))
+                error, offset = self.produce(connection, partition, wire.batch(values))
                 if error:
                     raise AssertionError(f"produce: error {error}")
                 self.written[partition].append((offset, values[0]))
