@@ -301,10 +301,16 @@ def test_restore_from_a_bucket(start_site, work_dir):
         report = application.site.run(f"restore {url}")
         assert "due.later" in report and "share state" in report, report
 
-        # Without their state, the queues would start again at the beginning.
-        for queue, offset in [("tasks", 1), ("jobs", application.end_of("jobs"))]:
-            application.site.run(f"consume {queue} --share-group {queue} --count 1")
-            application.site.run(f"group reset {queue} -t {queue} --to-offset {offset} --yes")
+        # Only a member creates a share group. Without its state, the queue starts again at the beginning.
+        # `tasks` has a finished task at offset 0, the expired one at offset 1, and then the ordered ones.
+        restored = application.site
+        restored.run("consume jobs --share-group jobs --count 1")
+        restored.run("consume tasks --share-group tasks --count 2")
+        eventually(lambda: restored.records("dlq.tasks"), application.expired)
+
+        # A reset to offset 1 would expire that task a second time.
+        restored.run("group reset tasks -t tasks --to-offset 2 --yes")
+        restored.run(f"group reset jobs -t jobs --to-offset {application.end_of('jobs')} --yes")
     move_to_new_site(application, start_site)
 
 
