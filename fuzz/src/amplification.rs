@@ -330,8 +330,15 @@ mod tests {
     }
 
     #[test]
-    fn quotas_of_distinct_users_stay_within_their_estimate() {
-        let (api, message) = REQUESTS.iter().find(|(api, _)| *api == ApiKey::AlterClientQuotas).unwrap();
-        assert_eq!(check(*api, message, 9_688_547_793_518_428_748), Ok(true));
+    fn distinct_entries_of_the_metadata_stay_within_their_estimate() {
+        let cases = [
+            (ApiKey::AlterClientQuotas, 9_688_547_793_518_428_748),
+            (ApiKey::AlterConfigs, 8_612_660_745_684_979_620),
+            (ApiKey::AlterUserScramCredentials, 17_000_451_176_701_129_183),
+        ];
+        for (api, seed) in cases {
+            let (_, message) = REQUESTS.iter().find(|(served, _)| *served == api).unwrap();
+            assert_eq!(check(api, message, seed), Ok(true));
+        }
     }
 }

@@ -451,23 +451,7 @@ fn measure(api: ApiKey, version: i16, body: &mut RequestBody<'_>) -> Result<Meas
     }
 
     let Footprint { elements, text_bytes, repeated_text_bytes } = body.footprint(api, version)?;
-    let bytes_per_element = match api {
-        // Their state for one element passes through several queues, or is a large struct.
-        ApiKey::Fetch
-        | ApiKey::AlterUserScramCredentials
-        | ApiKey::DescribeShareGroupOffsets
-        | ApiKey::InitializeShareGroupState
-        | ApiKey::ReadShareGroupState
-        | ApiKey::ReadShareGroupStateSummary
-        | ApiKey::WriteShareGroupState
-        | ApiKey::DeleteShareGroupState => 2 * BYTES_PER_ELEMENT,
-        // Each entity is a map of its own, in the decision and in the images.
-        ApiKey::AlterClientQuotas => 3 * BYTES_PER_ELEMENT,
-        _ => BYTES_PER_ELEMENT,
-    };
-
-    // A string is decoded, copied into the response and into its error message, and encoded twice.
-    let content = elements * bytes_per_element + 4 * text_bytes;
+    let content = elements * bytes_per_element(api) + text_bytes * copies_of_text(api);
     let content = content.saturating_add(repeated_text_bytes.saturating_mul(3));
 
     let copies = 2 * body.bytes.len();
@@ -479,6 +463,42 @@ fn measure(api: ApiKey, version: i16, body: &mut RequestBody<'_>) -> Result<Meas
         _ => content.saturating_add(copies),
     };
     Ok(Measurement { estimate, elements })
+}
+
+/// Returns the bytes that one array element of a request needs, without its strings.
+fn bytes_per_element(api: ApiKey) -> usize {
+    match api {
+        // Their state for one element passes through several queues, or is a large struct.
+        ApiKey::Fetch
+        | ApiKey::DescribeShareGroupOffsets
+        | ApiKey::InitializeShareGroupState
+        | ApiKey::ReadShareGroupState
+        | ApiKey::ReadShareGroupStateSummary
+        | ApiKey::WriteShareGroupState
+        | ApiKey::DeleteShareGroupState => 2 * BYTES_PER_ELEMENT,
+        _ if stores_each_element(api) => 4 * BYTES_PER_ELEMENT,
+        _ => BYTES_PER_ELEMENT,
+    }
+}
+
+/// Returns the number of copies of a request's strings that exist at the same time.
+fn copies_of_text(api: ApiKey) -> usize {
+    // A string is decoded, copied into the response and into its error message, and encoded twice. A stored
+    // one is also in a metadata record, in an audit event, and in the images.
+    if stores_each_element(api) { 8 } else { 4 }
+}
+
+/// Returns `true` if each element of the request can become an entry of the metadata, such as an ACL or the
+/// configs of a group. Each entry has a record, an audit event, and a place in the images.
+fn stores_each_element(api: ApiKey) -> bool {
+    matches!(
+        api,
+        ApiKey::AlterConfigs
+            | ApiKey::IncrementalAlterConfigs
+            | ApiKey::CreateAcls
+            | ApiKey::AlterClientQuotas
+            | ApiKey::AlterUserScramCredentials
+    )
 }
 
 /// Returns the estimate for the request in an Envelope. If there is none, the controller responds with an
