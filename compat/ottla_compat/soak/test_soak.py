@@ -41,7 +41,7 @@ CONFIGS = {
     "log.cleaner.delete.retention.ms": "60000",
     # Usage rows outlast their topics and groups. With the default, they would reach their limit after hours.
     "ottla.usage.rows.max": "200",
-    # The monitor's histories grow until they have 720 samples. With the default, that takes an hour.
+    # The monitor keeps 720 samples of each latency. With the default, it has them only after an hour.
     "ottla.monitor.interval.ms": "1000",
     "log.segment.bytes": "1048576",
     "log.retention.ms": "60000",
