@@ -119,7 +119,8 @@ fn scan_simple(records: &mut Records<'_>, visit: &mut impl FnMut(i32, RecordShap
 
 /// Parses the record at the start of `bytes` if it is simple: complete, without headers, and with varints of
 /// at most two bytes. Nearly every record is.
-#[inline]
+// With two callers, the compiler would not inline it, and each record would pay for a call.
+#[inline(always)]
 fn simple_shape(bytes: &[u8]) -> Option<RecordShape> {
     // The size is in zigzag encoding: its lowest bit is the sign, and the other bits are the value.
     let mut position = 0;

@@ -39,26 +39,34 @@ pub(super) fn check_records(
     let mut offset_delta_of_max_timestamp = header.last_offset_delta;
     let mut offsets_are_sequential = true;
     let mut rejections = Rejections::default();
-    scan_records(header, batch.records_bytes(), policy.decompressed_size_max, |index, record| {
-        let own_timestamp = Timestamp(base_timestamp.wrapping_add(record.timestamp_delta));
-        let timestamp = shared_timestamp.unwrap_or(own_timestamp);
+    scan_records(
+        header,
+        batch.records_bytes(),
+        policy.decompressed_size_max,
+        // The scan calls this from three places, and the compiler would not inline it into any of them.
+        #[inline(always)]
+        |index, record| {
+            let own_timestamp = Timestamp(base_timestamp.wrapping_add(record.timestamp_delta));
+            let timestamp = shared_timestamp.unwrap_or(own_timestamp);
 
-        // Most records pass this cheap test. Only the others are checked against each rule.
-        let is_certainly_valid = fast_range.contains(&timestamp.0) && (record.has_key || !policy.compacted);
-        if record.size_bytes > size_max {
-            rejections.add(index, RecordViolation::TooLarge, timestamp, policy, now);
-        } else if !is_certainly_valid
-            && let Some(violation) = find_violation(header, &record, timestamp, policy, now)
-        {
-            rejections.add(index, violation, timestamp, policy, now);
-        }
+            // Most records pass this cheap test. Only the others are checked against each rule.
+            let is_certainly_valid =
+                fast_range.contains(&timestamp.0) && (record.has_key || !policy.compacted);
+            if record.size_bytes > size_max {
+                rejections.add(index, RecordViolation::TooLarge, timestamp, policy, now);
+            } else if !is_certainly_valid
+                && let Some(violation) = find_violation(header, &record, timestamp, policy, now)
+            {
+                rejections.add(index, violation, timestamp, policy, now);
+            }
 
-        if timestamp > max_timestamp {
-            max_timestamp = timestamp;
-            offset_delta_of_max_timestamp = record.offset_delta;
-        }
-        offsets_are_sequential &= record.offset_delta == index;
-    })?;
+            if timestamp > max_timestamp {
+                max_timestamp = timestamp;
+                offset_delta_of_max_timestamp = record.offset_delta;
+            }
+            offsets_are_sequential &= record.offset_delta == index;
+        },
+    )?;
 
     rejections.into_result()?;
     Ok(RecordsSummary { max_timestamp, offset_delta_of_max_timestamp, offsets_are_sequential })
