@@ -379,7 +379,7 @@ impl Fetcher {
                 self.partitions.get_mut(&id).filter(|partition| partition.store_need(now.mono) == Some(need))
             {
                 members.push(Member { id, generation: partition.instance() });
-                entries.extend(partition.begin_store().map(|entry| (id.topic_id, entry)));
+                entries.extend(partition.begin_store(now.mono).map(|entry| (id.topic_id, entry)));
             }
         }
 

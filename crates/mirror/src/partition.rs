@@ -31,7 +31,7 @@ pub(crate) use self::source::{Fault, Leader, Lookup, SourceNeed};
 use crate::assignment::Assignment;
 use crate::audit::Aborts;
 use crate::batches::Chunk;
-use crate::state::{self, Failure, FailureKind, PartitionState};
+use crate::state::{self, Failure, FailureKind, PartitionState, Version};
 
 /// The pause after a first error. It doubles with each further one.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
@@ -83,7 +83,7 @@ pub(crate) enum StoreNeed {
 struct Stored {
     state: PartitionState,
     /// The version of the last load or save.
-    version: i64,
+    version: Version,
     /// Number of changes of `state` since it was loaded.
     change_count: u64,
     /// The `change_count` that the last successful save included. It is at most `change_count`.
@@ -271,21 +271,17 @@ impl Partition {
     }
 
     /// Begins the request for the [`Self::store_need`]. Returns the entry of a save.
-    pub fn begin_store(&mut self) -> Option<OffsetCommitRequestPartition> {
+    pub fn begin_store(&mut self, now: Monotonic) -> Option<OffsetCommitRequestPartition> {
         self.storing = Some(self.stored.as_ref().map_or(0, |stored| stored.change_count));
         let stored = self.stored.as_mut()?;
 
         // Every request gets a new version, even a retry. A request that has timed out may still arrive, and
         // the coordinator must then reject it as the older one.
-        stored.version = stored.version.saturating_add(1);
-        Some(state::entry(
-            self.assignment.id.partition,
-            &stored.state,
-            (self.assignment.leader_epoch, stored.version),
-        ))
+        stored.version = stored.version.next(self.assignment.leader_epoch, now);
+        Some(state::entry(self.assignment.id.partition, &stored.state, stored.version))
     }
 
-    pub fn on_loaded(&mut self, state: PartitionState, version: i64) {
+    pub fn on_loaded(&mut self, state: PartitionState, version: Version) {
         self.storing = None;
         self.complete_at = self.complete_at.max(state.complete_at.map(Timestamp));
         self.stored = Some(Stored { state, version, ..Stored::default() });

@@ -15,7 +15,7 @@ use ottla_protocol::record::reader::{RecordReader, complete_batches};
 use ottla_protocol::types::{Offset, PartitionId};
 
 pub use self::readiness::{CopyState, Expiry, LaterStart, PartitionEvidence, SourceRange, judge};
-use crate::state::PartitionState;
+use crate::state::{PartitionState, Version};
 
 /// Returns the topics of the mirror `name` whose promotion has begun.
 #[must_use]
@@ -46,7 +46,7 @@ pub fn partitions(topics: &[&TopicImage]) -> Vec<PartitionId> {
 #[must_use]
 pub fn end_request(
     stopping: &[&TopicImage],
-    states: &BTreeMap<PartitionId, (PartitionState, i64)>,
+    states: &BTreeMap<PartitionId, (PartitionState, Version)>,
 ) -> Option<IncrementalAlterConfigsRequest> {
     let has_stopped = |id: &PartitionId| states.get(id).is_some_and(|(state, _)| state.stop_offset.is_some());
     let stopped = stopping.iter().filter(|topic| partitions(&[topic]).iter().all(has_stopped));

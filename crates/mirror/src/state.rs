@@ -1,8 +1,8 @@
 //! The durable state of a mirrored partition, and the requests that load and save it.
 //!
 //! It is the metadata of an offset in the mirror's group. The coordinator accepts a commit only if its leader
-//! epoch and offset are above the stored ones, so these two fields serve as a fencing token. The offset is
-//! the state's *version*, and not a position in the log.
+//! epoch and offset are above the stored ones, so these two fields serve as a fencing token: the state's
+//! [`Version`]. The offset is not a position in the log.
 
 use std::collections::BTreeMap;
 
@@ -15,6 +15,7 @@ use ottla_protocol::messages::offset_fetch_request::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
 use ottla_protocol::messages::offset_fetch_response::OffsetFetchResponse;
+use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -55,6 +56,29 @@ pub struct PartitionState {
     /// The log end offset, once the reset batch is committed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stop_offset: Option<i64>,
+}
+
+/// The fencing token of a saved state. The coordinator compares the leader epochs first, and then the counters.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Version {
+    /// The copy's leader epoch at the time of the save, or -1 without a state.
+    pub(crate) leader_epoch: LeaderEpoch,
+    /// A number that grows with each save in that epoch, or -1 without a state.
+    pub(crate) counter: i64,
+}
+
+impl Version {
+    /// Returns the version of a save that the leader of `leader_epoch` begins at `now`, after this one.
+    pub(crate) fn next(self, leader_epoch: LeaderEpoch, now: Monotonic) -> Self {
+        // One leader can load the state several times, for example after a pause, while an earlier save is
+        // still on its way. Counting up from the loaded version would leave that save with the higher one,
+        // and it would overwrite the later saves. So the counter is at least the clock, in microseconds.
+        let clock = i64::try_from(now.0 / 1000).unwrap_or(i64::MAX);
+
+        // The counter of an earlier epoch comes from another node's clock, which may be far ahead.
+        let minimum = if self.leader_epoch == leader_epoch { self.counter.saturating_add(1) } else { 0 };
+        Self { leader_epoch, counter: clock.max(minimum) }
+    }
 }
 
 /// The circumstances in which a leader has compared its log with the source's. The confirmation is valid only
@@ -159,7 +183,7 @@ pub fn load_request(group_id: &str, partitions: &[PartitionId]) -> OffsetFetchRe
 /// Errors: the error of the whole group.
 pub fn loaded(
     response: &OffsetFetchResponse,
-) -> Result<BTreeMap<PartitionId, (PartitionState, i64)>, ErrorCode> {
+) -> Result<BTreeMap<PartitionId, (PartitionState, Version)>, ErrorCode> {
     let group = response.groups.first().ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
     if group.error_code != 0 {
         return Err(ErrorCode(group.error_code));
@@ -170,7 +194,8 @@ pub fn loaded(
             let id = PartitionId { topic_id: TopicId(topic.topic_id), partition: entry.partition_index };
             let text = entry.metadata.as_deref().unwrap_or_default();
             let state = if entry.committed_offset < 0 { PartitionState::default() } else { parse(text) };
-            (id, (state, entry.committed_offset))
+            let leader_epoch = LeaderEpoch(entry.committed_leader_epoch);
+            (id, (state, Version { leader_epoch, counter: entry.committed_offset }))
         })
     });
     Ok(states.collect_map())
@@ -184,16 +209,16 @@ fn parse(text: &str) -> PartitionState {
     })
 }
 
-/// Builds the entry of a [`save_request`]. `leader_epoch` and `version` are its fencing token.
+/// Builds the entry of a [`save_request`].
 pub(crate) fn entry(
     partition: i32,
     state: &PartitionState,
-    (leader_epoch, version): (LeaderEpoch, i64),
+    version: Version,
 ) -> OffsetCommitRequestPartition {
     OffsetCommitRequestPartition {
         partition_index: partition,
-        committed_offset: version,
-        committed_leader_epoch: leader_epoch.0,
+        committed_offset: version.counter,
+        committed_leader_epoch: version.leader_epoch.0,
         committed_metadata: serde_json::to_string(state).ok(),
     }
 }

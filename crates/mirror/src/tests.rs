@@ -25,7 +25,7 @@ use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId, Uuid};
 
 use crate::compare::compare;
-use crate::state::{self, FailureKind, PartitionState};
+use crate::state::{self, FailureKind, PartitionState, Version};
 use crate::{Assignment, Call, Fetcher, Operation, Reply, Settings, ShardError};
 
 const TOPIC_ID: TopicId = TopicId(Uuid([1; 16]));
@@ -92,6 +92,10 @@ struct Host {
     configs_error: ErrorCode,
     /// The metadata of the partition's offset in the mirror's group.
     stored_state: Option<String>,
+    /// The leader epoch and the offset that a load returns with `stored_state`.
+    stored_version: (i32, i64),
+    /// The leader epoch and the offset of each save, in the order of sending.
+    saved_versions: Vec<(i32, i64)>,
     cleanup_allowed_until: Monotonic,
 }
 
@@ -136,6 +140,8 @@ impl Host {
             source_configs: [("cleanup.policy", "delete"), ("retention.ms", "604800000")].into(),
             configs_error: ErrorCode::NONE,
             stored_state: None,
+            stored_version: (LOCAL_EPOCH.0, 0),
+            saved_versions: Vec::new(),
             cleanup_allowed_until: Monotonic(0),
         };
         host.reassign(|_| {});
@@ -178,8 +184,11 @@ impl Host {
         let end = end_of(&self.source);
         match call {
             Call::Load(_) => {
+                let (committed_leader_epoch, committed_offset) =
+                    if self.stored_state.is_some() { self.stored_version } else { (-1, -1) };
                 let partitions = vec![load::OffsetFetchResponsePartitions {
-                    committed_offset: if self.stored_state.is_some() { 0 } else { -1 },
+                    committed_offset,
+                    committed_leader_epoch,
                     metadata: self.stored_state.clone(),
                     ..Default::default()
                 }];
@@ -189,7 +198,9 @@ impl Host {
                 Reply::Load(load::OffsetFetchResponse { groups, ..Default::default() })
             }
             Call::Save(request) => {
-                self.stored_state.clone_from(&request.topics[0].partitions[0].committed_metadata);
+                let entry = &request.topics[0].partitions[0];
+                self.stored_state.clone_from(&entry.committed_metadata);
+                self.saved_versions.push((entry.committed_leader_epoch, entry.committed_offset));
                 let topics = vec![commit::OffsetCommitResponseTopic {
                     name,
                     topic_id,
@@ -391,9 +402,43 @@ fn state_that_does_not_parse_fails_the_partition_until_it_is_resumed() {
 }
 
 #[test]
+fn save_of_a_new_fetcher_fences_the_saves_that_are_still_on_their_way() {
+    for stored_version in [(LOCAL_EPOCH.0, 0), (LOCAL_EPOCH.0 - 1, 1 << 50)] {
+        let mut host = Host::caught_up();
+        host.stored_version = stored_version;
+
+        // Each fetcher loads the same state, as if no save of the earlier ones had arrived yet.
+        for _ in 0..2 {
+            let save_count = host.saved_versions.len();
+            host.stored_state = Some("{}".to_owned());
+            host.fetcher = Fetcher::new("prod");
+            host.reassign(|_| {});
+            assert_eq!(host.run(), (4, None));
+            assert!(host.saved_versions.len() > save_count);
+        }
+
+        let versions = &host.saved_versions;
+        assert!(versions.is_sorted_by(|earlier, later| earlier < later), "{versions:?}");
+    }
+}
+
+#[test]
+fn save_exceeds_a_stored_version_that_is_ahead_of_the_clock() {
+    let mut host = Host::caught_up();
+    host.stored_version = (LOCAL_EPOCH.0, 1 << 50);
+    host.stored_state = Some("{}".to_owned());
+    host.saved_versions.clear();
+
+    host.fetcher = Fetcher::new("prod");
+    host.reassign(|_| {});
+    assert_eq!(host.run(), (4, None));
+    assert!(host.saved_versions[0] > host.stored_version);
+}
+
+#[test]
 fn restored_copy_continues_only_if_the_source_has_its_last_remote_batch() {
     let old = PartitionState { epochs: vec![(2, 0)], ..PartitionState::default() };
-    let from_backup = state::entry(0, &old, (LOCAL_EPOCH, 0)).committed_metadata;
+    let from_backup = state::entry(0, &old, Version::default()).committed_metadata;
 
     for stored_state in [None, from_backup] {
         for (value, expected) in [(b"value", (6, None)), (b"other", (4, Some(FailureKind::Diverged)))] {

@@ -10,7 +10,7 @@ use super::cluster::{Cluster, To};
 use super::host::{Host, Refusal, Side};
 use super::limits;
 use crate::promotion;
-use crate::state::{self, PartitionState};
+use crate::state::{self, PartitionState, Version};
 
 /// Maximum number of partitions in one request to the coordinator.
 const PARTITIONS_MAX: usize = 2_000;
@@ -63,7 +63,7 @@ pub(super) async fn load_states(
     local: Cluster<'_>,
     name: &str,
     partitions: &[PartitionId],
-) -> anyhow::Result<BTreeMap<PartitionId, (PartitionState, i64)>> {
+) -> anyhow::Result<BTreeMap<PartitionId, (PartitionState, Version)>> {
     let group = group_id(name);
     let mut states = BTreeMap::new();
     for partitions in partitions.chunks(PARTITIONS_MAX) {

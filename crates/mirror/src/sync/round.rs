@@ -17,7 +17,7 @@ use super::cluster::{Cluster, Metadata, Topic};
 use super::host::{Host, Side, compute};
 use super::promotion::load_states;
 use crate::promotion::{self, Expiry};
-use crate::state::{FailureKind, PartitionState};
+use crate::state::{FailureKind, PartitionState, Version};
 
 /// The inputs of a round that come from the mirror's file and the node's configuration.
 #[derive(Clone, Debug)]
@@ -105,7 +105,7 @@ pub(super) struct Round<'a> {
     /// Their topics at the source, if those are still the ones that they were made from, sorted by name.
     pub topics: Vec<Arc<Topic>>,
     /// The stored states of their copies, each with its version.
-    pub states: BTreeMap<PartitionId, (PartitionState, i64)>,
+    pub states: BTreeMap<PartitionId, (PartitionState, Version)>,
     /// The high watermarks of the copies in which progress may be written or removed in this round.
     pub ends: BTreeMap<TopicPartition, Offset>,
     /// The lowest offset of a selected group in each of those partitions at the source, with the group's id.
