@@ -30,8 +30,8 @@ use crate::viewer::Viewer;
 
 /// Number of days for which a node without a history keeps its rows.
 const DAYS_WITHOUT_HISTORY: i32 = 35;
-/// Time between two searches for expired rows.
-const EXPIRATION_INTERVAL: Duration = Duration::from_secs(600);
+/// Time between two searches for expired rows. Only they remove the `(other)` rows of deleted topics.
+const EXPIRATION_INTERVAL: Duration = Duration::from_secs(60);
 /// Time within which the monitor's image has each topic that a shard has served.
 const IMAGE_LAG_MS_MAX: i64 = 60_000;
 /// Maximum number of series of the bytes by principal, besides those of [`OTHER_USERS`].
