@@ -8,7 +8,7 @@
 //! Source: Kafka `ReplicaManager`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::{Monotonic, Now};
@@ -126,9 +126,17 @@ pub(crate) struct ReplicaManager {
     sweeps: VecDeque<Sweep>,
     /// Partitions whose configs may have changed, on a broker with remote storage.
     reconfigured: Vec<PartitionId>,
-    /// Names of the most recently deleted topics, oldest first.
-    deleted_topic_names: VecDeque<Arc<str>>,
+    /// The [`name_hash`] of the most recently deleted topics, oldest first. The names themselves would be
+    /// small allocations that outlive their neighbors, and each would keep a page of memory in use.
+    deleted_name_hashes: VecDeque<u64>,
     shutdown: Shutdown,
+}
+
+/// Returns 64 bits that stand for a topic's name within this process.
+fn name_hash(name: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    name.hash(&mut hasher);
+    hasher.finish()
 }
 
 impl ReplicaManager {
@@ -155,7 +163,7 @@ impl ReplicaManager {
             checkpoints: CheckpointReports::new(&cx.config, now.mono),
             sweeps: VecDeque::new(),
             reconfigured: Vec::new(),
-            deleted_topic_names: VecDeque::new(),
+            deleted_name_hashes: VecDeque::new(),
             shutdown: Shutdown::new(),
         }
     }
@@ -198,8 +206,8 @@ impl ReplicaManager {
     }
 
     /// Returns `true` if a topic of this name was deleted recently.
-    pub fn was_deleted(&self, topic: &Arc<str>) -> bool {
-        self.deleted_topic_names.contains(topic)
+    pub fn was_deleted(&self, topic: &str) -> bool {
+        self.deleted_name_hashes.contains(&name_hash(topic))
     }
 
     /// Marks a partition as changed in this round. Only consecutive marks are merged, so

@@ -503,10 +503,10 @@ impl ReplicaManager {
         }
 
         self.logs.dirs_mut().forget_topic(&topic.name);
-        if self.deleted_topic_names.len() == DELETED_TOPIC_NAMES_MAX {
-            self.deleted_topic_names.pop_front();
+        if self.deleted_name_hashes.len() == DELETED_TOPIC_NAMES_MAX {
+            self.deleted_name_hashes.pop_front();
         }
-        self.deleted_topic_names.push_back(Arc::clone(&topic.name));
+        self.deleted_name_hashes.push_back(super::name_hash(&topic.name));
     }
 
     /// Removes a replica that the metadata no longer has. Without a `deletion`, its directory becomes stray.
