@@ -4,6 +4,7 @@
 use ottla_metadata::config::mirrors::MirrorState;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::mirror::{MirrorAction, MirrorPosition, MirrorRequest};
+use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::record::BatchHeader;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{Offset, PartitionId};
@@ -110,7 +111,7 @@ impl ReplicaManager {
             MirrorAction::Stop => {
                 // The fetcher repeats `Stop` until the log is committed and flushed, but one reset batch is
                 // enough.
-                let is_closed = log.producer_count() == 0;
+                let is_closed = log.producer_count() == 0 || has_bug(Bug::KeepSourceProducers);
                 if !is_closed || !self.last_batch(cx, id, now)?.is_some_and(|(_, is_reset)| is_reset) {
                     let batches = self.mirrored_log(cx, id, now)?.closing_batches(leader_epoch, now.wall);
                     self.append_mirrored(cx, id, &batches, now)?;
