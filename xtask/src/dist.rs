@@ -40,6 +40,7 @@ const DOCUMENTS: &[&str] = &[
     "bench/chart.svg",
     "bench/sustained.svg",
     "bench/instructions.tsv",
+    "bench/iceberg-sink/order.avsc",
     "compat/README.md",
     "examples",
     "packages",
