@@ -58,7 +58,7 @@ pub struct PartitionState {
     pub stop_offset: Option<i64>,
 }
 
-/// The fencing token of a saved state. The coordinator compares the leader epochs first, and then the counters.
+/// The fencing token of a saved state. The coordinator compares the leader epochs, and then the counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Version {
     /// The copy's leader epoch at the time of the save, or -1 without a state.
@@ -71,7 +71,7 @@ impl Version {
     /// Returns the version of a save that the leader of `leader_epoch` begins at `now`, after this one.
     pub(crate) fn next(self, leader_epoch: LeaderEpoch, now: Monotonic) -> Self {
         // One leader can load the state several times, for example after a pause, while an earlier save is
-        // still on its way. Counting up from the loaded version would leave that save with the higher one,
+        // still in flight. Counting up from the loaded version would leave that save with the higher one,
         // and it would overwrite the later saves. So the counter is at least the clock, in microseconds.
         let clock = i64::try_from(now.0 / 1000).unwrap_or(i64::MAX);
 

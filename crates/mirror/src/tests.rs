@@ -402,7 +402,7 @@ fn state_that_does_not_parse_fails_the_partition_until_it_is_resumed() {
 }
 
 #[test]
-fn save_of_a_new_fetcher_fences_the_saves_that_are_still_on_their_way() {
+fn save_of_a_new_fetcher_fences_the_saves_that_are_still_in_flight() {
     for stored_version in [(LOCAL_EPOCH.0, 0), (LOCAL_EPOCH.0 - 1, 1 << 50)] {
         let mut host = Host::caught_up();
         host.stored_version = stored_version;
