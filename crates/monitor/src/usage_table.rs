@@ -30,7 +30,7 @@ use crate::viewer::Viewer;
 
 /// Number of days for which a node without a history keeps its rows.
 const DAYS_WITHOUT_HISTORY: i32 = 35;
-/// Time between two searches for expired rows. Only they remove the `(other)` rows of deleted topics.
+/// Time between two searches for expired rows. The `(other)` rows of deleted topics pile up meanwhile.
 const EXPIRATION_INTERVAL: Duration = Duration::from_secs(60);
 /// Time within which the monitor's image has each topic that a shard has served.
 const IMAGE_LAG_MS_MAX: i64 = 60_000;

@@ -127,7 +127,7 @@ pub(crate) struct ReplicaManager {
     /// Partitions whose configs may have changed, on a broker with remote storage.
     reconfigured: Vec<PartitionId>,
     /// The [`name_hash`] of the most recently deleted topics, oldest first. The names themselves would be
-    /// small allocations that outlive their neighbors, and each would keep a page of memory in use.
+    /// small allocations that outlive their neighbors, and each could keep a page of memory in use.
     deleted_name_hashes: VecDeque<u64>,
     shutdown: Shutdown,
 }

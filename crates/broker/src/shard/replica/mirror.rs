@@ -110,7 +110,7 @@ impl ReplicaManager {
             MirrorAction::Stop if end == Offset::ZERO => {}
             MirrorAction::Stop => {
                 // The fetcher repeats `Stop` until the log is committed and flushed, but one reset batch is
-                // enough.
+                // enough. The planted bug keeps the producers, and must not cause a reset at each repetition.
                 let is_closed = log.producer_count() == 0 || has_bug(Bug::KeepSourceProducers);
                 if !is_closed || !self.last_batch(cx, id, now)?.is_some_and(|(_, is_reset)| is_reset) {
                     let batches = self.mirrored_log(cx, id, now)?.closing_batches(leader_epoch, now.wall);
