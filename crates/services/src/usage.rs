@@ -12,12 +12,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
-use ottla_metadata::image::MetadataImage;
+use ottla_metadata::image::{BrokerRegistration, MetadataImage};
 use ottla_metadata::inventory::StateKind;
 use ottla_metadata::topic_name::USAGE;
 use ottla_monitor::Monitor;
 use ottla_monitor::usage_history::{expiry_ms, is_stored, restart_if_invalid};
-use ottla_protocol::types::{BrokerEpoch, BrokerId, TopicId, Uuid};
+use ottla_protocol::types::{BrokerId, TopicId, Uuid};
 
 use self::saved::{Occasion, Saved};
 use crate::Definition;
@@ -50,16 +50,8 @@ struct Service {
     /// The incarnation ids of the unfenced brokers at `saved_at`, including that of this broker.
     saved_incarnations: Vec<Uuid>,
     /// The brokers when the absent ones were last read. It is empty unless this broker is the lowest.
-    brokers: Vec<BrokerState>,
+    brokers: Vec<Arc<BrokerRegistration>>,
     read_at: Instant,
-}
-
-/// The part of a registration whose change may change the records of absent brokers.
-#[derive(PartialEq, Eq)]
-struct BrokerState {
-    id: BrokerId,
-    epoch: BrokerEpoch,
-    is_fenced: bool,
 }
 
 async fn run(monitor: Arc<Monitor>) {
@@ -202,10 +194,11 @@ impl Service {
             return Ok(());
         }
 
-        let brokers: Vec<_> = registrations()
-            .map(|broker| BrokerState { id: broker.id, epoch: broker.epoch, is_fenced: broker.fenced })
-            .collect();
-        if brokers == self.brokers && self.read_at.elapsed() < READ_INTERVAL {
+        // Between two steps, a fenced broker can be unfenced, save its run, and be fenced again. Its
+        // registration then has the same values as before. But each change has put a new `Arc` into the
+        // image, so the pointers are compared.
+        let is_unchanged = registrations().map(Arc::as_ptr).eq(self.brokers.iter().map(Arc::as_ptr));
+        if is_unchanged && self.read_at.elapsed() < READ_INTERVAL {
             return Ok(());
         }
 
@@ -231,7 +224,7 @@ impl Service {
         }
 
         self.monitor.usage_history.set_absent(absent);
-        self.brokers = brokers;
+        self.brokers = registrations().cloned().collect();
         self.read_at = Instant::now();
         Ok(())
     }

@@ -157,7 +157,7 @@ pub struct ControllerRegistration {
 /// Registered nodes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterImage {
-    /// Registered brokers, including fenced ones.
+    /// Registered brokers, including fenced ones. Each change of a registration replaces its `Arc`.
     pub brokers: OrdMap<BrokerId, Arc<BrokerRegistration>>,
     /// Registered controllers.
     pub controllers: OrdMap<BrokerId, Arc<ControllerRegistration>>,
