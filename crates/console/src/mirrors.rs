@@ -51,6 +51,7 @@ fn section(mirror: &Mirror, params: &ListParams) -> Result<Markup, HttpError> {
     let synced_at = mirror.sync.as_ref().and_then(|sync| sync.synced_at);
     let age = synced_at.map(|at| ((ottla_reports::format::now() - at).max(0) / 1_000) as f64);
 
+    let of_rights = mirror.hidden_topics_problem().into_iter();
     let of_brokers = mirror.definition_errors.iter().map(|(node, error)| format!("broker {node}: {error}"));
     let of_sync = mirror.sync.iter().flat_map(|sync| sync.problems.iter().cloned());
     let throttle = mirror
@@ -58,7 +59,7 @@ fn section(mirror: &Mirror, params: &ListParams) -> Result<Markup, HttpError> {
         .map(|rate| format!(", at most {} per broker", format::byte_rate(rate as f64)));
 
     Ok(html! {
-        @for problem in of_brokers.chain(of_sync).take(PROBLEMS_SHOWN) {
+        @for problem in of_rights.chain(of_brokers).chain(of_sync).take(PROBLEMS_SHOWN) {
             (view::notice(Tone::Warning, view::prose(&view::sentence(&problem))))
         }
         (view::tiles(html! {

@@ -113,11 +113,10 @@ impl MirrorState {
                 }
             }
 
-            let topics = configs
-                .mirror_topics()
-                .iter()
-                .filter(|(topic, mirror)| ***mirror == *name && viewer.sees_topic(topic));
-            let topics = topics.filter_map(|(topic, _)| {
+            let all_topics = configs.mirror_topics().iter().filter(|(_, mirror)| ***mirror == *name);
+            let (visible, hidden): (Vec<_>, Vec<_>) =
+                all_topics.partition(|(topic, _)| viewer.sees_topic(topic));
+            let topics = visible.into_iter().filter_map(|(topic, _)| {
                 let overrides = configs.get(&ConfigResource::topic(topic))?;
                 Some(MirrorTopic {
                     name: topic.to_string(),
@@ -144,6 +143,7 @@ impl MirrorState {
                 bytes_per_second: settings.bytes_per_second,
                 topic_configs: settings.topic_configs,
                 topics: topics.collect(),
+                has_hidden_topics: !hidden.is_empty(),
                 progress,
             }
         };

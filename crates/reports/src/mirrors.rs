@@ -28,8 +28,10 @@ pub struct Mirror {
     pub bytes_per_second: Option<u64>,
     /// The topic configs that replace the source's.
     pub topic_configs: BTreeMap<String, String>,
-    /// Its topics, by name.
+    /// Its topics that the user may describe, by name.
     pub topics: Vec<Topic>,
+    /// `true` if it also has topics that the user may not describe. Their state is unknown.
+    pub has_hidden_topics: bool,
     /// The last synchronization, if there was one.
     pub sync: Option<MirrorSync>,
     /// `true` if it imports the schemas of another registry.
@@ -85,6 +87,16 @@ impl Status {
     #[must_use]
     pub const fn name(self) -> &'static str {
         ["failed", "stalled", "unknown", "stopping", "paused", "mirroring"][self as usize]
+    }
+}
+
+impl Mirror {
+    /// Returns a lowercase clause about the topics that are hidden from the user, if there are any.
+    #[must_use]
+    pub fn hidden_topics_problem(&self) -> Option<String> {
+        let name = &self.name;
+        self.has_hidden_topics
+            .then(|| format!("the mirror {name} has topics on which the user lacks the operation Describe"))
     }
 }
 
@@ -194,6 +206,7 @@ fn combine(reports: &[(i32, MirrorReport)]) -> Mirror {
         bytes_per_second: first.bytes_per_second,
         topic_configs: first.topic_configs.clone(),
         topics: topics.collect(),
+        has_hidden_topics: reports.iter().any(|(_, report)| report.has_hidden_topics),
         sync: synchronizer.and_then(|(_, report)| report.progress.sync.clone()),
         imports_schemas: reports.iter().any(|(_, report)| report.progress.imports_schemas),
         synchronizer: synchronizer.map(|(node, _)| *node),

@@ -8,6 +8,7 @@ mod verify;
 
 use std::process::ExitCode;
 
+use anyhow::ensure;
 use ottla_metadata::config::mirrors::validate_name;
 use ottla_operations::mirror::{Control, select};
 use ottla_reports::Cluster;
@@ -73,14 +74,30 @@ async fn load(cluster: &Cluster, name: &str) -> anyhow::Result<Mirror> {
     }
 }
 
+/// Returns the mirror of a command that acts on the topics of `selection`.
+///
+/// Errors: it is not started, or the command is meant for all its topics, and the user sees only some.
+async fn load_for(cluster: &Cluster, selection: &MirrorTopics) -> anyhow::Result<Mirror> {
+    let mirror = load(cluster, &selection.name).await?;
+    let Some(problem) = mirror.hidden_topics_problem() else { return Ok(mirror) };
+
+    ensure!(
+        selection.topic.is_some(),
+        "{problem}\n  Grant that operation on them, or select only the other topics with --topic."
+    );
+    eprintln!("warning: {problem}; this command skips them");
+    Ok(mirror)
+}
+
 /// Pauses topics, or resumes them if `skips_gap` is given.
 async fn set_state(
     cluster: &Cluster,
-    MirrorTopics { name, topic }: &MirrorTopics,
+    selection: &MirrorTopics,
     skips_gap: Option<bool>,
     is_json: bool,
 ) -> anyhow::Result<bool> {
-    let mirror = load(cluster, name).await?;
+    let MirrorTopics { name, topic } = selection;
+    let mirror = load_for(cluster, selection).await?;
     let control = control(cluster, name)?;
     let mut topics = select(&mirror, topic.as_deref())?;
     topics.retain(|topic| topic.status != Status::Stopping);
@@ -100,11 +117,12 @@ async fn set_state(
 
 async fn delete(
     cluster: &Cluster,
-    MirrorTopics { name, topic }: &MirrorTopics,
+    selection: &MirrorTopics,
     confirmation: Confirmation,
     is_json: bool,
 ) -> anyhow::Result<bool> {
-    let mirror = load(cluster, name).await?;
+    let MirrorTopics { name, topic } = selection;
+    let mirror = load_for(cluster, selection).await?;
     let pattern = topic.as_deref();
     let names: Vec<_> = select(&mirror, pattern)?.into_iter().map(|topic| &topic.name).collect();
     let subject = match (pattern, counted(names.len(), "topic")) {

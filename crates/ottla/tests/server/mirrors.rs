@@ -573,6 +573,35 @@ async fn copy_can_be_tiered() {
 }
 
 #[tokio::test]
+async fn commands_do_not_skip_hidden_topics_silently() {
+    let (mut source, _) = secure_node();
+    source.start().await;
+    let properties = fs::read_to_string(source.path("data/client.properties")).unwrap();
+    let mut copy = with_mirror(secure_node().0, &properties);
+    copy.start().await;
+
+    let at_copy = admin(&copy);
+    at_copy.run("mirror start prod --topic orders|secret", "").unwrap();
+    at_copy.fails("mirror verify prod", "nothing was compared");
+
+    admin(&source).run("topic create orders", "").unwrap();
+    admin(&source).run("topic create secret", "").unwrap();
+    at_copy.prints("mirror verify prod", "", "secret").await;
+
+    at_copy.run("user create eve", "s3cret\n").unwrap();
+    at_copy.run("acl add eve --cluster --operation describe,alter", "").unwrap();
+    at_copy.run("acl add eve --topic * --operation alter-configs", "").unwrap();
+    at_copy.run("acl add eve --topic orders --operation describe", "").unwrap();
+    let eve = at_copy.with("OTTLA_SASL_USER", "eve").with("OTTLA_SASL_PASSWORD", "s3cret");
+    eve.prints("mirror verify prod --topic .*", "", "this command skips them").await;
+
+    for command in ["status", "verify", "pause", "resume", "promote --force --yes", "delete --yes"] {
+        eve.fails(&format!("mirror {command} prod"), "has topics on which the user lacks");
+    }
+    at_copy.prints("mirror status prod", "", "orders").await;
+}
+
+#[tokio::test]
 async fn acls_follow_only_for_the_copies_and_credentials_stay_in_the_file() {
     let (mut source, _) = secure_node();
     source.start().await;

@@ -20,8 +20,11 @@ pub struct MirrorReport {
     pub bytes_per_second: Option<u64>,
     /// The topic configs that replace the source's.
     pub topic_configs: std::collections::BTreeMap<String, String>,
-    /// All its topics, by name.
+    /// Its topics that the requester may describe, by name.
     pub topics: Vec<MirrorTopic>,
+    /// `true` if it also has topics that the requester may not describe.
+    #[serde(default)]
+    pub has_hidden_topics: bool,
     /// The broker's own part.
     pub progress: MirrorProgress,
 }

@@ -21,7 +21,7 @@ const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
 const PROBLEMS_MAX: usize = 20;
 
 /// Prints the mirror `name`, or all mirrors. Returns `false` if the wait has failed, a synchronization has an
-/// obstacle, or a topic is stalled or in a worse state.
+/// obstacle, or a topic is hidden from the user, stalled or in a worse state.
 pub(super) async fn run(
     cluster: &Cluster,
     name: Option<&str>,
@@ -53,8 +53,10 @@ pub(super) async fn run(
 
     let is_synchronized =
         all.mirrors.iter().filter_map(|mirror| mirror.sync.as_ref()).all(|sync| sync.obstacle_count == 0);
+    let has_hidden_topics = all.mirrors.iter().any(|mirror| mirror.has_hidden_topics);
     Ok(is_caught_up
         && is_synchronized
+        && !has_hidden_topics
         && all.mirrors.iter().flat_map(|mirror| &mirror.topics).all(|topic| topic.status > Status::Stalled))
 }
 
@@ -217,5 +219,6 @@ fn problems(mirror: &Mirror) -> Vec<String> {
     });
     let of_brokers = mirror.definition_errors.iter().map(|(node, error)| format!("broker {node}: {error}"));
     let of_sync = mirror.sync.iter().flat_map(|sync| sync.problems.iter().cloned());
-    of_brokers.chain(of_partitions.take(PROBLEMS_MAX)).chain(of_sync).collect()
+    let of_rights = mirror.hidden_topics_problem().into_iter();
+    of_rights.chain(of_brokers).chain(of_partitions.take(PROBLEMS_MAX)).chain(of_sync).collect()
 }

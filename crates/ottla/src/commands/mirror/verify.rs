@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use futures_util::stream::{self, StreamExt};
 use ottla_operations::mirror::{Control, select};
 use ottla_protocol::types::BrokerId;
@@ -25,8 +25,14 @@ const ATTEMPTS: usize = 3;
 const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(cluster: &Cluster, options: &MirrorTopics, is_json: bool) -> anyhow::Result<bool> {
-    let mirror = super::load(cluster, &options.name).await?;
+    let mirror = super::load_for(cluster, options).await?;
     let topics = select(&mirror, options.topic.as_deref())?;
+    ensure!(
+        !topics.is_empty(),
+        "the mirror {} has no topics, so nothing was compared\n  `ottla mirror status` shows why.",
+        options.name
+    );
+
     let node = super::control(cluster, &options.name)?.broker(None).await?;
     let ranges = topics.iter().flat_map(|topic| {
         (0..).take(topic.partition_count).map(|partition| VerifyRange {
