@@ -2,9 +2,13 @@
 
 use ottla_metadata::config::flows::{FLOW_USER, NO_FLOW_USER};
 use ottla_metadata::config::followed::{FOLLOWED, LINK_SCOPE};
+use ottla_metadata::config::protection::DELETE_PROTECTION;
 use ottla_metadata::config::schemas;
 use ottla_metadata::config::tables;
-use ottla_reports::report::{AnyQuery, CorruptRangeReport, CorruptRangesQuery, MirrorsQuery, Query};
+use ottla_reports::format::counted;
+use ottla_reports::report::{
+    AnyQuery, CorruptRangeReport, CorruptRangesQuery, MirrorsQuery, Query, TrashQuery,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail, ensure};
@@ -40,7 +44,7 @@ const KAFKA_4_SEGMENT_BYTES_MIN: i64 = 1 << 20;
 pub struct WayBack {
     /// Whether the cluster was taken over from ZooKeeper, and is not finalized.
     pub is_zookeeper_rollback_enabled: bool,
-    /// One sentence for each config that Kafka would not honor, with its remedy.
+    /// One sentence for each config that Kafka would not honor, and one for the trash, each with its remedy.
     pub warnings: Vec<String>,
     /// The corrupt ranges of all brokers. Kafka's recovery would truncate the logs there.
     pub corrupt_ranges: Vec<CorruptRangeReport>,
@@ -49,8 +53,8 @@ pub struct WayBack {
 }
 
 impl WayBack {
-    /// Reads the configs, the corrupt ranges and the mirrors from the brokers of `survey` that run Ottla.
-    /// Without such a broker, there is nothing to read.
+    /// Reads the configs, the trash, the corrupt ranges and the mirrors from the brokers of `survey` that run
+    /// Ottla. Without such a broker, there is nothing to read.
     ///
     /// Errors: a broker does not respond or rejects a query, or the user may not describe the cluster's
     /// configs.
@@ -68,6 +72,7 @@ impl WayBack {
                 resources.push(resource(BROKER_RESOURCE, "", &[]));
                 let keys = [
                     &[ACK_DURABILITY, SEGMENT_BYTES, PINNED_PARTITIONS, LINK_SCOPE, tables::MODE][..],
+                    &[DELETE_PROTECTION],
                     &queues::TOPIC_KEYS,
                     &schemas::TOPIC_KEYS,
                 ]
@@ -100,6 +105,10 @@ impl WayBack {
                     let value = config.value.as_deref().unwrap_or_default();
                     found.add(config.config_source.into(), &result.resource_name, &config.name, value);
                 }
+            }
+
+            if index == 0 {
+                found.warnings.extend(trash_warning(surveyor, broker).await);
             }
 
             let ranges = query_list(surveyor, broker, CorruptRangesQuery {}).await;
@@ -148,6 +157,12 @@ impl WayBack {
                 "{subject} is a delay topic, whose records Kafka does not release, but deletes after its retention: \
                  wait until `ottla queue list` shows none, and delete it with `ottla topic delete {name}`"
             ));
+        } else if key == DELETE_PROTECTION {
+            if value.trim().eq_ignore_ascii_case("true") {
+                self.warnings.push(format!(
+                    "{subject} has {key}={value}, which Kafka does not honor: protect it with ACLs instead"
+                ));
+            }
         } else if key == FLOW_USER {
             self.warnings.push(format!(
                 "{subject} has {key}={value}, which Kafka does not honor: remove it with `ottla {command} \
@@ -181,6 +196,19 @@ pub fn oldest_release(features: &BTreeMap<String, i16>) -> Option<Release> {
         oldest = oldest.max(*releases.get(usize::try_from(level - 1).ok()?)?);
     }
     Some(oldest)
+}
+
+/// Returns a warning unless the trash is known to be empty.
+async fn trash_warning(surveyor: &Surveyor, broker: &Node) -> Option<String> {
+    match query_list(surveyor, broker, TrashQuery::default()).await {
+        Ok(trash) if trash.entries.is_empty() => None,
+        Ok(trash) => Some(format!(
+            "the trash has {}, which Kafka can neither restore nor erase: restore what you need, and run \
+             `ottla trash empty --all`",
+            counted(trash.entries.len(), "topic")
+        )),
+        Err(error) => Some(format!("the trash, which Kafka never erases, could not be listed: {error:#}")),
+    }
 }
 
 /// Returns the list with which `broker` responds to `query`.

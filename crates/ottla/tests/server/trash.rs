@@ -28,6 +28,19 @@ async fn wait_for_dirs_in_trash(node: &Server, count: usize) {
 }
 
 #[tokio::test]
+async fn migration_status_names_the_trash_and_protected_topics() {
+    let cluster = start().await;
+    cluster.create("open", "-c ottla.delete.protection=false").await;
+    assert_eq!(cluster.json("migrate status")["back_to_kraft"]["warnings"], json!([]));
+
+    cluster.create("ledger", "-c ottla.delete.protection=true").await;
+    cluster.run("topic delete orders");
+
+    cluster.shell.prints("migrate status", "", "the trash has 1 topic, which Kafka").await;
+    cluster.prints("migrate status", "topic ledger has ottla.delete.protection=true");
+}
+
+#[tokio::test]
 async fn deleted_topic_is_restored_although_its_name_is_in_use() {
     let cluster = start().await;
     let committed = [(TopicPartition::new("orders", 0), Offset(1))];
