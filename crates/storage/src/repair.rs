@@ -158,7 +158,8 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     path.into()
 }
 
-/// Builds an empty batch that covers the `lost` offsets. Returns no bytes if there are none.
+/// Builds an empty batch that covers the `lost` offsets. Returns no bytes if there are none, or more than a
+/// segment can hold. The second case needs a gap before the next segment, which the log has had before.
 pub(crate) fn placeholder(lost: Range<Offset>, epoch: LeaderEpoch) -> Vec<u8> {
     let Ok(count) = i32::try_from(lost.end.0 - lost.start.0) else { return Vec::new() };
     if count == 0 {

@@ -290,12 +290,14 @@ fn find_corrupt_ranges(
     let names = listing.iter().filter_map(|entry| FileName::parse(&entry.name));
     let snapshots = names.filter(|name| name.kind == FileKind::ProducerSnapshot).map(|name| name.offset);
     let closed_at = snapshots.fold(context.recovery_point, Offset::max);
-    let log_end =
-        if context.had_clean_shutdown { SegmentEnd::Known(closed_at) } else { SegmentEnd::Unknown(&gaps) };
 
     for (index, segment) in files.iter().enumerate() {
         let next = files.get(index + 1).map(|next| next.base_offset);
-        let end = next.map_or(log_end, SegmentEnd::Known);
+        let end = match next {
+            Some(next) => SegmentEnd::Known(next),
+            None if context.had_clean_shutdown => SegmentEnd::Known(closed_at),
+            None => SegmentEnd::Unknown { base_offset: segment.base_offset, gaps: &gaps },
+        };
         let file = disk.open(&segment.path, OpenMode::ReadOnly)?;
         let size = u32::try_from(segment.size).unwrap_or(u32::MAX);
         let check = EpochCheck {

@@ -27,14 +27,16 @@ impl Log {
         match self.segments.get(index + 1) {
             Some(next) => SegmentEnd::Known(next.base_offset),
             None if context.had_clean_shutdown => SegmentEnd::Known(self.synced_end(context)),
-            None => SegmentEnd::Unknown(&self.gaps),
+            None => SegmentEnd::Unknown { base_offset: self.segments[index].base_offset, gaps: &self.gaps },
         }
     }
 
     /// Returns `true` if the log may end anywhere after `bad`, the last batch of the segment at `index`: its
     /// base offset is corrupt, and a gap of unknown length may precede it.
     pub(super) fn may_end_later(&self, index: usize, bad: &BadBatch, context: &OpenContext) -> bool {
-        let SegmentEnd::Unknown(gaps) = self.end_of_scanned_segment(index, context) else { return false };
+        let SegmentEnd::Unknown { gaps, .. } = self.end_of_scanned_segment(index, context) else {
+            return false;
+        };
         has_wrong_offset(bad) && gaps.may_have_fetched(bad.expected.next())
     }
 

@@ -22,15 +22,16 @@ use super::gap_evidence::GapEvidence;
 use super::recover::{BadBatch, Previous, epoch_of};
 use crate::batch_scanner::{BatchFault, HeaderReader, ReadFault};
 use crate::error::StorageError;
+use crate::segment::RELATIVE_OFFSET_MAX;
 
 /// The offset at which the batches of a segment end.
 #[derive(Clone, Copy)]
 pub(super) enum SegmentEnd<'a> {
     /// The base offset of the next segment, or the log end offset.
     Known(Offset),
-    /// The segment is the last one of a log that was not closed, and that has this evidence of gaps. The
-    /// checkpoints give only a lower bound of its end.
-    Unknown(&'a GapEvidence),
+    /// The segment at `base_offset` is the last one of a log that was not closed, and that has the evidence
+    /// of `gaps`. The checkpoints give only a lower bound of its end.
+    Unknown { base_offset: Offset, gaps: &'a GapEvidence },
 }
 
 /// The corruption that could have moved a batch from its true offsets. A later variant is more likely.
@@ -77,28 +78,57 @@ pub(super) fn locate_corruption(
         // The second batch cannot belong after the one that follows it. If that one is unreadable, nothing
         // shows that there is space.
         _ if after < reader.end() => {
-            Some(header_at(reader, after)?.map_or(second.end, |following| offsets_of(&following).start))
+            header_at(reader, after)?.map_or(second.end, |following| offsets_of(&following).start)
         }
-        SegmentEnd::Known(end) => Some(end),
-        SegmentEnd::Unknown(gaps) if !may_follow_gap(&first, &before_second, gaps) => Some(second.end),
-        SegmentEnd::Unknown(_) => None,
+        SegmentEnd::Known(end) => end,
+        SegmentEnd::Unknown { gaps, .. } if !may_follow_gap(&first, &before_second, gaps) => second.end,
+        SegmentEnd::Unknown { base_offset, .. } => {
+            let space = first.end..Offset(base_offset.0.saturating_add(RELATIVE_OFFSET_MAX));
+            let fault = fault_at_unknown_end(first_raised, &second, &space, bad.position);
+            return Ok(fault.map_or(bad, |fault| previous.with_fault(fault)));
+        }
     };
-    let space = first.end..space_end.unwrap_or(Offset(i64::MAX));
 
-    let fault = match (first_raised.cmp(&explain(&second, &space)), space_end) {
-        (Ordering::Less, _) => return Ok(bad),
-        (Ordering::Greater, _) => BatchFault::Misplaced { next: second.start.0, position: bad.position },
-        (Ordering::Equal, Some(next)) => {
+    let fault = match first_raised.cmp(&explain(&second, &(first.end..space_end))) {
+        Ordering::Less => return Ok(bad),
+        Ordering::Greater => BatchFault::Misplaced { next: second.start.0, position: bad.position },
+        Ordering::Equal => {
             let epoch = if epoch_of(&header) == previous.epoch() { Some(previous.epoch().0) } else { None };
-            BatchFault::Overlap { next: next.0, position: after, epoch }
-        }
-        // The log continues at this end. It must leave space for the second batch, or the next verification
-        // would blame only the first.
-        (Ordering::Equal, None) => {
-            BatchFault::OverlapAtEnd { end: lowest_end_after_flip(&second, &space).unwrap_or(first.end).0 }
+            BatchFault::Overlap { next: space_end.0, position: after, epoch }
         }
     };
     Ok(previous.with_fault(fault))
+}
+
+/// Returns the fault of the first of two overlapping batches, or `None` if only the `second` is corrupt. That
+/// one is at `position`, and is the last batch of a log whose end is unknown. It may belong anywhere in
+/// `space`, which extends from the end of the first batch to the last offset that the segment can hold.
+///
+/// If both count as corrupt, the log continues at a guessed end. The next verification takes that end for
+/// known. So the guess must make both explanations equally likely, or one of the batches would be served.
+fn fault_at_unknown_end(
+    first_raised: Explanation,
+    second: &Range<Offset>,
+    space: &Range<Offset>,
+    position: u32,
+) -> Option<BatchFault> {
+    let misplaced = BatchFault::Misplaced { next: second.start.0, position };
+    if explain(second, space) == Explanation::None {
+        return Some(misplaced);
+    }
+
+    if first_raised == Explanation::OneBit {
+        let end = lowest_end_after_flip(second, space);
+        return Some(end.map_or(misplaced, |end| BatchFault::OverlapAtEnd { end: end.0 }));
+    }
+
+    // In so large a space, the flip of some high bit nearly always fits, which proves nothing. It counts only
+    // if it puts the second batch directly after the first.
+    let adjacent = space.start..space.start.plus(count_of(second));
+    match explain(second, &adjacent) {
+        Explanation::OneBit => None,
+        _ => Some(BatchFault::OverlapAtEnd { end: adjacent.end.0 }),
+    }
 }
 
 /// Returns `true` if the gap before the `first` of two overlapping batches in the last segment may be real.

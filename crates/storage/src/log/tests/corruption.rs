@@ -199,6 +199,44 @@ fn overlap_at_an_unknown_log_end_stays_corrupt_in_both_batches() {
     }
 }
 
+/// Builds a crashed log without a gap marker, with batches at `base_offsets`. Then flips the bits of `mask`
+/// in the base offset of the third.
+fn with_raised_third_batch(base_offsets: &[i64; 4], mask: i64) -> Fixture {
+    let mut log = with_gaps(base_offsets);
+    let marker = log.names().into_iter().find(|name| name.ends_with(".gaps")).unwrap();
+    log.disk.remove_file(&log.path(&marker)).unwrap();
+
+    let position = 2 * batch_size();
+    let stored = (base_offsets[2] ^ mask).to_be_bytes();
+    log.disk.corrupt(&log.path(FIRST), |bytes| bytes[position..position + 8].copy_from_slice(&stored));
+    log.open.may_have_lost_writes = false;
+    log.open.recovery_point = Offset::ZERO;
+    log
+}
+
+#[test]
+fn batch_that_two_bits_have_raised_above_the_last_one_is_not_served() {
+    let mut log = with_raised_third_batch(&[0, 2, 10, 12], 0x60);
+    log.reopen().unwrap();
+    assert_eq!(unreadable(&mut log), Vec::from_iter(4..110));
+
+    log.append(&batch(0, &["later"]));
+    log.restart_cleanly();
+    assert_eq!(unreadable(&mut log), Vec::from_iter(4..110));
+}
+
+/// The last batch could have been lowered by bit 31 only if it belonged beyond the offsets of its segment.
+#[test]
+fn guessed_log_end_stays_within_the_offsets_of_the_segment() {
+    const BIT_30: i64 = 1 << 30;
+    let mut log = with_raised_third_batch(&[BIT_30 - 16, BIT_30 - 14, BIT_30 - 6, BIT_30 + 2], BIT_30);
+    log.reopen().unwrap();
+
+    assert_eq!(log.log().log_end_offset(), Offset(BIT_30 + 4));
+    let [range] = log.log().corrupt_ranges() else { panic!("one range is corrupt") };
+    assert_eq!(range.offsets, Offset(BIT_30 - 12)..Offset(BIT_30 + 2));
+}
+
 #[test]
 fn leader_compares_followers_with_an_overlap_only_if_its_end_is_known() {
     for had_clean_shutdown in [false, true] {
