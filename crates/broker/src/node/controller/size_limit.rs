@@ -22,7 +22,13 @@ use ottla_protocol::types::{TopicId, Uuid};
 use crate::budget::BrokerBudgets;
 use crate::log_throttle::LogThrottle;
 
-/// Estimated bytes of an item, or of one of its entries, without its strings.
+/// Bytes that each item is charged for its place in the image's maps and in the controller's indexes. A small
+/// ACL really needs about 1,500 bytes, which is four times as much. So when the metadata reaches its limit,
+/// small items take a quarter of the memory.
+const ITEM_SIZE: usize = 400;
+/// Bytes that a map of configs or quotas is charged. It really needs four times as much, even for one entry.
+const MAP_SIZE: usize = 550;
+/// Estimated bytes of one entry of an item, without its strings.
 const ENTRY_SIZE: usize = 40;
 /// Estimated bytes of a partition, without its replicas.
 const PARTITION_SIZE: usize = 36;
@@ -202,13 +208,13 @@ impl Item {
         }
     }
 
-    /// Returns the estimated encoded size in bytes, or `None` if `image` lacks the item.
+    /// Returns the bytes that the item is charged, or `None` if `image` lacks the item.
     fn size(&self, image: &MetadataImage) -> Option<usize> {
         let configs = |resource: &ConfigResource| {
             let size = |(key, value): (&Arc<str>, &Arc<str>)| {
                 ENTRY_SIZE + resource.name.len() + key.len() + value.len()
             };
-            Some(image.configs.get(resource)?.iter().map(size).sum::<usize>())
+            Some(MAP_SIZE + image.configs.get(resource)?.iter().map(size).sum::<usize>())
         };
 
         let size = match self {
@@ -235,14 +241,14 @@ impl Item {
             }
             Self::Quotas(entity) => {
                 let names: usize = entity.entries.values().flatten().map(String::len).sum();
-                image.client_quotas.get(entity)?.len() * (ENTRY_SIZE + names)
+                MAP_SIZE + image.client_quotas.get(entity)?.len() * (ENTRY_SIZE + names)
             }
             Self::Credential(mechanism, name) => {
                 let keys = image.scram.credentials.get(&(*mechanism, Arc::clone(name)))?;
                 name.len() + keys.salt.len() + keys.stored_key.len() + keys.server_key.len()
             }
         };
-        Some(ENTRY_SIZE + size)
+        Some(ITEM_SIZE + size)
     }
 }
 

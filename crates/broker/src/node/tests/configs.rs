@@ -185,6 +185,21 @@ fn additions_are_rejected_while_metadata_exceeds_size_limit() {
     assert_eq!([alter(0, delete), alter(4, set)], [ErrorCode::NONE; 2]);
 }
 
+/// The configs of one group take more than 2,000 bytes of memory, however short they are.
+#[test]
+fn small_items_are_rejected_before_they_exhaust_the_memory() {
+    const MEMORY: usize = 1_600_000;
+    let setup = NodeSetup { process_memory: crate::budget::ProcessMemory(MEMORY), ..setup("") };
+    let mut harness = Harness::start(&SimulatedDisk::new(1), &setup, 1);
+
+    let is_rejected = |group: usize| {
+        let mut request = incremental(&group.to_string(), "consumer.session.timeout.ms", "50000");
+        request.resources[0].resource_type = ConfigResourceType::Group.id();
+        ErrorCode(harness.call(&request, 1).responses[0].error_code) == ErrorCode::POLICY_VIOLATION
+    };
+    assert!((0..MEMORY / 4 / 2_000).any(is_rejected));
+}
+
 #[test]
 fn user_that_fills_the_metadata_leaves_room_for_other_users_and_for_quotas() {
     let setup = NodeSetup { process_memory: crate::budget::ProcessMemory(16 * 1_000_000), ..setup("") };
@@ -195,7 +210,7 @@ fn user_that_fills_the_metadata_leaves_room_for_other_users_and_for_quotas() {
         let response = call(&mut harness, Via::Broker, &user(name), &request);
         ErrorCode(response.responses[0].error_code)
     };
-    assert_eq!((0..100).find(|group| alter("hostile", *group) != ErrorCode::NONE), Some(34));
+    assert_eq!((0..100).find(|group| alter("hostile", *group) != ErrorCode::NONE), Some(33));
     assert_eq!([alter("good", 100), alter("hostile", 101)], [ErrorCode::NONE, ErrorCode::POLICY_VIOLATION]);
     // An operator pays for what it adds to an item, and not for the item. The headroom has room for six.
     for group in 0..6 {
