@@ -131,13 +131,14 @@ impl Forwarder {
             return None;
         }
 
-        // Errors between broker and controller are not exposed to the client.
+        // Errors between broker and controller are not exposed to the client, unless its own request has
+        // caused them. `POLICY_VIOLATION` means that it is too large for the controller's memory.
         let result = result.map_err(|code| {
             if code == ErrorCode::UNSUPPORTED_VERSION {
                 return code;
             }
             tracing::warn!(%code, api = %context.api_key, "forwarded request rejected by the active controller");
-            ErrorCode::UNKNOWN_SERVER_ERROR
+            if code == ErrorCode::POLICY_VIOLATION { code } else { ErrorCode::UNKNOWN_SERVER_ERROR }
         });
 
         let request = self.requests.remove(&id)?.request;

@@ -1,8 +1,12 @@
 //! Requests that cause far more output or CPU time than their size suggests.
 
+use bytes::Bytes;
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::frame;
 use ottla_protocol::message::Request;
+use ottla_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use ottla_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
+use ottla_protocol::messages::envelope_request::EnvelopeRequest;
 use ottla_protocol::messages::metadata_request::MetadataRequest;
 use ottla_protocol::wire::Writer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -64,6 +68,29 @@ async fn connections_that_do_not_read_their_responses_are_closed_before_memory_r
     let has_closed = async || server.output().contains("too many unsent responses").then_some(());
     eventually("a slow reader is closed", has_closed).await;
     server.connection().await.send(&MetadataRequest::default()).await.unwrap();
+}
+
+/// A broker forwards the requests of all its clients on one connection, and repeats them if that closes.
+#[tokio::test]
+async fn envelope_that_is_too_large_for_the_controller_gets_an_error_and_keeps_its_connection() {
+    let mut server = Server::new(1);
+    server.launcher = ["sh", "-c", r#"ulimit -d 524288; exec "$0" "$@""#].map(String::from).into();
+    server.start().await;
+
+    let enclosed = encode(1, &CreateAclsRequest { creations: vec![AclCreation::default(); 120_000] });
+    let request_data = Bytes::from(enclosed).slice(frame::FRAME_LENGTH_SIZE..);
+    let envelope = encode(0, &EnvelopeRequest { request_data, ..EnvelopeRequest::default() });
+
+    let mut controller = TcpStream::connect(("127.0.0.1", server.port + 1)).await.unwrap();
+    for _ in 0..2 {
+        controller.write_all(&envelope).await.unwrap();
+        let mut response = vec![0; controller.read_u32().await.unwrap() as usize];
+        controller.read_exact(&mut response).await.unwrap();
+
+        // The error code is the last field before the empty list of tagged fields.
+        let [.., high, low, 0] = response[..] else { panic!("{response:?}") };
+        assert_eq!(ErrorCode(i16::from_be_bytes([high, low])), ErrorCode::POLICY_VIOLATION);
+    }
 }
 
 #[tokio::test]

@@ -225,6 +225,9 @@ fn run_stages(
     // Admit, and handle.
     Ok(match request_memory::admit(apis, authorized, &mut body, held_until, now)? {
         Admission::Admitted(admitted) => handle(apis, admitted, &mut body, sink, now)?,
+        Admission::Rejected(rejected) => {
+            error_response::respond(sink, &rejected.origin.context, body.bytes, ErrorCode::POLICY_VIOLATION)
+        }
         Admission::Queued => Dispatch::Deferred,
         Admission::Stopping => Dispatch::Close,
     })

@@ -142,6 +142,8 @@ impl RequestMemory {
 pub(super) enum Admission {
     /// The request has its memory, and can be handled now.
     Admitted(AuthorizedRequest),
+    /// The request is an Envelope that needs too much memory. It must get an error response.
+    Rejected(AuthorizedRequest),
     /// The request waits for memory. [`retry_waiting`] resumes it.
     Queued,
     /// The request would have to wait, but the shard is stopping.
@@ -166,6 +168,11 @@ pub(super) fn admit(
     let body = body.bytes;
     let limit = apis.cx.budgets.process_memory.for_one_request();
     if estimate > limit {
+        // A broker with more memory may have admitted the enclosed request. If its connection closed, it
+        // would send that request again until its deadline, and delay those of all its other clients.
+        if api == ApiKey::Envelope && request.is_from_node {
+            return Ok(Admission::Rejected(request));
+        }
         return Err(RequestError::TooLarge { api, estimate, limit });
     }
 
