@@ -169,7 +169,7 @@ pub(crate) enum BatchFault {
     #[error("its offsets overlap those of the next batch, and either may be wrong up to position {position}")]
     Overlap { next: i64, position: u32, epoch: Option<i32> },
     #[error("its offsets overlap those of the last batch, and either may be wrong up to offset {end}")]
-    OverlapAtEnd { end: i64 },
+    OverlapAtEnd { end: i64, position: u32 },
     #[error("leader epoch {got} after {before}")]
     Epoch { before: i32, got: i32 },
     #[error("its leader epoch {got} is beyond that of the next batch, {next_epoch} at position {position}")]

@@ -141,8 +141,8 @@ impl Log {
         context: &OpenContext,
     ) -> Result<Option<(u32, Offset)>, StorageError> {
         let synced_end = self.synced_end(context);
-        if let BatchFault::OverlapAtEnd { end } = bad.fault {
-            return Ok(Some((search.size, Offset(end).max(synced_end))));
+        if let BatchFault::OverlapAtEnd { end, position } = bad.fault {
+            return Ok(Some((position, Offset(end).max(synced_end))));
         }
 
         let Some(batch) = &damage.batch else { return Ok(None) };

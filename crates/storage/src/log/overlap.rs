@@ -15,6 +15,8 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
+use ottla_protocol::record::BatchError;
+use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
 use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::types::Offset;
 
@@ -74,17 +76,22 @@ pub(super) fn locate_corruption(
     }
 
     let after = bad.position + header.size_bytes() as u32;
+    let is_last = match segment_end {
+        _ if after == reader.end() => true,
+        SegmentEnd::Known(_) => false,
+        SegmentEnd::Unknown { .. } => is_torn_write(reader, after)?,
+    };
     let space_end = match segment_end {
         // The second batch cannot belong after the one that follows it. If that one is unreadable, nothing
         // shows that there is space.
-        _ if after < reader.end() => {
+        _ if !is_last => {
             header_at(reader, after)?.map_or(second.end, |following| offsets_of(&following).start)
         }
         SegmentEnd::Known(end) => end,
         SegmentEnd::Unknown { gaps, .. } if !may_follow_gap(&first, &before_second, gaps) => second.end,
         SegmentEnd::Unknown { base_offset, .. } => {
             let space = first.end..Offset(base_offset.0.saturating_add(RELATIVE_OFFSET_MAX));
-            let fault = fault_at_unknown_end(first_raised, &second, &space, bad.position);
+            let fault = fault_at_unknown_end(first_raised, &second, &space, bad.position..after);
             return Ok(fault.map_or(bad, |fault| previous.with_fault(fault)));
         }
     };
@@ -101,8 +108,8 @@ pub(super) fn locate_corruption(
 }
 
 /// Returns the fault of the first of two overlapping batches, or `None` if only the `second` is corrupt. That
-/// one is at `position`, and is the last batch of a log whose end is unknown. It may belong anywhere in
-/// `space`, which extends from the end of the first batch to the last offset that the segment can hold.
+/// one has the bytes at `positions`, and is the last batch of a log whose end is unknown. It may belong
+/// anywhere in `space`, which extends from the end of the first batch to the segment's last possible offset.
 ///
 /// If both count as corrupt, the log continues at a guessed end. The next verification takes that end for
 /// known. So the guess must make both explanations equally likely, or one of the batches would be served.
@@ -110,16 +117,17 @@ fn fault_at_unknown_end(
     first_raised: Explanation,
     second: &Range<Offset>,
     space: &Range<Offset>,
-    position: u32,
+    positions: Range<u32>,
 ) -> Option<BatchFault> {
-    let misplaced = BatchFault::Misplaced { next: second.start.0, position };
+    let misplaced = BatchFault::Misplaced { next: second.start.0, position: positions.start };
+    let overlap_to = |end: Offset| BatchFault::OverlapAtEnd { end: end.0, position: positions.end };
+
     if explain(second, space) == Explanation::None {
         return Some(misplaced);
     }
 
     if first_raised == Explanation::OneBit {
-        let end = lowest_end_after_flip(second, space);
-        return Some(end.map_or(misplaced, |end| BatchFault::OverlapAtEnd { end: end.0 }));
+        return Some(lowest_end_after_flip(second, space).map_or(misplaced, overlap_to));
     }
 
     // In so large a space, the flip of some high bit nearly always fits, which proves nothing. It counts only
@@ -127,7 +135,7 @@ fn fault_at_unknown_end(
     let adjacent = space.start..space.start.plus(count_of(second));
     match explain(second, &adjacent) {
         Explanation::OneBit => None,
-        _ => Some(BatchFault::OverlapAtEnd { end: adjacent.end.0 }),
+        _ => Some(overlap_to(adjacent.end)),
     }
 }
 
@@ -170,6 +178,18 @@ const fn count_of(offsets: &Range<Offset>) -> i64 {
 /// Returns the offsets that a header claims. A compressed legacy message reveals only its last one.
 fn offsets_of(header: &AnyHeader) -> Range<Offset> {
     header.base_offset().unwrap_or(header.last_offset())..header.next_offset()
+}
+
+/// Returns `true` if the bytes at `position` are what a crash leaves of a write: an incomplete batch, or
+/// zeros in place of its header.
+fn is_torn_write(reader: &mut HeaderReader<'_>, position: u32) -> Result<bool, StorageError> {
+    if let Err(BatchError::Incomplete { .. }) = reader.at(position).map_err(ReadFault::into_storage)? {
+        return Ok(true);
+    }
+
+    let size = RECORD_BATCH_OVERHEAD.min((reader.end() - position) as usize);
+    let header = reader.whole(position, size).map_err(ReadFault::into_storage)?;
+    Ok(header.is_some_and(|bytes| bytes.iter().all(|byte| *byte == 0)))
 }
 
 /// Returns the header at `position`, or `None` if it is invalid.

@@ -199,6 +199,21 @@ fn overlap_at_an_unknown_log_end_stays_corrupt_in_both_batches() {
     }
 }
 
+#[test]
+fn torn_write_after_an_overlap_at_the_log_end_is_truncated_and_decides_nothing() {
+    let next = batch(0, &["a value that makes this batch longer than its torn parts"]);
+    for torn in [&next[..30], &next[..90], &[0; 100]] {
+        let mut log = with_overlap_at_end(false);
+        log.disk.corrupt(&log.path(FIRST), |bytes| bytes.extend_from_slice(torn));
+        log.reopen().unwrap();
+        assert_eq!(unreadable(&mut log), Vec::from_iter(16..30));
+
+        assert_eq!(log.append(&batch(0, &["later"])), 30);
+        log.restart_cleanly();
+        assert_eq!(unreadable(&mut log), Vec::from_iter(16..30));
+    }
+}
+
 /// Builds a crashed log without a gap marker, with batches at `base_offsets`. Then flips the bits of `mask`
 /// in the base offset of the third.
 fn with_raised_third_batch(base_offsets: &[i64; 4], mask: i64) -> Fixture {
