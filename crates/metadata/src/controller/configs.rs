@@ -42,6 +42,9 @@ pub(super) const VALUE_LENGTH_MAX: usize = 32_767;
 /// Maximum number of leaderless partitions whose ELR survives a change of `min.insync.replicas`. All records
 /// of the change must fit one batch of the metadata log, so any further partitions lose their ELR.
 const KEPT_ELRS_MAX: usize = 8_000;
+/// Maximum number of dynamic configs of one broker, and of the cluster-wide default. These resources accept
+/// unknown keys, and each change copies and validates all their configs.
+const BROKER_CONFIGS_MAX: usize = 2_000;
 
 /// An IncrementalAlterConfigs operation on one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -371,6 +374,12 @@ impl Controller {
             }
             ConfigResourceType::Broker => {
                 validate::broker_resource_name(name)?;
+                if all.len() > BROKER_CONFIGS_MAX.max(existing.len()) {
+                    return Err(ApiError::new(
+                        ErrorCode::POLICY_VIOLATION,
+                        format!("A broker can have at most {BROKER_CONFIGS_MAX} dynamic configs."),
+                    ));
+                }
                 validate::dynamic_broker_configs(&validate::changed(&all, existing), !name.is_empty())?;
                 // The static config of another broker is unknown here. That broker keeps its old configs if
                 // the new ones conflict with it.

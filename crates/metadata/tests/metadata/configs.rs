@@ -193,6 +193,18 @@ fn invalid_resource_does_not_affect_other_resources() {
 }
 
 #[test]
+fn broker_has_a_limited_number_of_configs() {
+    let mut scenario = scenario();
+    let keys: Vec<String> = (0..2_000).map(|index| format!("unknown.{index}")).collect();
+    let changes: Vec<Change<'_>> = keys.iter().map(|key| (key.as_str(), SET, Some("x"))).collect();
+    assert_eq!(alter(&mut scenario, BROKER, "1", &changes).0, 0);
+
+    let (_, message) = alter(&mut scenario, BROKER, "1", &[("one.more", SET, Some("x"))]);
+    assert_eq!(message, "A broker can have at most 2000 dynamic configs.");
+    assert_eq!(alter(&mut scenario, BROKER, "1", &[("unknown.0", SET, Some("y"))]).0, 0);
+}
+
+#[test]
 fn broker_values_are_written_even_if_unchanged() {
     let mut scenario = scenario();
     let before = scenario.controller.next_offset();
