@@ -8,7 +8,7 @@ mod verify;
 
 use std::process::ExitCode;
 
-use anyhow::ensure;
+use anyhow::bail;
 use ottla_metadata::config::mirrors::validate_name;
 use ottla_operations::mirror::{Control, select};
 use ottla_reports::Cluster;
@@ -74,30 +74,25 @@ async fn load(cluster: &Cluster, name: &str) -> anyhow::Result<Mirror> {
     }
 }
 
-/// Returns the mirror of a command that acts on the topics of `selection`.
+/// Returns the mirror `name`, for a command that acts on its topics.
 ///
-/// Errors: it is not started, or the command is meant for all its topics, and the user sees only some.
-async fn load_for(cluster: &Cluster, selection: &MirrorTopics) -> anyhow::Result<Mirror> {
-    let mirror = load(cluster, &selection.name).await?;
-    let Some(problem) = mirror.hidden_topics_problem() else { return Ok(mirror) };
-
-    ensure!(
-        selection.topic.is_some(),
-        "{problem}\n  Grant that operation on them, or select only the other topics with --topic."
-    );
-    eprintln!("warning: {problem}; this command skips them");
+/// Errors: it is not started, or has topics that are hidden from the user. The command would miss those.
+async fn load_whole(cluster: &Cluster, name: &str) -> anyhow::Result<Mirror> {
+    let mirror = load(cluster, name).await?;
+    if let Some(problem) = mirror.hidden_topics_problem() {
+        bail!("{problem}\n  Grant it with `ottla acl add USER --topic '*' --operation describe`.");
+    }
     Ok(mirror)
 }
 
 /// Pauses topics, or resumes them if `skips_gap` is given.
 async fn set_state(
     cluster: &Cluster,
-    selection: &MirrorTopics,
+    MirrorTopics { name, topic }: &MirrorTopics,
     skips_gap: Option<bool>,
     is_json: bool,
 ) -> anyhow::Result<bool> {
-    let MirrorTopics { name, topic } = selection;
-    let mirror = load_for(cluster, selection).await?;
+    let mirror = load_whole(cluster, name).await?;
     let control = control(cluster, name)?;
     let mut topics = select(&mirror, topic.as_deref())?;
     topics.retain(|topic| topic.status != Status::Stopping);
@@ -117,12 +112,11 @@ async fn set_state(
 
 async fn delete(
     cluster: &Cluster,
-    selection: &MirrorTopics,
+    MirrorTopics { name, topic }: &MirrorTopics,
     confirmation: Confirmation,
     is_json: bool,
 ) -> anyhow::Result<bool> {
-    let MirrorTopics { name, topic } = selection;
-    let mirror = load_for(cluster, selection).await?;
+    let mirror = load_whole(cluster, name).await?;
     let pattern = topic.as_deref();
     let names: Vec<_> = select(&mirror, pattern)?.into_iter().map(|topic| &topic.name).collect();
     let subject = match (pattern, counted(names.len(), "topic")) {

@@ -593,7 +593,7 @@ async fn commands_do_not_skip_hidden_topics_silently() {
     at_copy.run("acl add eve --topic * --operation alter-configs", "").unwrap();
     at_copy.run("acl add eve --topic orders --operation describe", "").unwrap();
     let eve = at_copy.with("OTTLA_SASL_USER", "eve").with("OTTLA_SASL_PASSWORD", "s3cret");
-    eve.prints("mirror verify prod --topic .*", "", "this command skips them").await;
+    eve.prints("topic list", "", "orders").await;
 
     for command in ["status", "verify", "pause", "resume", "promote --force --yes", "delete --yes"] {
         eve.fails(&format!("mirror {command} prod"), "has topics on which the user lacks");

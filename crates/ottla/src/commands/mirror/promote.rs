@@ -31,7 +31,7 @@ pub(super) async fn run(cluster: &Cluster, options: &PromoteOptions, is_json: bo
     let pattern = options.topics.topic.as_deref();
     let control = super::control(cluster, name)?;
     let confirmation = options.confirmation;
-    let mut mirror = super::load_for(cluster, &options.topics).await?;
+    let mut mirror = super::load_whole(cluster, name).await?;
     if mirror.topics.is_empty() && !mirror.selection.topics.is_empty() {
         bail!(
             "the mirror {name} has no topics\n  `ottla mirror status` shows why, and `ottla mirror delete {name}` ends it."

@@ -25,7 +25,7 @@ const ATTEMPTS: usize = 3;
 const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(cluster: &Cluster, options: &MirrorTopics, is_json: bool) -> anyhow::Result<bool> {
-    let mirror = super::load_for(cluster, options).await?;
+    let mirror = super::load_whole(cluster, &options.name).await?;
     let topics = select(&mirror, options.topic.as_deref())?;
     ensure!(
         !topics.is_empty(),
