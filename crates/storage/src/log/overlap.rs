@@ -75,12 +75,14 @@ pub(super) fn locate_corruption(
         return Ok(bad);
     }
 
+    // Recovery truncates a torn write, so such bytes after the second batch do not limit its space.
     let after = bad.position + header.size_bytes() as u32;
     let is_last = match segment_end {
         _ if after == reader.end() => true,
         SegmentEnd::Known(_) => false,
         SegmentEnd::Unknown { .. } => is_torn_write(reader, after)?,
     };
+
     let space_end = match segment_end {
         // The second batch cannot belong after the one that follows it. If that one is unreadable, nothing
         // shows that there is space.
