@@ -64,7 +64,16 @@ def test_page(checks, shell, page):
         block = Block(0, ["target/release/ottla"], {"background": "broker"})
         runner.run_block(f"{page} (cargo run)", block)
 
-    runner = Runner(checks, {"localhost": shell}, types.SimpleNamespace(cargo_run=cargo_run))
+    def serve_with_authorizer():
+        """Starts the broker so that it accepts ACLs. The page's commands still need no login."""
+        command = (
+            "ottla serve --set super.users=User:ANONYMOUS"
+            " --set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+        )
+        runner.run_block(f"{page} (with an authorizer)", Block(0, [command], {"background": "broker"}))
+
+    actions = types.SimpleNamespace(cargo_run=cargo_run, serve_with_authorizer=serve_with_authorizer)
+    runner = Runner(checks, {"localhost": shell}, actions)
     runner.run(page)
     runner.stop_all()
 
