@@ -44,11 +44,17 @@ def accept_release_and_reject_apply_per_record(env):
 
 def implicit_acknowledgement(env):
     topic, group = env.topic(), env.group()
-    env.produce(topic, 10, 10)
-    env.start("a", group, topic, share_acknowledgement_mode="implicit", max_poll_records="10")
-    observed = [env.poll("a", 20), env.poll("a", seconds=1)]
+    env.start("a", group, topic, share_acknowledgement_mode="implicit")
+
+    # A group reports the start offset from before its last acknowledgement. A client that holds two batches
+    # may acknowledge them in one request or in two, so the second batch is produced after the first is done.
+    observed = []
+    for _ in range(2):
+        env.produce(topic, 10)
+        observed += [env.poll("a", 10), env.poll("a", seconds=1), env.offsets(group, lag=0)]
+
     env.close("a")
-    return [*observed, env.offsets(group, lag=0)]
+    return observed
 
 
 def delivery_count_is_limited(env):
