@@ -174,6 +174,8 @@ pub(crate) enum BatchFault {
     Epoch { before: i32, got: i32 },
     #[error("its leader epoch {got} is beyond that of the next batch, {next_epoch} at position {position}")]
     EpochAhead { got: i32, next_epoch: i32, next: i64, position: u32 },
+    #[error("its leader epoch is above that of the next batch, and either may be wrong up to offset {next}")]
+    EpochOrder { next: i64, position: u32 },
     #[error("its leader epoch is {got} instead of {expected}")]
     WrongEpoch { got: i32, expected: i32 },
     #[error("it starts at {base}, but the log ends at {end}")]

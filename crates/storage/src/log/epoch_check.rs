@@ -146,6 +146,43 @@ impl EpochCheck {
         }
     }
 
+    /// Returns a fault that also covers the next batch, if a flipped bit in that one would equally explain
+    /// why the batch at `position` has failed with [`BatchFault::WrongEpoch`]. For example, a log that ends
+    /// with the epochs 0, 1, 0 may have had 0, 0, 0 or 0, 1, 1. Blocks on disk I/O.
+    pub(super) fn fault_of_both(
+        &self,
+        reader: &mut HeaderReader<'_>,
+        position: u32,
+        bounds: &BatchBounds,
+        bytes: &mut [u8],
+    ) -> Result<Option<BatchFault>, StorageError> {
+        // The checkpoint decides wherever it is complete.
+        let Some(first) = header_at(&*self.file, position.into())? else { return Ok(None) };
+        let second_position = position + first.size_bytes as u32;
+        if first.next_offset() <= self.complete_to || second_position >= reader.end() {
+            return Ok(None);
+        }
+
+        // One flipped bit explains the fault only if the second batch is otherwise intact.
+        let second_bounds = BatchBounds { expected: first.next_offset(), epoch: None, ..*bounds };
+        let Ok(AnyHeader::Current(second)) = check_batch(reader, second_position, &second_bounds, bytes)?
+        else {
+            return Ok(None);
+        };
+
+        // If the first epoch is right, the second was at least as high, and at most as high as the third.
+        let neighbors = self.read_neighbors(position, &first, bounds.epoch.or(self.epoch_before))?;
+        let epoch_max = neighbors.second_after.or(self.epoch_max).unwrap_or(LeaderEpoch(i32::MAX));
+        let may_be_lowered = second.leader_epoch < first.leader_epoch
+            && flips_of(second.leader_epoch).any(|epoch| (first.leader_epoch..=epoch_max).contains(&epoch));
+        if !may_be_lowered {
+            return Ok(None);
+        }
+
+        let position = second_position + second.size_bytes as u32;
+        Ok(Some(BatchFault::EpochOrder { next: second.next_offset().0, position }))
+    }
+
     /// Returns the epoch that `epochs` has for a batch.
     fn listed_epoch(&self, header: &BatchHeader) -> Option<LeaderEpoch> {
         self.epochs.epoch_at(header.last_offset())
@@ -182,9 +219,8 @@ impl EpochCheck {
         // Choose the first possible epoch, in order of likelihood: a known one that is one bit away, any that
         // is one bit away, and then any known one.
         let known = [listed, neighbors.before, neighbors.after].into_iter().flatten();
-        let flips = (0..i32::BITS).map(|bit| LeaderEpoch(epoch.0 ^ (1 << bit)));
         let known_flips = known.clone().filter(|other| is_one_bit_apart(epoch, *other));
-        known_flips.chain(flips).chain(known).find(is_possible)
+        known_flips.chain(flips_of(epoch)).chain(known).find(is_possible)
     }
 
     /// Returns `true` if a flipped bit in the batch explains why its `epoch` is not the `listed` one, and a
@@ -284,6 +320,11 @@ pub(super) fn header_at(file: &dyn DiskFile, position: u64) -> Result<Option<Bat
     let mut head = [0; RECORD_BATCH_OVERHEAD];
     let read = file.read_at(&mut head, position)?;
     Ok(BatchHeader::parse(&head[..read]).ok())
+}
+
+/// Returns the epochs that differ from `epoch` in one bit.
+fn flips_of(epoch: LeaderEpoch) -> impl Iterator<Item = LeaderEpoch> {
+    (0..i32::BITS).map(move |bit| LeaderEpoch(epoch.0 ^ (1 << bit)))
 }
 
 const fn is_one_bit_apart(one: LeaderEpoch, other: LeaderEpoch) -> bool {

@@ -49,6 +49,7 @@ impl BadBatch {
         match self.fault {
             BatchFault::Misplaced { next, position }
             | BatchFault::Overlap { next, position, .. }
+            | BatchFault::EpochOrder { next, position }
             | BatchFault::EpochAhead { next, position, .. } => {
                 Some(NextValidBatch { position, base_offset: Offset(next) })
             }
@@ -89,7 +90,7 @@ impl BadBatch {
         let batch = damage.batch.as_ref().filter(|batch| batch.end() == to)?;
         match self.fault {
             BatchFault::WrongEpoch { expected, .. } => Some(LeaderEpoch(expected)),
-            BatchFault::Epoch { .. } => None,
+            BatchFault::Epoch { .. } | BatchFault::EpochOrder { .. } => None,
             _ => {
                 // If one bit elsewhere explains the fault, the epoch is intact.
                 let epoch = batch.header.leader_epoch;
@@ -537,7 +538,15 @@ impl Log {
             let bounds = BatchBounds { base_offset, expected, end, epoch, checks_crc: true };
             let header = match check.check_batch(&mut reader, position, &bounds, &mut bytes)? {
                 Ok(header) => header,
-                Err(fault) => {
+                Err(mut fault) => {
+                    // A replica that can fetch two batches again need not guess which has the wrong epoch.
+                    if matches!(fault, BatchFault::WrongEpoch { .. })
+                        && context.on_corruption.is_redundant()
+                        && let Some(both) = check.fault_of_both(&mut reader, position, &bounds, &mut bytes)?
+                    {
+                        fault = both;
+                    }
+
                     let bad = BadBatch { position, expected, epoch_before: epoch, fault };
                     let segment_end = self.end_of_scanned_segment(index, context);
                     return locate_corruption(&mut reader, previous.as_ref(), bad, segment_end).map(Some);

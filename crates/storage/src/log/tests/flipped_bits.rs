@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
 use ottla_protocol::record::{BatchBuilder, BatchMut, BatchOptions};
+use ottla_protocol::role::{Leadership, Membership, Role};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
@@ -11,6 +12,7 @@ use super::corruption::{patch, unreadable};
 use crate::append::AppendError;
 use crate::io::Disk;
 use crate::io::simulated::{CrashMode, SimulatedDisk};
+use crate::proof::Redundant;
 use crate::recovery::OnCorruption;
 use crate::testing::*;
 
@@ -163,6 +165,42 @@ fn fetched_gap_before_last_batch_is_no_raised_base_offset() {
         assert_eq!(log.reopen().unwrap().corrupt_range_count, 0);
         assert_eq!(log.log().log_end_offset(), Offset(30));
     }
+}
+
+/// Seed 2005135: the intact batch was reported as corrupt, and the one after it kept its wrong epoch.
+#[test]
+fn redundant_replica_trusts_neither_of_two_batches_whose_epochs_may_be_wrong() {
+    let follower = Role { leadership: Leadership::Other, membership: Membership::None, ..Role::default() };
+    let open_flipped = |epochs, index, bit: usize| {
+        let mut log = written(1, epochs, Stop::Kill);
+        log.open.on_corruption = OnCorruption::Keep { redundant: Redundant::check(follower) };
+        log.open.leader_epoch_max = Some(LeaderEpoch(2));
+        flip(&log, index, 15 * 8 + bit);
+        log.reopen().unwrap();
+        log
+    };
+
+    // Both logs end with the epochs 0, 1, 0. The last two batches are fetched again.
+    for (epochs, index) in [([0, 0, 0, 0, 1, 1], 5), ([0; 6], 4)] {
+        let mut log = open_flipped(epochs, index, 0);
+        assert_eq!(log.log().log_end_offset(), Offset(8), "{epochs:?}");
+        assert!(unreadable(&mut log).is_empty(), "{epochs:?}");
+    }
+
+    // Both logs end with the epochs 0, 1, 0, 2. The two in the middle are repaired.
+    for (epochs, index) in [([0, 0, 0, 1, 1, 2], 4), ([0, 0, 0, 0, 0, 2], 3)] {
+        let mut log = open_flipped(epochs, index, 0);
+        assert_eq!(unreadable(&mut log), [6, 7, 8, 9], "{epochs:?}");
+
+        let mut intact = written(1, epochs, Stop::Kill);
+        patch(&mut log, Some(&mut intact));
+        assert!(contents(&log) == contents(&intact), "{epochs:?}");
+        assert_eq!(log.log().leader_epochs(), intact.log().leader_epochs(), "{epochs:?}");
+    }
+
+    // The partition never had the epoch 4, so only that batch can be wrong.
+    let mut log = open_flipped([0; 6], 4, 2);
+    assert_eq!(unreadable(&mut log), [8, 9]);
 }
 
 /// Otherwise the new leader rejects the fetches of the followers that have the batch.
