@@ -17,7 +17,7 @@ pub(crate) const SCAN_SIZE: usize = 256 << 10;
 /// Read size in bytes for a scan of most of a file.
 pub(crate) const CHUNK_SIZE: usize = 64 << 10;
 /// Read size in bytes for one header, used when batches are too large for two to share a chunk.
-const HEADER_READ_SIZE: usize = 64;
+pub(crate) const HEADER_READ_SIZE: usize = 64;
 
 /// Blocking mode of a read: wait for the disk, or use only the page cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -49,6 +49,7 @@ use crate::config::LogConfig;
 use crate::error::StorageError;
 use crate::io::Disk;
 use crate::layout::FileKind;
+use crate::leader_epochs::LeaderEpochs;
 use crate::segment::Segment;
 use pass::{CleanPass, MapPass};
 
@@ -199,6 +200,8 @@ pub(crate) struct Plan {
     pub first_uncleanable: Offset,
     /// The log's segments below the first uncleanable offset.
     pub sources: Vec<Source>,
+    /// The log's leader epochs, against which those of the batches are checked.
+    pub epochs: LeaderEpochs,
     pub aborted: AbortedTransactions,
     pub last_records: BTreeMap<ProducerId, LastRecord>,
     pub options: CleanerOptions,

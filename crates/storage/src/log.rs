@@ -90,6 +90,7 @@ use before_scan::BeforeScan;
 use cleaner_progress::CleanerProgress;
 pub(crate) use close::suffixed;
 pub use close::{delete_replica, mark_stray};
+pub(crate) use epoch_check::EpochCheck;
 use epoch_checkpoint::EpochCheckpoint;
 use fence::FencedDisk;
 pub use fence::LogFence;

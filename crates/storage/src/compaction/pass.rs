@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::sync::Arc;
 
 use ottla_protocol::record::{BatchView, records};
 use ottla_protocol::time::Timestamp;
@@ -14,8 +15,9 @@ use super::source::{Batch, BatchReader, Source};
 use super::transactions::TransactionTracker;
 use super::writer::CleanedSegment;
 use super::{CleanError, CleaningStats, Plan, ReadyGroup};
-use crate::io::{OpenMode, StorageError};
+use crate::io::{DiskFile, OpenMode, StorageError};
 use crate::layout::{FileKind, FileName};
+use crate::log::EpochCheck;
 use crate::segment::open_segment;
 
 /// The pass that builds the offset map. Source: Kafka `Cleaner.buildOffsetMap`.
@@ -327,7 +329,27 @@ fn update_stats(stats: &mut CleaningStats, read: usize, written: usize, filtered
 
 fn open(plan: &Plan, source: Source) -> Result<BatchReader, StorageError> {
     let file = open_segment(&*plan.disk, &plan.dir, source.base_offset, OpenMode::ReadOnly)?;
-    Ok(BatchReader::new(source, file, plan.options.io_buffer_size))
+    Ok(BatchReader::new(source, epoch_check(plan, source, file), plan.options.io_buffer_size))
+}
+
+/// Returns the evidence for the leader epochs in `file`, the segment `source`.
+fn epoch_check(plan: &Plan, source: Source, file: Arc<dyn DiskFile>) -> EpochCheck {
+    let index = plan.sources.partition_point(|other| other.base_offset < source.base_offset);
+    let previous = plan.sources[..index].iter().rfind(|other| other.size > 0);
+    let next = plan.sources[index + 1..].iter().find(|other| other.size > 0);
+    let next_offset = next.map_or(plan.first_uncleanable, |next| next.base_offset);
+
+    let path = |base_offset| FileName::live(base_offset, FileKind::Log).in_dir(&plan.dir);
+    EpochCheck {
+        disk: Arc::clone(&plan.disk),
+        file,
+        previous_segment: previous.map(|previous| path(previous.base_offset)),
+        next_segment: Some(path(next_offset)),
+        epoch_before: None,
+        epochs: plan.epochs.clone(),
+        complete_to: plan.first_uncleanable,
+        epoch_max: None,
+    }
 }
 
 /// Returns the modification time of a segment, which compaction preserves.

@@ -1,16 +1,15 @@
 //! Fully verified reading of a closed segment for compaction. Rewritten batches get a new CRC, so any
 //! corruption missed here would look valid afterwards.
 
-use std::sync::Arc;
-
 use ottla_protocol::record::batch::BatchError;
 use ottla_protocol::record::legacy::{AnyHeader, LegacyView};
 use ottla_protocol::record::{BatchView, header::HEADER_SIZE_UP_TO_MAGIC};
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::CleanError;
-use crate::batch_scanner::BatchFault;
-use crate::io::{DiskFile, read_exact_at};
+use crate::batch_scanner::{Access, BatchFault, HEADER_READ_SIZE, HeaderReader};
+use crate::io::read_exact_at;
+use crate::log::{BatchBounds, EpochCheck, batch_epoch};
 use crate::segment::is_in_range;
 
 /// An immutable segment to compact, as of the time the round was planned.
@@ -50,7 +49,8 @@ impl<'a> Batch<'a> {
 #[derive(Debug)]
 pub(super) struct BatchReader {
     source: Source,
-    file: Arc<dyn DiskFile>,
+    /// The segment's file, and the evidence for its leader epochs.
+    epoch_check: EpochCheck,
     buffer: Vec<u8>,
     /// File position of the buffer's first byte.
     held_from: u32,
@@ -60,14 +60,16 @@ pub(super) struct BatchReader {
     position: u32,
     /// Lowest valid offset of the next batch.
     expected: Offset,
+    /// Leader epoch of the previous batch.
+    epoch: Option<LeaderEpoch>,
 }
 
 impl BatchReader {
-    /// Creates a reader of the segment's `file` that reads `buffer_size` bytes at a time.
-    pub(super) fn new(source: Source, file: Arc<dyn DiskFile>, buffer_size: usize) -> Self {
+    /// Creates a reader of the file of `epoch_check` that reads `buffer_size` bytes at a time.
+    pub(super) fn new(source: Source, epoch_check: EpochCheck, buffer_size: usize) -> Self {
         let buffer = vec![0; buffer_size.min(source.size as usize).max(HEADER_SIZE_UP_TO_MAGIC)];
         let expected = source.base_offset;
-        Self { source, file, buffer, held_from: 0, held: 0, position: 0, expected }
+        Self { source, epoch_check, buffer, held_from: 0, held: 0, position: 0, expected, epoch: None }
     }
 
     /// Returns the next batch, or `None` at the end of the segment. Errors: the disk fails, or the batch is
@@ -89,9 +91,8 @@ impl BatchReader {
         };
 
         self.fill_buffer(size)?;
-        if let Err(fault) = self.check(size) {
-            return Err(self.corruption_error(&fault));
-        }
+        let header = self.check(size).map_err(|fault| self.corruption_error(&fault))?;
+        self.check_epoch(&header)?;
 
         let at = (self.position - self.held_from) as usize;
         let bytes = &self.buffer[at..at + size];
@@ -101,14 +102,15 @@ impl BatchReader {
         };
 
         self.position += size as u32;
-        self.expected = batch.header().next_offset();
+        self.expected = header.next_offset();
+        self.epoch = Some(batch_epoch(&header));
         Ok(Some(batch))
     }
 
     /// Returns a corruption error for the batch of `size` bytes that ends at the current position.
     pub(super) fn corruption_before(&self, size: usize, reason: &dyn std::fmt::Display) -> CleanError {
         CleanError::Corrupt {
-            path: self.file.path().to_path_buf(),
+            path: self.epoch_check.file.path().to_path_buf(),
             position: u64::from(self.position) - size as u64,
             reason: reason.to_string(),
         }
@@ -125,8 +127,9 @@ impl BatchReader {
             .map(|peek| peek.size_bytes)
     }
 
-    /// Verifies the CRC and the offsets of the next batch, whose `size` bytes must be buffered.
-    fn check(&self, size: usize) -> Result<(), BatchFault> {
+    /// Verifies the CRC and the offsets of the next batch, whose `size` bytes must be buffered. Returns its
+    /// header.
+    fn check(&self, size: usize) -> Result<AnyHeader, BatchFault> {
         let at = (self.position - self.held_from) as usize;
         let bytes = &self.buffer[at..at + size];
         let header = AnyHeader::parse(bytes)?;
@@ -146,7 +149,33 @@ impl BatchReader {
         if last_offset >= self.source.end_offset || !is_in_range(self.source.base_offset, last_offset) {
             return Err(BatchFault::Range(last_offset.0));
         }
-        Ok(())
+        Ok(header)
+    }
+
+    /// Verifies the leader epoch of the next batch, which has this `header`. The CRC does not cover the
+    /// epoch, and a fetch would serve the cleaner's copy of the batch without a check.
+    fn check_epoch(&self, header: &AnyHeader) -> Result<(), CleanError> {
+        // The full check reads from the file again, so it is left to the batches that are in doubt.
+        let epoch = Some(batch_epoch(header));
+        let is_listed = epoch == self.epoch_check.epochs.epoch_at(header.last_offset());
+        if epoch == self.epoch || (is_listed && epoch > self.epoch) {
+            return Ok(());
+        }
+
+        let bounds = BatchBounds {
+            base_offset: self.source.base_offset,
+            expected: self.expected,
+            end: self.source.end_offset,
+            epoch: self.epoch,
+            checks_crc: false,
+        };
+        let mut buffer = [0; HEADER_READ_SIZE];
+        let mut reader =
+            HeaderReader::new(&self.epoch_check.file, self.source.size, Access::Wait, &mut buffer);
+        match self.epoch_check.check_batch(&mut reader, self.position, &bounds, &mut [])? {
+            Ok(_) => Ok(()),
+            Err(fault) => Err(self.corruption_error(&fault)),
+        }
     }
 
     /// Buffers `size` bytes from the current position. The file must contain them.
@@ -164,7 +193,7 @@ impl BatchReader {
         self.held = 0;
         self.held_from = self.position;
         let size = self.buffer.len().min((self.source.size - self.position) as usize);
-        read_exact_at(&*self.file, &mut self.buffer[..size], u64::from(self.position))?;
+        read_exact_at(&*self.epoch_check.file, &mut self.buffer[..size], u64::from(self.position))?;
         self.held = size;
         Ok(())
     }

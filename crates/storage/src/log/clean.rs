@@ -133,6 +133,7 @@ impl Log {
             first_dirty: cleanable.first_dirty,
             first_uncleanable: cleanable.first_uncleanable,
             sources: sources.collect(),
+            epochs: self.epochs.clone(),
             aborted: self.indexed_aborts()?,
             last_records: self.producers.last_records(),
             options,

@@ -24,7 +24,7 @@ use crate::leader_epochs::LeaderEpochs;
 
 /// The evidence for the leader epochs of one segment's batches.
 #[derive(Debug)]
-pub(super) struct EpochCheck {
+pub(crate) struct EpochCheck {
     pub disk: Arc<dyn Disk>,
     pub file: Arc<dyn DiskFile>,
     /// The nearest segments that have batches. They are read only if an epoch is in doubt.
@@ -115,7 +115,7 @@ pub(super) fn checkpoint_complete_to(
 
 impl EpochCheck {
     /// Like [`check_batch`], but also fails with [`BatchFault::WrongEpoch`]. Blocks on disk I/O.
-    pub(super) fn check_batch(
+    pub(crate) fn check_batch(
         &self,
         reader: &mut HeaderReader<'_>,
         position: u32,

@@ -32,10 +32,9 @@ fn flipped_bit_is_reported_and_changes_nothing() {
                     assert_eq!(log.names(), names, "no file is left over");
                     log.disk.flip_bit(&path, bit);
                 }
-                // The CRC does not cover the leader epoch either. Plausible values pass.
+                // A base offset that stays plausible passes.
                 Ok(_) => {
-                    let at = bit / 8 % batch_size;
-                    assert!(at < 8 || (12..16).contains(&at), "bit {bit} is not noticed");
+                    assert!(bit / 8 % batch_size < 8, "bit {bit} is not noticed");
                     log = make();
                 }
                 Err(error) => panic!("bit {bit}: {error}"),
