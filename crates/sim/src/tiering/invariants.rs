@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
+use ottla_protocol::record::BatchHeader;
 use ottla_protocol::record::control::may_reset_producers;
 use ottla_protocol::types::{Offset, PartitionId, ProducerId};
 use ottla_storage::producer_state::snapshot;
@@ -225,16 +226,11 @@ impl TieringChecker {
                 Retention::Ms(limit) if is_archive => {
                     let now = EPOCH + (view.sim.now() / MS) as i64 + self.wall_error_max;
                     let headers = batches.map(|batch| batch.header);
-                    // Of the batches that have been at one offset, the oldest may be the committed one. So
-                    // may a marker, which has a broker's timestamp and no record to retain.
-                    let mut ages = BTreeMap::new();
-                    for header in headers.filter(|header| (allowed..*start).contains(&header.base_offset)) {
-                        let is_marker = header.attributes.is_control();
-                        let age = if is_marker { i64::MAX } else { now - header.max_timestamp.0 };
-                        let highest = ages.entry(header.base_offset).or_insert(age);
-                        *highest = age.max(*highest);
-                    }
-                    let young = ages.into_iter().find(|(_, age)| *age < limit as i64);
+                    let offsets = headers.clone().map(|header| header.base_offset);
+                    let young = offsets
+                        .filter(|offset| (allowed..*start).contains(offset))
+                        .map(|offset| (offset, highest_age_ms(headers.clone(), offset, now)))
+                        .find(|(_, age)| *age < limit as i64);
                     young.map(|(offset, age)| format!("the batch at {offset} is {age} of {limit} ms old"))
                 }
                 _ => Some(format!("only the records below {allowed} may be deleted")),
@@ -351,4 +347,17 @@ pub(crate) fn is_complete(objects: &BTreeMap<String, Bytes>, stem: &str) -> bool
     [".log", ".indexes", ".rsm-manifest"]
         .iter()
         .all(|suffix| objects.contains_key(&format!("{stem}{suffix}")))
+}
+
+/// Returns the age at the time `now` of the oldest batch that has had a record at `offset`.
+///
+/// Any of those batches may be the committed one. They need not begin at the same offset: a deposed leader
+/// may have a batch at 9, where its successor has one from 8 to 10. A marker counts as old, because it has a
+/// broker's timestamp and no record to retain.
+fn highest_age_ms(headers: impl Iterator<Item = BatchHeader>, offset: Offset, now: i64) -> i64 {
+    let age = |header: BatchHeader| {
+        if header.attributes.is_control() { i64::MAX } else { now - header.max_timestamp.0 }
+    };
+    let containing = headers.filter(|header| (header.base_offset..header.next_offset()).contains(&offset));
+    containing.map(age).max().unwrap_or(0)
 }
