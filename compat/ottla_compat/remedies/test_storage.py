@@ -128,7 +128,8 @@ def test_segments_that_a_backup_lacks_are_adopted_or_deleted(cluster, command):
     cluster.run(f"storage recover-quorum --data-dir {node.data}")
     node.start()
     foreign = cluster.finding("foreign_prefix")
-    cluster.follow(foreign, "remote claim")
+    # Without an adoption, the claim needs the flag, and leaves the segments unknown.
+    cluster.run("remote claim --force")
     cluster.expect_gone(foreign)
     finding = cluster.finding("unknown_remote_segments")
     cluster.follow(finding, command, TOPIC="orders")

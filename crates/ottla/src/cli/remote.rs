@@ -60,6 +60,9 @@ Examples:
         /// Names of the topics [default: all that the cluster has]
         #[arg(value_name = "TOPIC")]
         topics: Vec<String>,
+        /// Adopt even if delay topics cannot be kept from repeating the releases in these segments
+        #[arg(long)]
+        accept_repeats: bool,
         /// The mode and the confirmation.
         #[command(flatten)]
         confirmation: Confirmation,
@@ -86,6 +89,9 @@ Examples:
   ottla remote claim --dry-run
   ottla remote claim")]
     Claim {
+        /// Claim although newer segments are not adopted, whose offsets new records then take
+        #[arg(long)]
+        force: bool,
         /// The mode and the confirmation.
         #[command(flatten)]
         confirmation: Confirmation,

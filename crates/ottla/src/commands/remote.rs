@@ -42,9 +42,14 @@ fn run_with(runtime: &Runtime, client: &Client, args: &RemoteArgs) -> anyhow::Re
 
     match &args.command {
         RemoteCommand::List { topics } => remote.print(&remote.survey(topics)?).map(|()| ExitCode::SUCCESS),
-        RemoteCommand::Adopt { topics, confirmation } => remote.adopt(topics, *confirmation),
+        RemoteCommand::Adopt { topics, accept_repeats, confirmation } => {
+            let repeats = if *accept_repeats { Harm::Accepted } else { Harm::Refused };
+            remote.adopt(topics, repeats, *confirmation)
+        }
         RemoteCommand::Delete { topics, confirmation } => remote.delete(topics, *confirmation),
-        RemoteCommand::Claim { confirmation } => remote.claim(*confirmation),
+        RemoteCommand::Claim { force, confirmation } => {
+            remote.claim(if *force { Harm::Accepted } else { Harm::Refused }, *confirmation)
+        }
     }
 }
 
@@ -58,6 +63,28 @@ async fn url_of_brokers(client: &Client) -> anyhow::Result<String> {
         .and_then(|config| config.value);
     url.context("tiered storage is not enabled: the brokers have no ottla.remote.storage.url\n  If they use the configs of a plug-in, add --config FILE.")
 }
+
+/// The operator's decision on a step that loses or repeats records.
+#[derive(Clone, Copy)]
+enum Harm {
+    Refused,
+    Accepted,
+}
+
+impl Harm {
+    /// Prints `description` as a warning if the harm is accepted. Errors: it is not, with `remedy`.
+    fn check(self, description: &str, remedy: &str) -> anyhow::Result<()> {
+        match self {
+            Self::Refused => bail!("{description}\n  {remedy}"),
+            Self::Accepted => eprintln!("warning: {description}"),
+        }
+        Ok(())
+    }
+}
+
+/// The remedy if delay topics cannot be prepared for an adoption.
+const REPEATS_REMEDY: &str =
+    "Nothing was adopted. Run the command again as a user with ClusterAction, or add --accept-repeats.";
 
 struct Remote<'a> {
     admin: RemoteAdmin<'a>,
@@ -86,7 +113,12 @@ impl Remote<'_> {
     }
 
     /// Runs `ottla remote adopt`. The exit code is 1 if a segment cannot be adopted.
-    fn adopt(&self, topics: &[String], confirmation: Confirmation) -> anyhow::Result<ExitCode> {
+    fn adopt(
+        &self,
+        topics: &[String],
+        repeats: Harm,
+        confirmation: Confirmation,
+    ) -> anyhow::Result<ExitCode> {
         let mut found = self.survey(topics)?;
         self.print(&found)?;
 
@@ -111,12 +143,12 @@ impl Remote<'_> {
             );
         }
 
-        let delay_topics = self.announce_delay_topics(&found);
+        let delay_topics = self.announce_delay_topics(&found, repeats)?;
         if !adoptable.is_empty() && !confirmation.mode.is_dry_run {
             confirmation.confirm(&format!("Adopt {count}?"))?;
 
             // This comes first, because a repetition of the command no longer finds the adopted segments.
-            self.request_surveys(&delay_topics, confirmation)?;
+            self.request_surveys(&delay_topics, repeats)?;
             let warnings = self.admin.adopt(&found, now());
             self.bars.clear();
             warnings?.iter().for_each(|warning| eprintln!("warning: {warning}"));
@@ -138,12 +170,17 @@ impl Remote<'_> {
     }
 
     /// Returns the delay topics whose releases `found` may have, and prints which records they repeat.
-    fn announce_delay_topics(&self, found: &[UnknownPartition]) -> Vec<OutdatedDelayTopic> {
+    fn announce_delay_topics(
+        &self,
+        found: &[UnknownPartition],
+        repeats: Harm,
+    ) -> anyhow::Result<Vec<OutdatedDelayTopic>> {
         let topics = self.admin.runtime.block_on(OutdatedDelayTopic::find(self.admin.client, found));
-        let topics = topics.unwrap_or_else(|error| {
-            eprintln!("warning: delay topics, if there are any, will repeat the releases in these segments: {error:#}");
-            Vec::new()
-        });
+        if let Err(error) = &topics {
+            let harm = format!("any delay topics would repeat the releases in these segments: {error:#}");
+            repeats.check(&harm, REPEATS_REMEDY)?;
+        }
+        let topics = topics.unwrap_or_default();
 
         for OutdatedDelayTopic { name, .. } in &topics {
             eprintln!(
@@ -151,19 +188,15 @@ impl Remote<'_> {
                  records, and releases those that it does not find, perhaps for the second time"
             );
         }
-        topics
+        Ok(topics)
     }
 
-    /// Marks the checkpoints of `topics`. A failure only repeats releases, so the operator may continue.
-    fn request_surveys(
-        &self,
-        topics: &[OutdatedDelayTopic],
-        confirmation: Confirmation,
-    ) -> anyhow::Result<()> {
+    /// Marks the checkpoints of `topics`. Errors: that fails, and the operator has not accepted `repeats`.
+    fn request_surveys(&self, topics: &[OutdatedDelayTopic], repeats: Harm) -> anyhow::Result<()> {
         for topic in topics {
             if let Err(error) = self.admin.runtime.block_on(topic.request_survey(self.admin.client)) {
-                eprintln!("warning: {} will repeat the releases in these segments: {error:#}", topic.name);
-                confirmation.confirm("Adopt them anyway?")?;
+                let harm = format!("{} would repeat the releases in these segments: {error:#}", topic.name);
+                repeats.check(&harm, REPEATS_REMEDY)?;
             }
         }
         Ok(())
@@ -191,9 +224,8 @@ impl Remote<'_> {
         self.finish(&format!("{} {count}", confirmation.mode.select("deleted", "would delete")), confirmation)
     }
 
-    /// Runs `ottla remote claim`. It warns first if the storage belongs to another cluster, or has newer
-    /// records.
-    fn claim(&self, confirmation: Confirmation) -> anyhow::Result<ExitCode> {
+    /// Runs `ottla remote claim`. `loss` decides about newer segments that could still be adopted.
+    fn claim(&self, loss: Harm, confirmation: Confirmation) -> anyhow::Result<ExitCode> {
         let (owner, cluster) = self.admin.owners()?;
         if let Some(owner) = owner.as_ref().filter(|owner| owner.cluster_id != cluster.cluster_id) {
             eprintln!("warning: the remote storage belongs to cluster {}, which loses it", owner.cluster_id);
@@ -201,11 +233,19 @@ impl Remote<'_> {
 
         let found = self.survey(&[])?;
         let count = segments(&found).count();
-        if count > 0 {
+        let is_newer = |relation| matches!(relation, Relation::Continues | Relation::AheadOfMetadata);
+        let newer_count = segments(&found).filter(|segment| is_newer(segment.relation)).count();
+        if newer_count > 0 {
+            let harm = format!(
+                "the remote storage has {} with newer records. After the claim, delay topics, dead letters and \
+                 mirrors use their offsets again, and they can no longer be adopted",
+                counted(newer_count, "segment")
+            );
+            loss.check(&harm, "Run `ottla remote adopt` first, or give them up with --force.")?;
+        } else if count > 0 {
             eprintln!(
-                "warning: this cluster does not know {} in the remote storage, so it is older than the last writer. They \
-                 are kept; `ottla remote list` shows them. Adopt them first: after the claim, delay topics, dead \
-                 letters and mirrors use their offsets again, as producers do.",
+                "note: this cluster does not know {} in the remote storage. They are kept; `ottla remote list` \
+                 shows them.",
                 counted(count, "segment")
             );
         }

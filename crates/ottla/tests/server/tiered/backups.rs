@@ -57,6 +57,8 @@ async fn restored_node_only_reads_the_bucket_and_adopts_the_newer_segments() {
     restore_backup(&mut cluster, "backup").await;
     assert!(remedy(&cluster, "foreign_prefix").await.contains("ottla remote claim"));
     assert_eq!(states(&cluster), ["continues".to_owned()].into());
+    cluster.shell.fails("remote claim", "Run `ottla remote adopt` first");
+    cluster.prints("remote claim --force --dry-run", "warning: the remote storage has 4 segments");
     cluster.prints("remote adopt --dry-run", "would adopt 4 segments");
     cluster.prints("remote adopt", "adopted 4 segments");
     cluster.prints("remote claim", "owns the remote storage");
