@@ -118,12 +118,12 @@ class Site(cluster.Cluster):
     def catch_up(self, source):
         self.run(f"mirror status {source.name} --wait 60s")
 
-    def promote(self, source):
-        # The releases of a delay topic would move the source's ends.
+    def promote(self, source, options=""):
+        # Both clusters would otherwise release the pending records of a delay topic.
         for topic in source.run("topic list").split():
             if topic.endswith(".later"):
                 source.run(f"topic alter {topic} --set ottla.delay.paused=true")
-        return self.run(f"mirror promote {source.name} --yes --quiet-time 1s --wait 60s")
+        return self.run(f"mirror promote {source.name} --yes --quiet-time 1s --wait 60s {options}")
 
     def kill(self):
         for node in self.running:

@@ -39,10 +39,10 @@ def start(start_site):
     return start_both
 
 
-def move(application, standby):
+def move(application, standby, options=""):
     """Moves the application in the middle of a round."""
     with application.unfinished():
-        standby.promote(application.site)
+        standby.promote(application.site, options)
         application.site = standby
 
 
@@ -99,6 +99,7 @@ def test_compaction(start):
     compacted = "--set cleanup.policy=compact --set segment.ms=1 --set min.cleanable.dirty.ratio=0.01"
     main.refuses(f"topic alter due.later --yes {compacted}", "delay topic")
     application.alter(TOPICS, compacted)
+    standby.run("mirror accept-retention main --yes")
     application.run_round()
 
     overwritten = {"accounts": application.account, "tasks": application.ordered[0]}
@@ -125,8 +126,9 @@ def test_retention(start):
         eventually(lambda it=topic: "604800000" in standby.run(f"topic describe {it}"), True)
     application.finish_redrive()
 
+    # The standby has held back the short retention, and so has kept the records.
     application.run_round()
-    move(application, standby)
+    move(application, standby, "--deleted-records delete")
 
 
 def test_delete_records(start):

@@ -181,12 +181,15 @@ def test_move_from_kafka(checks, work_dir, java, open_source, version, node_coun
             )
             source.ottla("acl add mirror --topic * --operation read --operation describe-configs")
             source.ottla("acl add mirror --group * --operation describe")
+            source.ottla("acl add mirror --cluster --operation describe-configs")
+            refusal = copy.ottla("mirror start prod --topic .*", 1)
+            checks.expect("open copies of a secured source need a flag", "--acls=false" in refusal, refusal)
         is_compacted = cluster.wait(
             lambda: len(source.ottla("consume balances --from beginning").split()) < 100
         )
         checks.expect("the source is compacted", is_compacted)
         checks.expect("`check` lists the topics", "4 topics" in copy.ottla("mirror check prod"))
-        copy.ottla(f"mirror start prod --topic .* --replication-factor {node_count}")
+        copy.ottla(f"mirror start prod --topic .* --acls=false --replication-factor {node_count}")
         copy.ottla("mirror status prod --wait 60s")
 
         kafka.stop()

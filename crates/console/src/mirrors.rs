@@ -80,6 +80,7 @@ fn verdicts(rows: &[StateVerdict]) -> Markup {
     for (verdict, label) in [
         ("differs", "Differs"),
         ("unknown", "Unknown"),
+        ("harmful", "Holds up a promotion"),
         ("agrees", "Agrees"),
         ("stays behind", "Stays behind"),
     ] {

@@ -14,7 +14,7 @@ use ottla_protocol::record::queue_headers::DELAY_ORIGIN;
 use ottla_protocol::record::reader::{RecordReader, complete_batches};
 use ottla_protocol::types::{Offset, PartitionId};
 
-pub use self::readiness::{CopyState, Expiry, LaterStart, PartitionEvidence, SourceRange, judge};
+pub use self::readiness::{CopyState, Expiry, LaterStart, PartitionEvidence, SourceRange, Surplus, judge};
 use crate::state::{PartitionState, Version};
 
 /// Returns the topics of the mirror `name` whose promotion has begun.

@@ -16,9 +16,12 @@ mod host;
 mod limits;
 mod links;
 mod losses;
+mod min_isr;
 mod offsets;
 mod promotion;
+mod retention;
 mod round;
+mod starts;
 mod topic_features;
 pub mod topics;
 
@@ -38,6 +41,7 @@ pub use self::offsets::changed_groups;
 pub use self::promotion::end_promotions;
 use self::round::Round;
 pub use self::round::{Extent, Options, Report, describe, select};
+pub use self::starts::raise_starts;
 
 /// Maximum time between a round that has failed and the next one.
 pub const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -56,6 +60,7 @@ pub struct Synchronizer {
     epoch: epoch::Epoch,
     acls: acls::Unused,
     delays: delays::Awaited,
+    holds: retention::Holds,
     renewal: offsets::Renewal,
     /// See [`ends::read`].
     unconfirmed_since: Option<Monotonic>,
@@ -132,7 +137,7 @@ impl Synchronizer {
     /// Synchronizes each kind of state in turn, and returns the report. An error becomes a verdict, and does
     /// not end the round.
     async fn finish(&mut self, mut round: Round<'_>) -> Report {
-        let result = topics::synchronize(&mut round).await;
+        let result = topics::synchronize(&mut round, &mut self.holds).await;
         let has_changed = !matches!(result, Ok(false));
         match result {
             // New topics and partitions are compared in the next round.
@@ -175,6 +180,7 @@ impl Synchronizer {
         self.synchronize_queues(&mut round).await;
 
         if round.extent == Extent::Everything {
+            round.report.outliving_topics = retention::outliving_copies(&round);
             losses::report_skipped(&mut round);
             if let Err(error) = losses::report_expired(&mut round).await {
                 round.report.verdicts.unknown(StateKind::LogStartOffsets, error);

@@ -108,6 +108,9 @@ impl MirrorState {
                         "a problem that needs the operation Alter on the cluster to be shown".to_owned(),
                     );
                     sync.verdicts.iter_mut().for_each(|row| row.remarks.clear());
+                    sync.expiries.retain(|expiry| viewer.sees_topic(&expiry.topic));
+                    sync.outliving_topics.retain(|topic| viewer.sees_topic(topic));
+                    sync.protected_topics.retain(|topic| viewer.sees_topic(topic));
                     sync.local_groups.retain(|id| viewer.sees_group(id));
                     sync.active_groups.retain(|id| viewer.sees_group(id));
                 }

@@ -6,13 +6,16 @@
 
 mod delays;
 mod proof;
+mod starts;
 
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use ottla_client::{ApiError, ConfigChange, ConfigResource};
 use ottla_metadata::config::mirrors::{self, MirrorState, group_id};
+use ottla_metadata::config::protection::DELETE_PROTECTION;
 use ottla_metadata::image::ConfigResourceType;
+use ottla_metadata::inventory::StateKind;
 use ottla_metadata::pattern::{JOB_STEPS_MAX, Pattern};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::incremental_alter_configs_request::{
@@ -22,10 +25,11 @@ use ottla_protocol::types::BrokerId;
 use ottla_reports::Cluster;
 use ottla_reports::format::list_partitions;
 use ottla_reports::mirrors::{Mirror, Mirrors, Status, Topic};
-use ottla_reports::report::{MirrorSync, SourceQuery, SourceReply, SourceTask};
+use ottla_reports::report::{MirrorSync, SourceQuery, SourceReply, SourceTask, StateVerdict};
 use tokio::time::{Instant, sleep};
 
-pub use self::proof::{Comparison, LaterStart, Ranges};
+pub use self::proof::{Choices, Comparison, LaterStart, Ranges, Surplus};
+pub use self::starts::{Starts, names_of};
 
 /// Maximum number of topics in one request.
 const TOPICS_MAX: usize = 1_000;
@@ -116,6 +120,41 @@ impl Control<'_> {
             configs
         };
         self.alter_topics(topics, configs).await
+    }
+
+    /// Gives the copies of `mirror` that match `pattern`, or all, a lower retention of their source at once.
+    ///
+    /// Errors: the configs of one of them do not follow.
+    pub async fn accept_retention(&self, mirror: &Mirror, pattern: Option<&str>) -> anyhow::Result<()> {
+        for topic in select(mirror, pattern)? {
+            let is_halted = matches!(topic.status, Status::Paused | Status::Failed);
+            anyhow::ensure!(
+                !is_halted,
+                "{} does not follow its source: see `ottla mirror status {}`, or select others with --topic",
+                topic.name,
+                self.name
+            );
+        }
+
+        let task = SourceTask::AcceptRetention(pattern.unwrap_or(".*").to_owned());
+        let SourceReply::Synchronized(sync) = self.ask(self.broker(Some(mirror)).await?, task).await? else {
+            bail!(UNEXPECTED)
+        };
+
+        if StateVerdict::decode(&sync.verdicts).verdict(StateKind::TopicConfigs).is_obstacle() {
+            let reason = sync.problems.first().map_or("the source has new topics; try again", String::as_str);
+            bail!("some configs may not have followed: {reason}");
+        }
+        Ok(())
+    }
+
+    /// Protects the promoted topics `names` of `mirror` against deletion.
+    pub async fn protect(&self, mirror: &Mirror, names: &[String]) -> anyhow::Result<()> {
+        let topics: Vec<_> = mirror.topics.iter().filter(|topic| names.contains(&topic.name)).collect();
+        let result = self.alter_topics(&topics, |_| vec![(DELETE_PROTECTION, true.to_string())]).await;
+        result.with_context(|| {
+            format!("set {DELETE_PROTECTION}=true, as at the source, for {}", list_partitions(names))
+        })
     }
 
     /// Sets the `configs` of each of `topics`, apart from those that are being promoted.

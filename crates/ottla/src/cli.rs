@@ -66,7 +66,8 @@ pub use self::health::HealthOptions;
 pub use self::log::{DumpOptions, LogArgs, LogCommand};
 pub use self::manual::{CompletionOptions, ManOptions};
 pub use self::mirror::{
-    MirrorArgs, MirrorCommand, MirrorTopics, PromoteOptions, SelectionOptions, StartOptions,
+    AcceptedState, DeletedRecords, MirrorArgs, MirrorCommand, MirrorTopics, PromoteOptions, SelectionOptions,
+    StartOptions,
 };
 pub use self::perf::{LoadOptions, PerfArgs, PerfCommand, PerfConsumeOptions, PerfProduceOptions};
 pub use self::produce::{AcksOption, Codec, InputFormat, ProduceOptions};

@@ -36,6 +36,7 @@ use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{sleep, timeout};
 
 use self::definition::Definition;
+use self::sync::Order;
 
 pub(super) const SERVICE: super::Definition = super::Definition {
     name: "mirrors",
@@ -205,9 +206,19 @@ async fn serve(
         SourceTask::Reach => check::reach(&mirror).await.map(|()| SourceReply::Reached)?,
         SourceTask::Check(selection) => SourceReply::Checked(check::check(&mirror, &selection).await?),
         SourceTask::Ends(topics) => SourceReply::Ends(check::ends(&mirror, &topics).await?),
-        SourceTask::Synchronize => SourceReply::Synchronized(sync::synchronize(&mirror, None).await),
+        SourceTask::Synchronize => {
+            SourceReply::Synchronized(sync::synchronize(&mirror, Order::default()).await)
+        }
         SourceTask::SynchronizeTopics(scope) => {
-            SourceReply::Synchronized(sync::synchronize(&mirror, Some(scope)).await)
+            let order = Order { scope: Some(scope), accepts_retention: false };
+            SourceReply::Synchronized(sync::synchronize(&mirror, order).await)
+        }
+        SourceTask::AcceptRetention(scope) => {
+            let order = Order { scope: Some(scope), accepts_retention: true };
+            SourceReply::Synchronized(sync::synchronize(&mirror, order).await)
+        }
+        SourceTask::RaiseStarts { topic, starts } => {
+            sync::raise_starts(&mirror, &topic, starts).await.map(|()| SourceReply::StartsRaised)?
         }
         SourceTask::CheckReleases(range) => {
             SourceReply::HasOnlyReleases(verify::has_only_releases(&mirror, &range).await?)

@@ -58,7 +58,8 @@ fn run_both(worlds: &mut [World; 2], parts: Parts) {
     let source_duration = source.sim.range(30 * SECOND, 60 * SECOND);
     source.begin(|_| source_duration);
     target.begin(|sim| source_duration + sim.range(15 * SECOND, 60 * SECOND));
-    let mirror = mirror::begin(&source.context, &target.context, parts, source_duration);
+    let isr_size_min = target.machines[0].cluster_config.isr_size_min.min(target.sim.nodes());
+    let mirror = mirror::begin(&source.context, &target.context, parts, isr_size_min, source_duration);
 
     let mut is_over = [false; 2];
     loop {

@@ -32,8 +32,12 @@ pub const ATTEMPT: &str = "ottla.mirror.attempt";
 pub const SKIP_GAP: &str = "ottla.mirror.skip.gap";
 /// The topic config with the [`MirrorSettings::exclusions_digest`] under which the copy was created.
 pub const EXCLUSIONS: &str = "ottla.mirror.exclusions";
+/// The topic config that is `true` if the copy has not got a lower retention of its source. It stays so if
+/// the source reverts that retention, because the copy may then have the only records from before.
+pub const RETENTION_HELD: &str = "ottla.mirror.retention.held";
 /// All topic configs of a mirror topic.
-pub const TOPIC_KEYS: [&str; 7] = [ATTEMPT, EXCLUSIONS, FOLLOWED, NAME, SKIP_GAP, SOURCE, STATE];
+pub const TOPIC_KEYS: [&str; 8] =
+    [ATTEMPT, EXCLUSIONS, FOLLOWED, NAME, RETENTION_HELD, SKIP_GAP, SOURCE, STATE];
 /// The key with which a node ends a promotion: the controller then deletes the [`TOPIC_KEYS`]. Its value is
 /// the topic's id, so that a late request cannot affect a new topic of the same name.
 pub const STOPPED: &str = "ottla.mirror.stopped";
@@ -179,6 +183,8 @@ pub struct MirrorSettings {
     pub promoted_topics: String,
     /// The pattern of the groups whose offsets follow ([`GROUPS`]). The default is `.*`.
     pub groups: String,
+    /// Whether the operator has set [`GROUPS`]. Otherwise only the groups of the copies get configs.
+    pub has_group_pattern: bool,
     /// Whether ACLs follow the source ([`ACLS`]).
     pub has_acls: bool,
     /// The fingerprints of the ACLs that the mirror has created ([`CREATED_ACLS`]).
@@ -212,6 +218,7 @@ impl MirrorSettings {
             excluded_topics: text(EXCLUDED_TOPICS).unwrap_or_default().to_owned(),
             promoted_topics: text(PROMOTED_TOPICS).unwrap_or_default().to_owned(),
             groups: text(GROUPS).unwrap_or(".*").to_owned(),
+            has_group_pattern: text(GROUPS).is_some(),
             has_acls: text(ACLS).is_some_and(is_true),
             created_acls: topic_names(text(CREATED_ACLS).unwrap_or_default())
                 .map(str::to_owned)

@@ -52,8 +52,8 @@ inventory! {
         name: "log start offsets",
         mirror: Follows("A copy begins at its source's start. It then has its own retention, and follows the \
             source's deletions only with `mirror.follow.log.start`."),
-        promotion: Follows("A copy that starts after its source is refused, and one that starts before it is \
-            named."),
+        promotion: Follows("A copy that starts after its source is refused. A planned promotion deletes the \
+            records that the source has deleted, or asks for `--deleted-records`."),
         backup: Follows(""),
         restore: Follows("Those of tiered topics."),
         topic_deletion: Follows(""),
@@ -62,9 +62,10 @@ inventory! {
     /// The configs of topics, with conditional append, validation and the links of delay topics.
     TopicConfigs {
         name: "topic configs",
-        mirror: Follows("Those that concern records and queues, unless `--config` replaces them. `ottla \
-            mirror check` names the others, such as the delete protection."),
-        promotion: Follows("The links of delay topics become active. The topics are not protected."),
+        mirror: Follows("Those that concern records, their durability and queues, unless `--config` replaces \
+            them. A lower retention waits for a day. `ottla mirror check` names the others."),
+        promotion: Follows("The links of delay topics become active. A planned promotion copies the delete \
+            protection."),
         backup: Follows(""),
         restore: Follows(""),
         topic_deletion: Follows(""),
@@ -73,8 +74,8 @@ inventory! {
     /// The configs of groups, with their order, expiry and dead-letter topic.
     GroupConfigs {
         name: "group configs",
-        mirror: Follows("Those of the selected groups. A dead-letter topic must be a copy of the same \
-            mirror."),
+        mirror: Follows("Those of the copies' groups, or of those that match `--group`. A dead-letter topic \
+            must be a copy of the same mirror."),
         promotion: Follows("The links to dead-letter topics become active."),
         backup: Follows(""),
         restore: Follows(""),

@@ -20,6 +20,9 @@ pub enum Verdict {
     Agrees,
     /// Some of the state does not follow, by design or by the operator's choice. The rest agrees.
     StaysBehind,
+    /// Some of the state does not follow, and a promotion would therefore lose, repeat or misread records.
+    /// The mirror itself works, so this holds up only a promotion, until the operator accepts it.
+    Harmful,
     /// Some of the state could not be compared.
     Unknown,
     /// Some of the state should follow, and is not the source's.
@@ -33,6 +36,7 @@ impl Verdict {
         match self {
             Self::Agrees => "agrees",
             Self::StaysBehind => "stays behind",
+            Self::Harmful => "harmful",
             Self::Unknown => "unknown",
             Self::Differs => "differs",
         }
@@ -41,11 +45,11 @@ impl Verdict {
     /// Returns the verdict with this name, or `Unknown` if there is none.
     #[must_use]
     pub fn from_name(name: &str) -> Self {
-        let known = [Self::Agrees, Self::StaysBehind, Self::Differs];
+        let known = [Self::Agrees, Self::StaysBehind, Self::Harmful, Self::Differs];
         known.into_iter().find(|verdict| verdict.name() == name).unwrap_or(Self::Unknown)
     }
 
-    /// Returns `true` if the verdict holds up a planned promotion.
+    /// Returns `true` if the verdict holds up a planned promotion, and the operator cannot accept it.
     #[must_use]
     pub const fn is_obstacle(self) -> bool {
         matches!(self, Self::Unknown | Self::Differs)
@@ -65,7 +69,11 @@ pub struct Remark {
 
 impl Display for Remark {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{} ({}): {}", self.kind.name(), self.verdict.name(), self.text)
+        write!(formatter, "{} ({}): {}", self.kind.name(), self.verdict.name(), self.text)?;
+        if self.verdict == Verdict::Harmful {
+            write!(formatter, "; or go ahead with --accept {}", self.kind.name().replace(' ', "-"))?;
+        }
+        Ok(())
     }
 }
 
@@ -90,6 +98,20 @@ impl Verdicts {
     /// Adds a remark with [`Verdict::Unknown`].
     pub fn unknown(&mut self, kind: StateKind, text: impl Display) {
         self.add(kind, Verdict::Unknown, &text);
+    }
+
+    /// Adds a remark with [`Verdict::Harmful`].
+    pub fn harmful(&mut self, kind: StateKind, text: impl Display) {
+        self.add(kind, Verdict::Harmful, &text);
+    }
+
+    /// Records that the operator accepts the harmful remarks on `kind`, whose state then stays behind.
+    pub fn accept(&mut self, kind: StateKind) {
+        for remark in &mut self.remarks {
+            if remark.kind == kind && remark.verdict == Verdict::Harmful {
+                remark.verdict = Verdict::StaysBehind;
+            }
+        }
     }
 
     /// Adds a remark with [`Verdict::StaysBehind`].
@@ -138,7 +160,7 @@ impl Verdicts {
     /// Returns one line for each reason against a planned promotion. Without any, the promotion may begin.
     #[must_use]
     pub fn obstacles(&self) -> Vec<String> {
-        let remarks = self.remarks.iter().filter(|remark| remark.verdict.is_obstacle());
+        let remarks = self.remarks.iter().filter(|remark| remark.verdict >= Verdict::Harmful);
         let mut lines: Vec<_> = remarks.map(Remark::to_string).collect();
 
         let mut unexplained = Vec::new();
@@ -154,12 +176,13 @@ impl Verdicts {
         lines
     }
 
-    /// Returns the distinct texts of the remarks on state that stays behind.
+    /// Returns the distinct texts of the remarks on state that stays behind, with or without harm.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         let mut texts = Vec::new();
         for remark in &self.remarks {
-            if remark.verdict == Verdict::StaysBehind && !texts.contains(&remark.text) {
+            let stays_behind = matches!(remark.verdict, Verdict::StaysBehind | Verdict::Harmful);
+            if stays_behind && !texts.contains(&remark.text) {
                 texts.push(remark.text.clone());
             }
         }
@@ -188,6 +211,20 @@ mod tests {
         verdicts.compared(StateKind::Acls);
         assert!(verdicts.obstacles().is_empty());
         assert_eq!(verdicts.warnings(), ["one ACL"]);
+    }
+
+    #[test]
+    fn operator_accepts_only_the_harm_of_the_named_kind() {
+        let mut verdicts = compared_except(StateKind::Users);
+        verdicts.harmful(StateKind::GroupOffsets, "one group");
+        verdicts.differs(StateKind::Acls, "one ACL");
+        verdicts.accept(StateKind::Acls);
+        let harm = "group offsets (harmful): one group; or go ahead with --accept group-offsets";
+        assert_eq!(verdicts.obstacles(), [harm, "ACLs (differs): one ACL"]);
+
+        verdicts.accept(StateKind::GroupOffsets);
+        assert_eq!(verdicts.obstacles(), ["ACLs (differs): one ACL"]);
+        assert_eq!(verdicts.warnings(), ["one group"]);
     }
 
     #[test]

@@ -63,6 +63,29 @@ pub struct PartitionEvidence {
     pub copy: CopyState,
     /// The expired records that the synchronization has found.
     pub expiry: Option<Expiry>,
+    /// The fate of records that the source has deleted, if the copy has any.
+    pub surplus: Surplus,
+}
+
+impl PartitionEvidence {
+    /// Returns the log start offset that the copy must get before its promotion, if it starts earlier.
+    #[must_use]
+    pub fn required_start(&self) -> Option<Offset> {
+        let CopyState::Copying { start, .. } = self.copy else { return None };
+        let source_start = self.source?.start;
+        (self.surplus == Surplus::Deleted && start < source_start).then_some(source_start)
+    }
+}
+
+/// The fate of the records that a copy still has, and its source has deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Surplus {
+    /// The promotion deletes them first.
+    Deleted,
+    /// The operator has chosen to keep them.
+    Kept,
+    /// The copy may keep them on purpose, so they are an obstacle until the operator chooses.
+    Undecided,
 }
 
 /// The operator's decision on copies that have deleted records which their source still has.
@@ -84,7 +107,7 @@ pub fn judge(partitions: &[PartitionEvidence], mut verdicts: Verdicts, later_sta
         let mut mismatches = Vec::from_iter(compare_ends(partition));
         match (partition.source, partition.copy) {
             (Some(source), CopyState::Copying { start, .. }) => {
-                mismatches.extend(compare_starts(source.start, start, partition.expiry.as_ref()))
+                mismatches.extend(compare_starts(source.start, start, partition))
             }
             _ => are_starts_known = false,
         }
@@ -125,7 +148,8 @@ enum Cause {
     Unconfirmed,
     StartsLater,
     Expired,
-    StartsEarlier,
+    KeptSurplus,
+    UndecidedSurplus,
 }
 
 struct Mismatch {
@@ -167,13 +191,19 @@ fn compare_ends(partition: &PartitionEvidence) -> Option<Mismatch> {
     }
 }
 
-fn compare_starts(source: Offset, copy: Offset, expiry: Option<&Expiry>) -> Option<Mismatch> {
+fn compare_starts(source: Offset, copy: Offset, partition: &PartitionEvidence) -> Option<Mismatch> {
     if copy > source && !has_bug(Bug::PromotionIgnoresLogStart) {
+        let expiry = partition.expiry.as_ref();
         let is_unneeded = expiry.is_some_and(|expiry| copy <= expiry.end && expiry.unread_by.is_none());
         let cause = if is_unneeded { Cause::Expired } else { Cause::StartsLater };
         Some(Mismatch { cause, offsets: Some((source, copy)) })
     } else if copy < source {
-        Some(Mismatch { cause: Cause::StartsEarlier, offsets: Some((copy, source)) })
+        let cause = match partition.surplus {
+            Surplus::Deleted => return None,
+            Surplus::Kept => Cause::KeptSurplus,
+            Surplus::Undecided => Cause::UndecidedSurplus,
+        };
+        Some(Mismatch { cause, offsets: Some((copy, source)) })
     } else {
         None
     }
@@ -203,12 +233,14 @@ fn add_remark(verdicts: &mut Verdicts, cause: Cause, partitions: &str, later_sta
             LogStartOffsets,
             text("the copy has deleted expired records sooner than the source"),
         ),
-        // No record is lost, and a copy outlives its source's deletions on purpose.
-        Cause::StartsEarlier => {
-            let surplus =
-                text("the copy has records that the source has deleted, so consumers may read them");
-            let remedy = "`ottla topic delete-records` deletes them after the promotion";
-            verdicts.stays_behind(LogStartOffsets, format!("{surplus}; {remedy}"));
+        Cause::KeptSurplus => verdicts.stays_behind(
+            LogStartOffsets,
+            text("the copy keeps records that the source has deleted, so consumers may read them"),
+        ),
+        Cause::UndecidedSurplus => {
+            let surplus = text("the copy's longer retention has kept records that the source has deleted");
+            let remedy = "choose `--deleted-records keep` or `--deleted-records delete`";
+            verdicts.differs(LogStartOffsets, format!("{surplus}; {remedy}"));
         }
     }
 }
@@ -237,6 +269,7 @@ mod tests {
             source: Some(SOURCE),
             copy,
             expiry: None,
+            surplus: Surplus::Kept,
         }
     }
 
@@ -263,6 +296,19 @@ mod tests {
         {
             let expiry = Some(Expiry { end: Offset(end), unread_by: group.map(str::to_owned) });
             check(PartitionEvidence { expiry, ..partition(15, 20) }, LaterStart::Refused, [Agrees, verdict]);
+        }
+    }
+
+    #[test]
+    fn records_that_the_source_has_deleted_are_kept_only_by_choice() {
+        for (surplus, verdict, required_start) in [
+            (Surplus::Deleted, Agrees, Some(SOURCE.start)),
+            (Surplus::Kept, StaysBehind, None),
+            (Surplus::Undecided, Differs, None),
+        ] {
+            let evidence = PartitionEvidence { surplus, ..partition(9, 20) };
+            assert_eq!(evidence.required_start(), required_start);
+            check(evidence, LaterStart::Accepted, [Agrees, verdict]);
         }
     }
 

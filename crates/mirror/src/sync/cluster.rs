@@ -79,6 +79,8 @@ pub struct Topic {
     pub partitions: Vec<Option<BrokerId>>,
     /// The leader epoch of each partition.
     pub leader_epochs: Vec<LeaderEpoch>,
+    /// The lowest number of replicas of a partition.
+    pub replication_factor: usize,
 }
 
 /// An offset of a log.
@@ -337,7 +339,15 @@ impl Topic {
         }
 
         let name = topic.name.as_deref().unwrap_or_default().into();
-        Self { name, id: TopicId(topic.topic_id), is_internal: topic.is_internal, partitions, leader_epochs }
+        let replica_counts = topic.partitions.iter().map(|partition| partition.replica_nodes.len());
+        Self {
+            name,
+            id: TopicId(topic.topic_id),
+            is_internal: topic.is_internal,
+            partitions,
+            leader_epochs,
+            replication_factor: replica_counts.min().unwrap_or(0),
+        }
     }
 
     /// Returns the number of partitions.

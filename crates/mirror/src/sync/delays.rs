@@ -15,15 +15,12 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures_util::stream::{self, StreamExt};
-use ottla_coordinator::delay::{Checkpoint, Inheritance, deletion_fence};
+use ottla_coordinator::delay::{Checkpoint, Inheritance};
 use ottla_metadata::config::mirrors::{MirrorState, STATE};
 use ottla_metadata::config::queues::{DELAY_ID_PREFIX, DELAY_PAUSED};
 use ottla_metadata::image::{ConfigResourceType, TopicImage};
 use ottla_metadata::inventory::{StateKind, Verdict};
 use ottla_protocol::collect::CollectTree;
-use ottla_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
-};
 use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
@@ -37,6 +34,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use super::cluster::{Cluster, Committed, Position, TIMEOUT_MS, To, Topic};
 use super::host::check;
 use super::round::{Extent, Round};
+use super::starts::{delete_before, leader_of};
 
 const KIND: StateKind = StateKind::DelayCheckpoints;
 /// Number of delay topics that are synchronized at a time.
@@ -183,10 +181,9 @@ async fn follow(
         Some((Verdict::Differs, format!("the copies lack the last releases of {topic}; {pause} stops them")))
     } else if is_releasing {
         let text = format!(
-            "the source will release the pending records of {topic} too: let no worker read {target} there, or \
-             run {pause}"
+            "both clusters would release the pending records of {topic} into their {target}: run {pause}"
         );
-        Some((Verdict::StaysBehind, text))
+        Some((Verdict::Harmful, text))
     } else {
         None
     })
@@ -359,7 +356,8 @@ impl<'a> Pair<'a> {
             timeout_ms: TIMEOUT_MS,
         };
 
-        let response = self.round.local.call(self.leader(partition_index)?, request, Ok).await?;
+        let leader = leader_of(self.copy, partition_index)?;
+        let response = self.round.local.call(To::Broker(leader), request, Ok).await?;
         let found = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
         let found = found.context("the response lacks the partition")?;
         check(found.error_code, None).map(|()| found)
@@ -403,21 +401,11 @@ impl<'a> Pair<'a> {
                 continue;
             }
 
-            let entry = DeleteRecordsPartition { partition_index: partition.partition, offset: before.0 };
-            let topic = DeleteRecordsTopic { name: partition.topic.to_string(), partitions: vec![entry] };
             // The round does not wait for the followers. The next one sees whether the start has moved.
-            let request =
-                DeleteRecordsRequest { topics: vec![topic], timeout_ms: deletion_fence(self.copy.id) };
-            self.round.local.call(self.leader(partition.partition)?, request, Ok).await?;
+            delete_before(self.round.local, self.copy, &BTreeMap::from([(partition.partition, before)]))
+                .await?;
         }
         Ok(())
-    }
-
-    fn leader(&self, index: i32) -> anyhow::Result<To<'static>> {
-        let partition = self.copy.partitions.get(&index).filter(|partition| partition.has_leader());
-        partition
-            .map(|partition| To::Broker(partition.leader))
-            .context("a partition of the copy has no leader")
     }
 }
 

@@ -1,8 +1,9 @@
 //! The configs of the source's groups, with their links to dead-letter topics
 //! (docs/design/copies.md#mirrored-queues).
 //!
-//! A group that has never consumed follows too: without its `share.auto.offset.reset`, it would skip the jobs
-//! that wait for it.
+//! Only the groups of the copies follow, so that the source configures no id that this cluster may use for
+//! something else. That includes a queue's group that has never consumed: without its
+//! `share.auto.offset.reset`, it would skip the jobs that wait for it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,6 +40,8 @@ const ID_SIZE_MAX: usize = 1_000;
 const VALUES_SIZE_MAX: usize = 8_000;
 /// The prefix of the group configs that describe the mirrors of one cluster.
 const MIRROR_KEY_PREFIX: &str = "ottla.mirror.";
+/// The config that decides whether a new share group gets the jobs that wait for it.
+const OFFSET_RESET: &str = "share.auto.offset.reset";
 /// The `share.version` from which dead letters are written.
 const DEAD_LETTERS_LEVEL: i16 = 2;
 
@@ -144,10 +147,10 @@ async fn list(round: &mut Round<'_>) -> anyhow::Result<Option<BTreeSet<String>>>
             Err(error) if code_of(&error) != Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
                 return Err(error);
             }
-            Err(_) if round.extent == Extent::Everything => round.report.verdicts.stays_behind(
+            Err(_) if round.extent == Extent::Everything => round.report.verdicts.harmful(
                 KIND,
-                "the configs of groups that have never consumed do not follow: the source's user needs \
-                 DescribeConfigs on the cluster",
+                "the configs of groups that have never consumed do not follow, so they may skip jobs: \
+                 give the source's user DescribeConfigs on the cluster",
             ),
             Err(_) => {}
         }
@@ -197,20 +200,29 @@ async fn follow(round: &Round<'_>, id: &str, mut wanted: Values) -> anyhow::Resu
         let text = format!(
             "the configs of the group {id} no longer follow, because it reads the local topic {topic}"
         );
-        return Ok(vec![(Verdict::StaysBehind, text)]);
+        return Ok(vec![(Verdict::Harmful, text)]);
     }
 
     let is_only_local = wanted.is_empty() && !configs.contains_key(FOLLOWED);
+    let exclusion = exclusion(round, local, id, &wanted);
     let mut remarks = restrict(round, local, id, &mut wanted);
     let plan = local.plan(&keys(), &wanted);
-    let warnings = links::warnings(round, &format!("the group {id}"), &wanted, &plan.kept_keys);
-    remarks.extend(warnings.into_iter().map(|text| (Verdict::StaysBehind, text)));
+
+    let subject = format!("the group {id}");
+    remarks.extend(links::own_configs_remark(&subject, &plan.kept_keys).map(|text| (Verdict::Harmful, text)));
+    remarks.extend(links::rights_remark(round, &subject, &wanted).map(|text| (Verdict::StaysBehind, text)));
     if plan.changes.is_empty() && remarks.is_empty() {
         return Ok(remarks);
     }
 
-    // Only a group that reads a copy at the source follows. For one without offsets there, that is assumed.
+    // Only a group that reads a copy at the source follows. One without offsets there needs another sign.
     let source_topics = topics_of(round.source, id).await?;
+    if source_topics.is_empty()
+        && let Some(remarks) = exclusion
+    {
+        return Ok(remarks);
+    }
+
     let is_related = if source_topics.is_empty() {
         // After some topics were promoted, a group that the source has dropped may be one that has moved
         // here.
@@ -226,11 +238,38 @@ async fn follow(round: &Round<'_>, id: &str, mut wanted: Values) -> anyhow::Resu
     if !plan.changes.is_empty() {
         if let Some(reason) = other_use(round, id, &configs).await? {
             let text = format!("the configs of the group {id} do not follow, because it {reason}");
-            return Ok(vec![(Verdict::StaysBehind, text)]);
+            return Ok(vec![(Verdict::Harmful, text)]);
         }
         remarks.extend(write(round, id, configs, &wanted).await?);
     }
     Ok(remarks)
+}
+
+/// Decides about the group `id` in case that it has no offsets at the source. Returns `None` if its `wanted`
+/// values follow, and otherwise the remarks on it.
+fn exclusion(round: &Round<'_>, local: Followed<'_>, id: &str, wanted: &Values) -> Option<Remarks> {
+    let is_copy = |topic: &str| round.state_of(topic).is_some();
+    let link = wanted.get(DEAD_LETTER_TOPIC);
+
+    // `ottla queue create` names a group after its topic, and links it to a dead-letter topic.
+    let is_of_a_copy = is_copy(id) || link.is_some_and(|topic| is_copy(topic));
+    let has_followed = local.configs.get(FOLLOWED).is_some_and(|list| mirror_in(list) == local.mirror);
+    if round.settings.has_group_pattern || is_of_a_copy || has_followed {
+        return None;
+    }
+    if round.extent != Extent::Everything || wanted.is_empty() {
+        return Some(Remarks::new());
+    }
+
+    // A group whose dead-letter topic stays behind belongs to a queue that does so too.
+    let may_skip_jobs = wanted.contains_key(OFFSET_RESET) && link.is_none();
+    let verdict = if may_skip_jobs { Verdict::Harmful } else { Verdict::StaysBehind };
+    let text = format!(
+        "the configs of the group {id} do not follow, because it has never consumed: if it is meant for a \
+         mirrored topic, select it with `ottla mirror start {} --group`",
+        local.mirror
+    );
+    Some(vec![(verdict, text)])
 }
 
 /// Removes a link to a topic outside the mirror from `wanted`, and names all that will not work here.
@@ -260,9 +299,9 @@ fn restrict(round: &Round<'_>, local: Followed<'_>, id: &str, wanted: &mut Value
         }
         let text = format!(
             "the group {id} gets no {DEAD_LETTER_TOPIC}, because {topic} is not mirrored, so it will {consequence}: \
-             mirror that topic too, or give the group configs of its own"
+             mirror that topic too"
         );
-        remarks.push((Verdict::StaysBehind, text));
+        remarks.push((Verdict::Harmful, text));
     } else if image.features.level(SHARE_VERSION) < DEAD_LETTERS_LEVEL {
         let text = format!(
             "the group {id} has a dead-letter topic, which needs {SHARE_VERSION} {DEAD_LETTERS_LEVEL}: run `ottla \

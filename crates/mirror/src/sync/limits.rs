@@ -45,11 +45,11 @@ pub(super) async fn raise(host: &dyn Host, name: &str) -> anyhow::Result<Vec<any
     Ok(refusals)
 }
 
-/// Returns `true` if the limit `wanted` keeps more records than `current`.
-fn keeps_more(wanted: &str, current: &str) -> bool {
+/// Returns `true` if the limit `one` keeps more records than `other`.
+pub(super) fn keeps_more(one: &str, other: &str) -> bool {
     let limit = |text: &str| {
         let value: i64 = text.trim().parse().ok()?;
         Some(if value < 0 { i64::MAX } else { value })
     };
-    limit(wanted).zip(limit(current)).is_some_and(|(wanted, current)| wanted > current)
+    limit(one).zip(limit(other)).is_some_and(|(one, other)| one > other)
 }

@@ -42,33 +42,31 @@ pub(super) fn may_link(image: &MetadataImage, local: Followed<'_>, key: &str, to
     image.configs.is_copy_of(local.mirror, topic) || (is_linked && image.topics.by_name(topic).is_some())
 }
 
-/// Returns the warnings about `subject`, such as "the group billing", whose `kept_keys` differ from `wanted`.
-pub(super) fn warnings(
-    round: &Round<'_>,
-    subject: &str,
-    wanted: &Values,
-    kept_keys: &[String],
-) -> Vec<String> {
-    let mut warnings = Vec::new();
-    if !kept_keys.is_empty() {
-        warnings.push(format!(
-            "{subject} has configs of its own here, and differs from the source in {}: if they are outdated, as \
-             after a failback, remove them with `--delete` of `ottla group alter` or `ottla topic alter`, so that \
-             the source's follow",
-            kept_keys.join(", ")
-        ));
+/// Returns the remark on `subject`, such as "the group billing", if it has `kept_keys`, which differ from the
+/// source.
+pub(super) fn own_configs_remark(subject: &str, kept_keys: &[String]) -> Option<String> {
+    if kept_keys.is_empty() {
+        return None;
     }
 
-    // A promotion runs a round with the extent `Everything`, and the links take effect after it. If the
-    // mirror does not copy ACLs, the user of a link may then lack its rights in this cluster.
-    if round.extent == Extent::Everything
-        && !round.settings.has_acls
-        && let Some(user) = wanted.get(FLOW_USER).and_then(|text| FlowUser::parse(text))
-    {
-        warnings.push(format!(
-            "the records of {subject} are copied with the rights of User:{}, whose ACLs do not follow",
-            user.name
-        ));
+    Some(format!(
+        "{subject} has configs of its own here, and differs from the source in {}: if they are outdated, as \
+         after a failback, remove them with `--delete` of `ottla group alter` or `ottla topic alter`, so that \
+         the source's follow",
+        kept_keys.join(", ")
+    ))
+}
+
+/// Returns the remark on `subject` if the user of its `wanted` link may lack rights in this cluster. The
+/// records of such a link wait after the promotion.
+pub(super) fn rights_remark(round: &Round<'_>, subject: &str, wanted: &Values) -> Option<String> {
+    if round.extent != Extent::Everything || round.settings.has_acls {
+        return None;
     }
-    warnings
+
+    let user = FlowUser::parse(wanted.get(FLOW_USER)?)?;
+    Some(format!(
+        "the records of {subject} are copied with the rights of User:{}, whose ACLs do not follow",
+        user.name
+    ))
 }

@@ -40,6 +40,8 @@ pub struct Options {
     pub imports_schemas: bool,
     /// The pattern of `ottla mirror promote --topic`. The round ignores the topics that do not match it.
     pub scope: Option<String>,
+    /// Set by `ottla mirror accept-retention`: the copies get a lower retention of their source at once.
+    pub accepts_retention: bool,
 }
 
 /// The work of a round.
@@ -70,6 +72,11 @@ pub struct Report {
     pub schema_count: Option<usize>,
     /// The expired records that the source still has, and a copy does not. Only a promotion looks for them.
     pub expiries: BTreeMap<TopicPartition, Expiry>,
+    /// The copies that may keep records on purpose after their source has deleted them. Only a promotion
+    /// looks for them.
+    pub outliving_topics: Vec<String>,
+    /// The copies whose source has `ottla.delete.protection`. Only a promotion looks for them.
+    pub protected_topics: Vec<String>,
     /// The verdict on each kind of state, apart from records and log start offsets.
     pub verdicts: Verdicts,
 }

@@ -1,4 +1,4 @@
-//! The topic configs of delays, dead letters, conditional append and validation
+//! The topic configs of durability, delays, dead letters, conditional append and validation
 //! (docs/design/copies.md#mirrored-queues).
 //!
 //! They are written apart from the configs of retention, so that a refusal of either does not hold up the
@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use ottla_metadata::config::flows::FLOW_USER;
 use ottla_metadata::config::followed::Followed;
 use ottla_metadata::config::mirrors::MirrorState;
+use ottla_metadata::config::protection::DELETE_PROTECTION;
 use ottla_metadata::config::queues::{
     CONDITIONAL_APPEND, DELAY_DEFAULT_MS, DELAY_MAX_MS, DELAY_PAUSED, DELAY_RETENTION_MS, DELAY_SOURCE,
     DELAY_TARGET, needs_ottla, topic_names,
@@ -22,15 +23,20 @@ use ottla_protocol::error::ErrorCode;
 
 use super::delays::DelayLink;
 use super::links::{self, Values};
-use super::round::Round;
+use super::min_isr;
+use super::round::{Extent, Round};
 
-/// The configs that follow if they are set on the source's topic.
-pub(super) const KEYS: [&str; 14] = [
+/// The configs that follow if they are set on the source's topic. [`min_isr`] has a rule of its own.
+pub(super) const KEYS: [&str; 18] = [
+    "ack.durability",
     "confluent.key.schema.validation",
     "confluent.key.subject.name.strategy",
     "confluent.value.schema.validation",
     "confluent.value.subject.name.strategy",
     "errors.deadletterqueue.group.enable",
+    "flush.messages",
+    "flush.ms",
+    min_isr::KEY,
     "ottla.key.schema.validation",
     "ottla.value.schema.validation",
     CONDITIONAL_APPEND,
@@ -48,7 +54,7 @@ const DELAY_KEYS: [&str; 5] = [DELAY_DEFAULT_MS, DELAY_MAX_MS, DELAY_RETENTION_M
 pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<Vec<DelayLink>> {
     let names = round.topics.iter().map(|topic| &*topic.name);
     let names: Vec<_> = names.filter(|name| round.state_of(name) == Some(MirrorState::Mirroring)).collect();
-    let requested = [&KEYS[..], &[DELAY_PAUSED]].concat();
+    let requested = [&KEYS[..], &[DELAY_PAUSED, DELETE_PROTECTION]].concat();
     let described =
         round.source.describe_configs(ConfigResourceType::Topic, &names, Some(&requested)).await?;
 
@@ -57,7 +63,17 @@ pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<Vec<Del
     for (name, entries) in described {
         match entries {
             Ok(entries) => {
-                let wanted = links::set_values(entries, ConfigSource::Topic, &round.options.principals);
+                let min_isr = min_isr::wanted(round, &name, &entries);
+                let mut wanted = links::set_values(entries, ConfigSource::Topic, &round.options.principals);
+                wanted.remove(min_isr::KEY);
+                wanted.extend(min_isr.map(|value| (min_isr::KEY.to_owned(), value)));
+
+                // A copy cannot be protected, so the command sets that config after the promotion.
+                let is_protected = wanted.get(DELETE_PROTECTION).is_some_and(|value| value == "true");
+                if is_protected && round.extent == Extent::Everything {
+                    round.report.protected_topics.push(name.clone());
+                }
+
                 if let Some(sources) = wanted.get(DELAY_SOURCE) {
                     sources_by_target.insert(name.clone(), sources.clone());
                 }
@@ -107,7 +123,10 @@ async fn follow(round: &mut Round<'_>, name: String, mut wanted: Values) -> Opti
         round.report.verdicts.differs(StateKind::TopicConfigs, error);
     }
 
-    let mut warnings = links::warnings(round, &format!("the topic {name}"), &wanted, &plan.kept_keys);
+    // The mirror has created the copy, so a config that it has not written is the operator's choice.
+    let subject = format!("the topic {name}");
+    let mut warnings = Vec::from_iter(links::own_configs_remark(&subject, &plan.kept_keys));
+    warnings.extend(links::rights_remark(round, &subject, &wanted));
     let has_schemas = options.imports_schemas || image.topics.by_name(SCHEMAS).is_some();
     if validates(&wanted) && !has_schemas {
         warnings.push(format!(
@@ -152,10 +171,10 @@ fn restrict_links(
     }
     if !others.is_empty() {
         let text = format!(
-            "{name} will not get the pending records of delay topics that are not mirrored: {}",
+            "{name} will not get the pending records of delay topics that are not mirrored: {}; mirror those too",
             others.join(", ")
         );
-        verdicts.stays_behind(StateKind::DelayCheckpoints, text);
+        verdicts.harmful(StateKind::DelayCheckpoints, text);
     }
 }
 

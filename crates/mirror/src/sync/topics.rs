@@ -20,6 +20,7 @@ use ottla_protocol::messages::describe_configs_response::DescribeConfigsResource
 
 use super::cluster::{Cluster, Metadata, TIMEOUT_MS, To, Topic};
 use super::host::{Host, check, code_of};
+use super::retention::Holds;
 use super::round::{Round, select};
 
 /// Maximum number of topics in one request.
@@ -98,7 +99,9 @@ fn source_configs(entries: Vec<DescribeConfigsResourceResult>) -> SourceConfigs 
 
 /// Creates the copies of newly selected topics, adds partitions, and updates configs. Returns `true` if it
 /// has added topics or partitions, or has failed to.
-pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<bool> {
+pub(super) async fn synchronize(round: &mut Round<'_>, holds: &mut Holds) -> anyhow::Result<bool> {
+    holds.prune(round);
+
     let image = Arc::clone(&round.image);
     let own: Vec<_> =
         image.configs.mirror_topics().keys().filter_map(|name| Some((name, round.state_of(name)?))).collect();
@@ -174,7 +177,10 @@ pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<bool> {
                 new.push((new_topic(round, topic, configs), topic.partitions.len()));
                 continue;
             }
-            (Ok(configs), false) => update(round, topic, configs, added(topic) > 0).await,
+            (Ok(mut configs), false) => {
+                holds.apply(round, name, &mut configs);
+                update(round, topic, configs, added(topic) > 0).await
+            }
             (Err(error), _) => Err(error),
         };
         if let Err(error) = result {

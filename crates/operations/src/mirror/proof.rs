@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use anyhow::{Context, bail, ensure};
-use ottla_client::{IsolationLevel, Offset, OffsetSpec, TopicPartition};
+use ottla_client::{Offset, TopicPartition};
 use ottla_metadata::inventory::{StateKind, Verdicts};
 use ottla_metadata::topic_name::SCHEMAS;
-pub use ottla_mirror::promotion::LaterStart;
 use ottla_mirror::promotion::{self, CopyState, Expiry, PartitionEvidence, SourceRange};
+pub use ottla_mirror::promotion::{LaterStart, Surplus};
 use ottla_protocol::collect::CollectTree;
 use ottla_reports::format::list_partitions;
 use ottla_reports::mirrors::{Mirror, Status, Topic};
 use ottla_reports::report::{MirrorSync, SourceReply, SourceTask, StateVerdict, VerifyRange};
 
-use super::{Control, TOPICS_MAX, UNEXPECTED, select};
+use super::{Control, Starts, TOPICS_MAX, UNEXPECTED, select};
 
 /// One reading of the source's partitions.
 pub type Ranges = BTreeMap<TopicPartition, SourceRange>;
@@ -25,6 +25,20 @@ pub struct Comparison {
     pub ranges: Ranges,
     /// The verdict on each row of the inventory.
     pub verdicts: Verdicts,
+    /// The source's log start offsets of the copies whose earlier records the promotion must delete.
+    pub starts: Starts,
+    /// The copies that must be protected against deletion after the promotion.
+    pub protected_topics: Vec<String>,
+}
+
+/// The operator's decisions on differences between the copies and their source.
+pub struct Choices {
+    /// `--accept-expired`.
+    pub later_start: LaterStart,
+    /// `--deleted-records`. Without it, they are deleted unless their copy may keep them on purpose.
+    pub surplus: Option<Surplus>,
+    /// `--accept`: the kinds of state whose harm is no obstacle.
+    pub accepted: Vec<StateKind>,
 }
 
 impl Control<'_> {
@@ -67,21 +81,14 @@ impl Control<'_> {
         mirror: &Mirror,
         pattern: Option<&str>,
         earlier: &Ranges,
-        later_start: LaterStart,
+        choices: &Choices,
     ) -> anyhow::Result<Comparison> {
         let sync = self.synchronize(self.broker(Some(mirror)).await?, pattern).await?;
         let ranges = self.source_ranges(mirror, pattern).await?;
 
         // Retention may advance a log start at any time, so the copies' start offsets are read after the
         // source's.
-        let mut starts = self.copy_starts(&ranges).await;
-
-        // The checkpoint of a delay topic covers the records that only its copy still has. So such a copy
-        // counts as starting no earlier than its source.
-        let delay_links = self.delay_links(mirror).await.unwrap_or_default().into_iter().collect_map();
-        for (id, start) in starts.iter_mut().filter(|(id, _)| delay_links.contains_key(&*id.topic)) {
-            *start = ranges[id].start.max(*start);
-        }
+        let starts = self.copy_starts(ranges.keys()).await;
 
         let mut verdicts = verdicts_of(&sync);
         let topics = select(mirror, pattern)?;
@@ -98,25 +105,37 @@ impl Control<'_> {
             expiries.insert(TopicPartition::new(&*found.topic, found.partition), expiry);
         }
 
+        let outliving = sync.outliving_topics.iter().collect_set();
         let mut partitions = Vec::new();
+        let mut required_starts = Starts::new();
         for topic in topics.into_iter().filter(|topic| topic.status != Status::Stopping) {
+            let default = if outliving.contains(&topic.name) { Surplus::Undecided } else { Surplus::Deleted };
+
             // Either side may have more partitions than the other.
             let id = |index| TopicPartition::new(&*topic.name, index);
             let count = ranges.range(id(0)..=id(i32::MAX)).count().max(topic.partition_count);
-            partitions.extend((0..).take(count).map(id).map(|id| PartitionEvidence {
-                name: id.to_string(),
-                earlier: earlier.get(&id).copied(),
-                source: ranges.get(&id).copied(),
-                copy: copy_state(topic, id.partition, starts.get(&id).copied()),
-                expiry: expiries.remove(&id),
-            }));
+            for id in (0..).take(count).map(id) {
+                let evidence = PartitionEvidence {
+                    name: id.to_string(),
+                    earlier: earlier.get(&id).copied(),
+                    source: ranges.get(&id).copied(),
+                    copy: copy_state(topic, id.partition, starts.get(&id).copied()),
+                    expiry: expiries.remove(&id),
+                    surplus: choices.surplus.unwrap_or(default),
+                };
+                required_starts.extend(evidence.required_start().map(|start| (id, start)));
+                partitions.push(evidence);
+            }
         }
 
-        let mut verdicts = promotion::judge(&partitions, verdicts, later_start);
+        let mut verdicts = promotion::judge(&partitions, verdicts, choices.later_start);
+        for kind in &choices.accepted {
+            verdicts.accept(*kind);
+        }
         if !sync.is_complete && verdicts.obstacles().is_empty() {
             verdicts.differs(StateKind::Topics, "the source has new topics or partitions");
         }
-        Ok(Comparison { ranges, verdicts })
+        Ok(Comparison { ranges, verdicts, starts: required_starts, protected_topics: sync.protected_topics })
     }
 
     /// Checks after a promotion that the source still ends where the comparison of `mirror` found it, apart
@@ -195,26 +214,27 @@ impl Control<'_> {
         );
         Ok(())
     }
-
-    /// Returns the log start offsets of those copies of the source's partitions whose leaders respond.
-    async fn copy_starts(&self, source: &Ranges) -> BTreeMap<TopicPartition, Offset> {
-        let partitions: Vec<_> = source.keys().map(|id| (id.clone(), OffsetSpec::Earliest)).collect();
-        let listed = self.cluster.admin().list_offsets(&partitions, IsolationLevel::ReadUncommitted).await;
-        listed.into_iter().filter_map(|(id, result)| Some((id, result.ok()?.offset?))).collect_map()
-    }
 }
 
-/// Returns the verdicts of `sync`, and adds that the offsets of its active and local groups stay behind. Such
-/// groups are no problem for a running mirror, but their offsets are not the source's final ones.
+/// Returns the verdicts of `sync`, and adds the harm of its active and local groups. Such groups are no
+/// problem for a running mirror, but their offsets are not the source's final ones.
 fn verdicts_of(sync: &MirrorSync) -> Verdicts {
     let mut verdicts = StateVerdict::decode(&sync.verdicts);
-    for (ids, reason) in [
-        (&sync.active_groups, "groups still consume from the source, and may read some records again here"),
-        (&sync.local_groups, "groups consume here or are further here, and keep their own offsets"),
-    ] {
-        if !ids.is_empty() {
-            verdicts.stays_behind(StateKind::GroupOffsets, format!("{reason}: {}", ids.join(", ")));
-        }
+    if !sync.active_groups.is_empty() {
+        let text = format!(
+            "groups still consume from the source, and would read records again here: {}; stop their members",
+            sync.active_groups.join(", ")
+        );
+        verdicts.harmful(StateKind::GroupOffsets, text);
+    }
+
+    if !sync.local_groups.is_empty() {
+        let text = format!(
+            "groups consume here or are further here, and keep their own offsets: {}; to give them the source's, \
+             stop them here, and run `ottla group delete`",
+            sync.local_groups.join(", ")
+        );
+        verdicts.harmful(StateKind::GroupOffsets, text);
     }
     verdicts
 }

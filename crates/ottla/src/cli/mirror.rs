@@ -1,6 +1,6 @@
 //! The command-line definition of `ottla mirror`.
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 
 use super::{ByteRate, ClusterOptions, Confirmation, KeyValue, Mode, OutputOptions, Span};
 
@@ -93,6 +93,22 @@ Examples:
         #[arg(long)]
         skip_gap: bool,
     },
+    /// Give copies the lower retention or the new cleanup policy of their source at once.
+    ///
+    /// Such a change may be a mistake, so it otherwise reaches a copy only after a day. `ottla mirror status`
+    /// names the changes that wait.
+    #[command(after_help = "\
+Examples:
+  ottla mirror accept-retention prod --topic clicks
+  ottla mirror accept-retention prod --yes")]
+    AcceptRetention {
+        /// The topics.
+        #[command(flatten)]
+        topics: MirrorTopics,
+        /// The confirmation.
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
     /// Compare the copies with their source, batch by batch.
     ///
     /// It reads every record that both sides have, within the mirror's throttle. Exits with 1 if they differ.
@@ -104,8 +120,8 @@ Examples:
     /// Stop copying for good, and make the topics writable.
     ///
     /// Stop the source's producers and consumers first. The command verifies that no producer writes,
-    /// synchronizes once more, and compares each kind of state with the source. It refuses if one differs or
-    /// is unknown, and names what stays behind. It changes nothing at the source.
+    /// synchronizes once more, and compares each kind of state with the source. It refuses if one differs, is
+    /// unknown or would do harm, and names what stays behind. It changes nothing at the source.
     #[command(after_help = "\
 Examples:
   ottla mirror promote prod --dry-run
@@ -146,10 +162,10 @@ pub struct SelectionOptions {
     /// Leave out the topics that match
     #[arg(long, value_name = "REGEX")]
     pub exclude: Option<String>,
-    /// The groups whose offsets follow; '' selects none [default: all]
+    /// The groups whose offsets and configs follow; '' selects none [default: those of the topics]
     #[arg(long, value_name = "REGEX")]
     pub group: Option<String>,
-    /// Also copy the ACLs on those topics and groups
+    /// Also copy the ACLs on those topics and groups; =false lets a cluster without ACLs copy one with them
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub acls: Option<bool>,
 }
@@ -188,6 +204,13 @@ pub struct PromoteOptions {
     /// Give up the old records that a copy's retention has deleted, and that the source still has
     #[arg(long, conflicts_with = "force")]
     pub accept_expired: bool,
+    /// Go ahead although this state would make clients lose or repeat records, as a refusal has described
+    #[arg(long, value_name = "STATE", value_delimiter = ',', conflicts_with = "force")]
+    pub accept: Vec<AcceptedState>,
+    /// The fate of records that the source has deleted [default: delete, unless the copy's retention is
+    /// longer]
+    #[arg(long, value_name = "FATE", conflicts_with = "force")]
+    pub deleted_records: Option<DeletedRecords>,
     /// Time for which the source must get no record
     #[arg(long, value_name = "DURATION", default_value = "2s", conflicts_with = "force")]
     pub quiet_time: Span,
@@ -197,4 +220,28 @@ pub struct PromoteOptions {
     /// The confirmation.
     #[command(flatten)]
     pub confirmation: Confirmation,
+}
+
+/// Values of `ottla mirror promote --accept`. Their names are those of the kinds of state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum AcceptedState {
+    /// A copy has too few replicas for the source's min.insync.replicas, or keeps its longer retention
+    TopicConfigs,
+    /// A group lacks the source's configs, such as its dead-letter topic
+    GroupConfigs,
+    /// A group still consumes from the source, or has other offsets here
+    GroupOffsets,
+    /// The source releases the pending records of a delay topic too, or they stay there
+    DelayCheckpoints,
+    /// The source's schemas do not follow
+    Schemas,
+}
+
+/// Values of `ottla mirror promote --deleted-records`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum DeletedRecords {
+    /// Delete them in the copy too
+    Delete,
+    /// Let consumers read them
+    Keep,
 }

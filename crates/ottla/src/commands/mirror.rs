@@ -43,6 +43,9 @@ pub async fn run(args: MirrorArgs) -> anyhow::Result<ExitCode> {
             MirrorCommand::Resume { topics, skip_gap } => {
                 set_state(cluster, topics, Some(*skip_gap), is_json).await
             }
+            MirrorCommand::AcceptRetention { topics, confirmation } => {
+                accept_retention(cluster, topics, *confirmation, is_json).await
+            }
             MirrorCommand::Verify(topics) => verify::run(cluster, topics, is_json).await,
             MirrorCommand::Delete { topics, confirmation } => {
                 delete(cluster, topics, *confirmation, is_json).await
@@ -107,6 +110,32 @@ async fn set_state(
     } else {
         print(&format!("{done} {} of the mirror {name}\n", counted(topics.len(), "topic")))?;
     }
+    Ok(true)
+}
+
+async fn accept_retention(
+    cluster: &Cluster,
+    MirrorTopics { name, topic }: &MirrorTopics,
+    confirmation: Confirmation,
+    is_json: bool,
+) -> anyhow::Result<bool> {
+    let mirror = load_whole(cluster, name).await?;
+    let pattern = topic.as_deref();
+    let names: Vec<_> = select(&mirror, pattern)?.into_iter().map(|topic| &topic.name).collect();
+    let subject = format!("{} of the mirror {name}", counted(names.len(), "topic"));
+
+    confirmation.confirm(&format!("Give {subject} the source's retention? That can delete records."))?;
+    if !confirmation.mode.is_dry_run {
+        control(cluster, name)?.accept_retention(&mirror, pattern).await?;
+    }
+
+    if is_json {
+        print_json(&json!({ "accepted": names }))?;
+    } else {
+        let done = confirmation.mode.select("gave", "would give");
+        print(&format!("{done} {subject} the source's retention\n"))?;
+    }
+    confirmation.mode.finish();
     Ok(true)
 }
 

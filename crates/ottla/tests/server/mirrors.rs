@@ -1,6 +1,7 @@
 //! Mirrors of another Ottla cluster, through the command line. The compat suite `mirror` has Kafka as the
 //! source.
 
+mod harm;
 mod queues;
 
 use std::fs;
@@ -328,7 +329,8 @@ async fn restarted_mirror_removes_only_the_offsets_that_it_has_written() {
     source.run("group delete moved");
     copy.nodes[0].start().await;
 
-    copy.prints(PROMOTE, "moved");
+    copy.shell.fails(&format!("{PROMOTE} --wait 5s"), "keep their own offsets: moved");
+    copy.prints(&format!("{PROMOTE} --accept group-offsets"), "moved");
     assert!(!copy.run("group list").contains("deleted"));
     for group in ["moved", "trial"] {
         let offsets = copy.admin.list_group_offsets(group).await.unwrap();

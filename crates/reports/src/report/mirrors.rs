@@ -143,6 +143,13 @@ pub struct MirrorSync {
     /// The expired records that the source still has, and a copy does not. Only a promotion looks for them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub expiries: Vec<PartitionExpiry>,
+    /// The copies that may keep records on purpose after their source has deleted them. Only a promotion
+    /// looks for them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outliving_topics: Vec<String>,
+    /// The copies whose source has `ottla.delete.protection`. Only a promotion looks for them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub protected_topics: Vec<String>,
 }
 
 /// Records that a copy has deleted, and that are beyond the retention of its source too.
@@ -163,7 +170,7 @@ pub struct PartitionExpiry {
 pub struct StateVerdict {
     /// The row's name.
     pub state: String,
-    /// `agrees`, `stays behind`, `unknown` or `differs`.
+    /// `agrees`, `stays behind`, `harmful`, `unknown` or `differs`.
     pub verdict: String,
     /// The reasons why the row does not agree.
     pub remarks: Vec<StateRemark>,
@@ -234,7 +241,7 @@ pub struct SourceQuery {
     pub task: SourceTask,
 }
 
-/// The work of a [`SourceQuery`]. Only a synchronization changes anything.
+/// The work of a [`SourceQuery`]. None changes anything at the source.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SourceTask {
@@ -248,6 +255,15 @@ pub enum SourceTask {
     Synchronize,
     /// Run one for the topics that match this pattern.
     SynchronizeTopics(String),
+    /// Run one in which the topics that match this pattern get a lower retention of their source at once.
+    AcceptRetention(String),
+    /// Delete the first records of a copy.
+    RaiseStarts {
+        /// The copy.
+        topic: String,
+        /// The indexes of partitions, each with its new log start offset.
+        starts: Vec<(i32, i64)>,
+    },
     /// List the groups whose progress in promoted partitions is not the source's.
     CompareGroups {
         /// The pattern of the groups.
@@ -270,6 +286,7 @@ pub enum SourceReply {
     Checked(SourceCheck),
     Ends(Vec<PartitionEnd>),
     Synchronized(MirrorSync),
+    StartsRaised,
     ChangedGroups(Vec<String>),
     Verified(Verified),
     HasOnlyReleases(bool),
@@ -290,6 +307,9 @@ pub struct SourceCheck {
     pub problems: Vec<String>,
     /// The things that will not carry over.
     pub notes: Vec<String>,
+    /// `true` if the source restricts access with ACLs, and this cluster has no authorizer.
+    #[serde(default)]
+    pub exposes_records: bool,
 }
 
 /// A topic of the source. A value is `None` if the source does not reveal it.

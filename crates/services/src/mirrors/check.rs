@@ -11,6 +11,7 @@ use ottla_metadata::config::mirrors::{MirrorSettings, SOURCE, SourceId, either};
 use ottla_metadata::image::ConfigResource;
 use ottla_metadata::inventory::{Operation, Verdicts};
 use ottla_mirror::sync::{Cluster, Side, select, topics};
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use ottla_registry::RequestPath;
@@ -147,7 +148,7 @@ async fn check_access(
     mirror: &Mirror,
     source: &Client,
     selection: &MirrorSelection,
-    SourceCheck { group_count, problems, notes, .. }: &mut SourceCheck,
+    SourceCheck { group_count, problems, notes, exposes_records, .. }: &mut SourceCheck,
 ) -> anyhow::Result<()> {
     // The groups in which nodes keep the progress of delay topics and mirrors do not count. Of the others,
     // `select` keeps those that match the first pattern; the second, empty one excludes none.
@@ -159,13 +160,22 @@ async fn check_access(
         notes.push("no group matches; the source shows only those that its user may describe".to_owned());
     }
 
+    // A source that hides its ACLs has an authorizer too.
+    let acls = source.admin().describe_acls(&AclFilter::default()).await;
+    let is_restricted = match &acls {
+        Ok(acls) => !acls.is_empty(),
+        Err(error) => error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED),
+    };
+    let has_authorizer = mirror.node.sources().config.authorizer.is_enabled;
+    *exposes_records = is_restricted && !has_authorizer;
+
     if selection.has_acls {
-        if let Err(error) = source.admin().describe_acls(&AclFilter::default()).await {
+        if let Err(error) = acls {
             let error = describe(&error.into());
             problems.push(format!(
                 "the source's user needs the operation Describe on the cluster for ACLs: {error}"
             ));
-        } else if !mirror.node.sources().config.authorizer.is_enabled {
+        } else if !has_authorizer {
             problems.push("ACLs cannot follow, because this cluster has no authorizer".to_owned());
         }
     }

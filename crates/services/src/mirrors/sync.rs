@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ottla_metadata::inventory::StateKind;
 use ottla_mirror::sync::{Extent, Options, RETRY_INTERVAL, Report, Synchronizer, changed_groups};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::{Offset, TopicPartition};
 use ottla_reports::report::{MirrorSync, PartitionExpiry, StateVerdict};
 use tokio::time::timeout;
@@ -13,13 +14,20 @@ use tokio::time::timeout;
 use super::host::ClientHost;
 use super::{Mirror, unselected};
 
+/// The operator's part of the [`Options`] of one round.
+#[derive(Default)]
+pub(super) struct Order {
+    pub scope: Option<String>,
+    pub accepts_retention: bool,
+}
+
 pub(super) async fn run(mirror: Rc<Mirror>) {
     let mut settings = mirror.settings.subscribe();
     loop {
         let refresh_interval =
             mirror.definition().map_or(RETRY_INTERVAL, |definition| definition.refresh_interval);
         let interval = if mirror.node.is_synchronizer() && !settings.borrow_and_update().topics.is_empty() {
-            run_round(&mirror, Extent::Changes, None).await.next_interval(refresh_interval)
+            run_round(&mirror, Extent::Changes, Order::default()).await.next_interval(refresh_interval)
         } else {
             mirror.report(|progress| progress.sync = None);
             refresh_interval.min(RETRY_INTERVAL)
@@ -29,8 +37,8 @@ pub(super) async fn run(mirror: Rc<Mirror>) {
 }
 
 /// Runs one round for an operator, and adds what the mirror's settings leave behind.
-pub(super) async fn synchronize(mirror: &Mirror, scope: Option<String>) -> MirrorSync {
-    let mut report = run_round(mirror, Extent::Everything, scope).await;
+pub(super) async fn synchronize(mirror: &Mirror, order: Order) -> MirrorSync {
+    let mut report = run_round(mirror, Extent::Everything, order).await;
 
     let settings = mirror.settings.borrow().clone();
     if report.is_complete
@@ -54,20 +62,30 @@ pub(super) async fn compare_groups(
             by_partition.insert(TopicPartition::new(Arc::clone(&topic), index), Offset(end.max(0)));
         }
     }
-    changed_groups(&ClientHost::new(mirror), &options(mirror, None)?, pattern, by_partition).await
+    changed_groups(&ClientHost::new(mirror), &options(mirror, Order::default())?, pattern, by_partition).await
+}
+
+/// Deletes the records of the copy `topic` before `starts`, which are by partition.
+pub(super) async fn raise_starts(
+    mirror: &Mirror,
+    topic: &str,
+    starts: Vec<(i32, i64)>,
+) -> anyhow::Result<()> {
+    let starts = starts.into_iter().map(|(index, start)| (index, Offset(start))).collect_map();
+    ottla_mirror::sync::raise_starts(&ClientHost::new(mirror), &mirror.name, topic, &starts).await
 }
 
 /// Runs one round, and reports it.
-async fn run_round(mirror: &Mirror, extent: Extent, scope: Option<String>) -> Report {
+async fn run_round(mirror: &Mirror, extent: Extent, order: Order) -> Report {
     // A round for some topics must replace neither the memory nor the status of the whole mirror.
-    let is_whole = scope.is_none();
+    let is_whole = order.scope.is_none();
     let mut lasting = mirror.synchronizer.lock().await;
     let mut temporary = Synchronizer::default();
     let synchronizer = if is_whole { &mut *lasting } else { &mut temporary };
 
     // A round would create the topics, and overwrite the offsets, that a restore is about to bring back.
     let hold = mirror.node.sources().budgets.service_hold.check_creation();
-    let report = match (hold, options(mirror, scope)) {
+    let report = match (hold, options(mirror, order)) {
         (Err(reason), _) => synchronizer.failed(&reason.into()),
         (Ok(()), Ok(options)) => synchronizer.synchronize(&ClientHost::new(mirror), &options, extent).await,
         (Ok(()), Err(error)) => synchronizer.failed(&error.context("cannot reach the source")),
@@ -86,7 +104,7 @@ async fn run_round(mirror: &Mirror, extent: Extent, scope: Option<String>) -> Re
     report
 }
 
-fn options(mirror: &Mirror, scope: Option<String>) -> anyhow::Result<Options> {
+fn options(mirror: &Mirror, order: Order) -> anyhow::Result<Options> {
     let definition = mirror.definition()?;
     let sources = mirror.node.sources();
     Ok(Options {
@@ -98,7 +116,8 @@ fn options(mirror: &Mirror, scope: Option<String>) -> anyhow::Result<Options> {
         follows_log_start: definition.follows_log_start,
         principals: definition.principals.clone(),
         imports_schemas: definition.registry.is_some(),
-        scope,
+        scope: order.scope,
+        accepts_retention: order.accepts_retention,
     })
 }
 
@@ -127,5 +146,7 @@ fn convert(report: Report) -> MirrorSync {
         obstacle_count,
         verdicts: StateVerdict::encode(&report.verdicts),
         expiries: expiries.collect(),
+        outliving_topics: report.outliving_topics,
+        protected_topics: report.protected_topics,
     }
 }

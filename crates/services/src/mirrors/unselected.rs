@@ -4,6 +4,7 @@
 use ottla_client::{AclFilter, PatternType, ResourceType};
 use ottla_metadata::config::is_service_id;
 use ottla_metadata::config::mirrors::{FOLLOWED_KEYS, MirrorSettings};
+use ottla_metadata::config::protection::DELETE_PROTECTION;
 use ottla_metadata::config::queues::{DELAY_PAUSED, REDRIVE_GROUP_SUFFIX};
 use ottla_metadata::inventory::{StateKind, Verdicts};
 use ottla_metadata::topic_name::SCHEMAS;
@@ -27,8 +28,11 @@ pub(super) async fn add_remarks(
     let (selected, mut others) = split_topics(&host, &mirror.name, settings).await?;
 
     if others.iter().any(|name| name == SCHEMAS) && mirror.definition()?.registry.is_none() {
-        let text = format!("schemas do not follow, because {SCHEMAS} does not match");
-        verdicts.stays_behind(StateKind::Schemas, &text);
+        let text = format!(
+            "schemas do not follow, so their ids could name other schemas here: select {SCHEMAS} too, or set \
+             mirror.schema.registry.url"
+        );
+        verdicts.harmful(StateKind::Schemas, &text);
         verdicts.stays_behind(StateKind::SchemaSettings, &text);
     }
     others.retain(|name| name != SCHEMAS);
@@ -76,6 +80,8 @@ async fn add_configs(
 
     // The operator pauses the source's releases for the promotion, so the copy must not get that config.
     keys.remove(DELAY_PAUSED);
+    // The promotion sets this one.
+    keys.remove(DELETE_PROTECTION);
     if !keys.is_empty() {
         let keys = Vec::from_iter(keys).join(", ");
         let text =

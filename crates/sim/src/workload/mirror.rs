@@ -53,6 +53,8 @@ pub struct Mirror {
     source: ClientContext,
     target: ClientContext,
     parts: Parts,
+    /// The target's `min.insync.replicas`, which its checkers assume for every topic.
+    isr_size_min: usize,
     queue: Queue,
     /// The last status of each partition of a copy.
     statuses: RefCell<BTreeMap<PartitionId, PartitionStatus>>,
@@ -71,12 +73,14 @@ pub fn begin(
     source: &ClientContext,
     target: &ClientContext,
     parts: Parts,
+    isr_size_min: usize,
     source_duration: u64,
 ) -> Rc<Mirror> {
     let mirror = Rc::new(Mirror {
         source: source.clone(),
         target: target.clone(),
         parts,
+        isr_size_min,
         queue: Queue::default(),
         statuses: RefCell::default(),
         may_miss_tombstones: Cell::new(false),

@@ -39,7 +39,7 @@ const LOCAL_SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 /// The sender of a deletion.
 #[derive(Clone, Copy)]
 enum Deleter {
-    /// The synchronizer of a mirror, which deletes the released records of a delay topic's copy. `fence` is
+    /// The synchronizer of a mirror, which deletes records that the source of a copy has deleted. `fence` is
     /// the request's `timeout_ms`, which must be the [`deletion_fence`] of the topic's id: the request names
     /// the topic only by name, and must not affect a later copy with that name.
     Mirror { fence: i32 },
@@ -264,9 +264,7 @@ fn delete(
     // the released records of a delay topic.
     let is_protected = partition.topic_config().topic.delete_protection;
     let is_allowed = match deleter {
-        Deleter::Mirror { fence } => {
-            fence == deletion_fence(id.topic_id) && partition.is_mirror() && partition.is_delay_topic()
-        }
+        Deleter::Mirror { fence } => fence == deletion_fence(id.topic_id) && partition.is_mirror(),
         Deleter::Scheduler => !partition.is_mirror() && (partition.is_delay_topic() || !is_protected),
         Deleter::Other => !partition.is_mirror() && !is_protected,
     };
@@ -277,8 +275,10 @@ fn delete(
     if topic_name::is_listed_as_internal(topic) || topic == topic_name::REMOTE_LOG_METADATA {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
+
+    // The source of a compacted copy may have had another policy when it deleted the records.
     let policy = partition.topic_config().topic.cleanup_policy;
-    if policy.compact && !policy.delete {
+    if policy.compact && !policy.delete && !partition.is_mirror() {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
 

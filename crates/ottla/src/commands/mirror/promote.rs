@@ -1,11 +1,13 @@
 //! `ottla mirror promote`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use ottla_metadata::inventory::{Operation, StateKind, Verdicts};
 use ottla_metadata::topic_name::SCHEMAS;
-use ottla_operations::mirror::{Comparison, Control, LaterStart, select};
+use ottla_operations::mirror::{Choices, Comparison, Control, LaterStart, Surplus, names_of, select};
+use ottla_protocol::collect::CollectTree;
 use ottla_reports::Cluster;
 use ottla_reports::format::{self, counted, list_partitions};
 use ottla_reports::mirrors::{Mirror, Status, Topic};
@@ -15,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use super::print_lines;
 use super::schemas::{Ending, end_copy, end_import, mode_warning};
-use crate::cli::PromoteOptions;
+use crate::cli::{AcceptedState, DeletedRecords, PromoteOptions};
 use crate::commands::explain::print_notice;
 use crate::commands::output::{print, print_json};
 
@@ -59,6 +61,7 @@ pub(super) async fn run(cluster: &Cluster, options: &PromoteOptions, is_json: bo
             print(&format!("the source's producers have stopped, and the copy of {count} {result}\n"))?;
         }
         print_lines("warning: ", &warnings)?;
+        print_lines("note: ", proof.as_ref().and_then(deletion_note).as_slice())?;
         print_lines("note: ", &[Operation::Promotion.note()])?;
     }
 
@@ -73,23 +76,13 @@ pub(super) async fn run(cluster: &Cluster, options: &PromoteOptions, is_json: bo
         if proof.is_some() { collect_warnings(&mirror, options, proof.as_ref())? } else { warnings.clone() };
     let mut errors = Vec::new();
     if !confirmation.mode.is_dry_run {
-        let ending = if proof.is_some() { Ending::Complete } else { Ending::Unchecked };
-        promote(&control, &mirror, pattern, ending, &mut errors).await?;
-
-        // The source may have received records between the comparison and the promotion.
-        if let Some(proof) = &proof
-            && let Err(error) = control.check_late_writes(&mirror, pattern, &proof.ranges).await
-        {
-            errors.push(format!("{error:#}"));
-        }
-
-        // Late progress of a group is only a warning, because a group that still consumes from the source is
-        // no obstacle to a promotion either.
-        if let Some(proof) = &mut proof
-            && let Err(error) = control.check_late_progress(&mirror, &proof.ranges).await
-        {
-            proof.verdicts.stays_behind(StateKind::GroupOffsets, &error);
-            final_warnings.push(format!("{error:#}"));
+        if let Some(proof) = &mut proof {
+            // This comes first, so that a promotion which is interrupted serves no deleted record either.
+            control.raise_starts(&mirror, &proof.starts).await?;
+            promote(&control, &mirror, pattern, Ending::Complete, &mut errors).await?;
+            final_warnings.extend(finish_planned(&control, &mirror, options, proof, &mut errors).await);
+        } else {
+            promote(&control, &mirror, pattern, Ending::Unchecked, &mut errors).await?;
         }
 
         let has_ended_import = mirror.imports_schemas && pattern.is_none();
@@ -99,6 +92,8 @@ pub(super) async fn run(cluster: &Cluster, options: &PromoteOptions, is_json: bo
     }
 
     if is_json {
+        let starts = proof.iter().flat_map(|proof| &proof.starts);
+        let starts: BTreeMap<_, _> = starts.map(|(id, start)| (id.to_string(), start.0)).collect_map();
         let names: Vec<_> = select(&mirror, pattern)?.into_iter().map(|topic| &topic.name).collect();
         let verdicts = match proof {
             Some(proof) if errors.is_empty() => proof.verdicts,
@@ -106,7 +101,7 @@ pub(super) async fn run(cluster: &Cluster, options: &PromoteOptions, is_json: bo
         };
         let rows = StateVerdict::encode(&verdicts);
         print_json(
-            &json!({ "promoted": names, "verdicts": rows, "warnings": final_warnings, "errors": errors }),
+            &json!({ "promoted": names, "verdicts": rows, "deleted_before": starts, "warnings": final_warnings, "errors": errors }),
         )?;
     } else {
         let unseen: Vec<_> = final_warnings.into_iter().filter(|text| !warnings.contains(text)).collect();
@@ -121,6 +116,67 @@ pub(super) async fn run(cluster: &Cluster, options: &PromoteOptions, is_json: bo
     Ok(errors.is_empty())
 }
 
+/// Returns the decisions that `options` make.
+fn choices(options: &PromoteOptions) -> Choices {
+    let kind = |state: &AcceptedState| match state {
+        AcceptedState::TopicConfigs => StateKind::TopicConfigs,
+        AcceptedState::GroupConfigs => StateKind::GroupConfigs,
+        AcceptedState::GroupOffsets => StateKind::GroupOffsets,
+        AcceptedState::DelayCheckpoints => StateKind::DelayCheckpoints,
+        AcceptedState::Schemas => StateKind::Schemas,
+    };
+    let surplus = |fate| match fate {
+        DeletedRecords::Delete => Surplus::Deleted,
+        DeletedRecords::Keep => Surplus::Kept,
+    };
+
+    Choices {
+        later_start: if options.accept_expired { LaterStart::Accepted } else { LaterStart::Refused },
+        surplus: options.deleted_records.map(surplus),
+        accepted: options.accept.iter().map(kind).collect(),
+    }
+}
+
+/// Names the records that a promotion with `proof` deletes, if there are any.
+fn deletion_note(proof: &Comparison) -> Option<String> {
+    if proof.starts.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "the promotion deletes the records that the source has deleted, unless you add `--deleted-records keep`: {}",
+        names_of(&proof.starts)
+    ))
+}
+
+/// Protects the topics of a planned promotion, and compares them with the source once more. Adds each problem
+/// to `errors`, and returns the warning about groups that have moved, if the operator has accepted that.
+async fn finish_planned(
+    control: &Control<'_>,
+    mirror: &Mirror,
+    options: &PromoteOptions,
+    proof: &mut Comparison,
+    errors: &mut Vec<String>,
+) -> Option<String> {
+    let pattern = options.topics.topic.as_deref();
+    let results = [
+        control.protect(mirror, &proof.protected_topics).await,
+        control.check_starts(&proof.starts).await,
+        // The source may have received records between the comparison and the promotion.
+        control.check_late_writes(mirror, pattern, &proof.ranges).await,
+    ];
+    errors.extend(results.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")));
+
+    let error = control.check_late_progress(mirror, &proof.ranges).await.err()?;
+    if options.accept.contains(&AcceptedState::GroupOffsets) {
+        proof.verdicts.stays_behind(StateKind::GroupOffsets, &error);
+        Some(format!("{error:#}"))
+    } else {
+        errors.push(format!("{error:#}"));
+        None
+    }
+}
+
 /// Returns the first comparison without an obstacle, and sets `mirror` to the state that was compared.
 ///
 /// Errors: there is an obstacle for longer than `--wait`.
@@ -131,7 +187,7 @@ async fn await_readiness(
 ) -> anyhow::Result<Comparison> {
     let name = control.name;
     let pattern = options.topics.topic.as_deref();
-    let later_start = if options.accept_expired { LaterStart::Accepted } else { LaterStart::Refused };
+    let choices = choices(options);
     let lost = |error: anyhow::Error| {
         anyhow!(
             "cannot verify the source: {error:#}\n  If it is lost, run `ottla mirror promote {name} --force`."
@@ -144,7 +200,7 @@ async fn await_readiness(
     loop {
         sleep(options.quiet_time.duration()).await;
         *mirror = super::load(control.cluster, name).await?;
-        let comparison = control.compare(mirror, pattern, &earlier, later_start).await.map_err(lost)?;
+        let comparison = control.compare(mirror, pattern, &earlier, &choices).await.map_err(lost)?;
 
         control.check_links(mirror, pattern).await?;
 
@@ -159,7 +215,7 @@ async fn await_readiness(
                 obstacles.extend(control.advice_on_delays(mirror).await);
             }
             bail!(
-                "a promotion now could lose something, so nothing was changed\n  {}\n  Remove these causes, or wait longer \
+                "a promotion now could lose or repeat something, so nothing was changed\n  {}\n  Remove these causes, or wait longer \
                  with --wait. --force accepts the loss.",
                 obstacles.join("\n  ")
             );

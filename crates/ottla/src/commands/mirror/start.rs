@@ -135,6 +135,15 @@ pub(super) async fn start(
         if options.mode.is_dry_run && !is_json {
             print_check(&report)?;
         }
+
+        // The operator of a running mirror has made this choice already.
+        let expects_acls = acls.unwrap_or(is_new);
+        ensure!(
+            !(report.exposes_records && expects_acls),
+            "the source has ACLs, but this cluster has no authorizer, so every client could read the copies\n  \
+             Turn on authorization here, or add --acls=false."
+        );
+
         if !options.mode.is_dry_run {
             for note in &report.notes {
                 eprintln!("note: {}", printable(note));

@@ -107,7 +107,7 @@ async fn forced_promotion_repeats_no_release_that_the_copy_of_the_target_has() {
 }
 
 #[tokio::test]
-async fn job_that_the_source_has_canceled_stays_in_the_copy_but_is_not_released() {
+async fn job_that_the_source_has_canceled_is_not_released() {
     let (source, copy) = start(node(), "").await;
     source.run("queue create jobs --delay --yes");
     source.shell.run("produce dlq.jobs", "dead\n").unwrap();
@@ -125,10 +125,11 @@ async fn job_that_the_source_has_canceled_stays_in_the_copy_but_is_not_released(
 
     source.run("topic delete-records jobs.later --before-offset 1 --yes");
     copy.run("mirror promote prod --quiet-time 1s --dry-run");
-    assert!(!copy.run(PROMOTE).contains("the source has deleted"));
+    assert_eq!(copy.run(DELAYED), "canceled\npending\n");
+    copy.run(PROMOTE);
     copy.shell.prints(JOBS, "", "pending").await;
     assert_eq!(copy.run(JOBS), "pending\n");
-    assert_eq!(copy.run(DELAYED), "canceled\npending\n");
+    assert_eq!(copy.run(DELAYED), "pending\n");
 
     // The marker of the promotion is no dead letter.
     copy.wait_for("queue list", |list| list["queues"][0]["dead"] == 1).await;
@@ -158,7 +159,7 @@ async fn configs_of_queues_follow_but_reach_no_local_topic_or_group() {
          share.delivery.count.limit=9"
     ));
 
-    copy.run("mirror start prod --topic .*jobs");
+    copy.run("mirror start prod --topic .*jobs --group .*");
     wait_for_config(&copy, "workers", "ottla.share.ordering", "key").await;
     source.run("group alter workers --delete ottla.share.ordering");
     wait_for_config(&copy, "workers", "ottla.share.ordering", "none").await;
@@ -175,8 +176,10 @@ async fn configs_of_queues_follow_but_reach_no_local_topic_or_group() {
     copy.run("group alter workers --set share.delivery.count.limit=6");
     copy.run(CAUGHT_UP);
 
-    let output = copy.run(PROMOTE);
+    let refusal = copy.shell.run(&format!("{PROMOTE} --wait 1s"), "").unwrap_err();
+    let output = copy.run(&format!("{PROMOTE} --accept group-configs"));
     for warning in ["dlq.own is not mirrored", "also reads dlq.own", "workers has configs of its own"] {
+        assert!(refusal.contains(warning), "{refusal}");
         assert!(output.contains(warning), "{output}");
     }
     for (group, topic) in [("workers", "dlq.jobs"), ("unused", "dlq.jobs"), ("thief", ""), ("local", "")] {

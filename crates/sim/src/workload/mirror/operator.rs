@@ -5,7 +5,7 @@ use std::rc::Rc;
 use ottla_metadata::config::mirrors::{self, MirrorState};
 use ottla_metadata::image::ConfigResource;
 use ottla_metadata::inventory::{StateKind, Verdict};
-use ottla_mirror::promotion::{self, CopyState, LaterStart, PartitionEvidence, SourceRange};
+use ottla_mirror::promotion::{self, CopyState, LaterStart, PartitionEvidence, SourceRange, Surplus};
 use ottla_mirror::state::FailureKind;
 use ottla_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use ottla_protocol::types::Offset;
@@ -107,6 +107,7 @@ impl Operator {
     /// Runs `ottla mirror start`, with a `retention.ms` for all copies.
     async fn configure(&mut self, retention_ms: &str) {
         let mut overrides = vec![format!("retention.ms={retention_ms}"), "retention.bytes=-1".to_owned()];
+        overrides.push(format!("min.insync.replicas={}", self.mirror.isr_size_min));
         if let Some(tiering) = &self.sim.tiering {
             let configs = tiering.config.topic_configs(Retention::Unlimited);
             overrides.extend(configs.iter().map(|(key, value)| format!("{key}={value}")));
@@ -250,9 +251,14 @@ impl Operator {
                 copy,
                 // The checks expect all records of the source, so this operator gives up none.
                 expiry: None,
+                // The copies have an unlimited retention of their own.
+                surplus: Surplus::Kept,
             });
         }
-        let verdicts = promotion::judge(&evidence, round.verdicts, LaterStart::Refused);
+        let mut verdicts = promotion::judge(&evidence, round.verdicts, LaterStart::Refused);
+
+        // The source's scheduler has ended with the workload, so the source releases nothing without a pause.
+        verdicts.accept(StateKind::DelayCheckpoints);
         self.sim.log(|| format!("the promotion has the obstacles {:?}", verdicts.obstacles()));
 
         // A copy whose own retention has deleted records that its source still has must be made again.

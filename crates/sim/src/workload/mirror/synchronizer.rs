@@ -86,6 +86,7 @@ fn options(mirror: &Mirror) -> Options {
         principals: BTreeMap::new(),
         imports_schemas: false,
         scope: None,
+        accepts_retention: false,
     }
 }
 
