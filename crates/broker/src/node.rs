@@ -312,6 +312,7 @@ impl Node {
             self.effects.push_back(NodeEffect::Ready);
         }
 
+        self.apply_node_count();
         self.schedule_cleaning();
         self.probe_new_brokers();
 
@@ -849,6 +850,7 @@ impl Node {
             self.authorizer.update(&image);
         }
         self.published = image;
+        self.apply_node_count();
 
         // Each of these steps waits for a certain state of the metadata, and does nothing until then.
         self.maybe_serve();

@@ -337,9 +337,9 @@ impl Scheduler {
         self.overdue_blocker().or_else(|| self.blocker_of(first?.1))
     }
 
-    /// Returns the next transaction, if `now` is trusted and there is work.
+    /// Returns the next transaction, if `now` allows a release and there is work.
     pub fn take_release(&mut self, now: CheckedTime) -> Option<Release> {
-        let now = now.trusted()?;
+        let now = now.for_release()?;
         if self.next_release()? > now {
             return None;
         }

@@ -2,8 +2,7 @@
 
 use ottla_metadata::authorizer::AclOperation;
 use ottla_metadata::image::{MetadataImage, SUSPECT_CLOCK_BROKERS};
-use ottla_protocol::clock::{Cause, Suspension};
-use ottla_protocol::time::Timestamp;
+use ottla_protocol::clock::{Cause, CheckedTime, Suspension};
 use ottla_protocol::types::BrokerId;
 use ottla_reports::format::duration;
 use ottla_reports::report::{Finding, Severity, Subject};
@@ -17,7 +16,7 @@ pub(crate) fn findings(sources: &Sources, viewer: &Viewer<'_>) -> Vec<Finding> {
         return Vec::new();
     }
     let Some(suspension) = sources.node_status().clock_suspension else { return Vec::new() };
-    vec![finding(sources.config.node.id, suspension, sources.host.now().wall)]
+    vec![finding(sources.config.node.id, suspension, sources.clock.check(sources.host.now()))]
 }
 
 /// Removes the findings about the choice of leaders while a running broker does not trust its clock. That
@@ -37,7 +36,7 @@ pub(crate) fn write_metrics(out: &mut Writer, sources: &Sources) {
     out.add(Metric::ClockErrorSeconds, &[], lead_ms as f64 / 1000.0);
 }
 
-fn finding(id: BrokerId, suspension: Suspension, now: Timestamp) -> Finding {
+fn finding(id: BrokerId, suspension: Suspension, time: CheckedTime) -> Finding {
     const CORRECT: &str = "Correct the clock, and check the machine's time synchronization with \
         `timedatectl`. The node then resumes by itself.";
     const CORRECT_OR_ACCEPT: &str = "Check the time of each machine with `timedatectl`, and correct a \
@@ -45,11 +44,11 @@ fn finding(id: BrokerId, suspension: Suspension, now: Timestamp) -> Finding {
 
     let size = duration(suspension.lead_ms.unsigned_abs() as f64 / 1000.0);
     let is_ahead = suspension.lead_ms >= 0;
-    let mut evidence = vec![
-        "The node has suspended retention by time, the expiry of offsets and of queued records, and the \
-         release of delayed records. Its disks may fill meanwhile. It leads only what no other replica can."
-            .to_owned(),
-    ];
+    let releases = if time.for_release().is_some() { "goes on forwarding" } else { "forwards no" };
+    let mut evidence = vec![format!(
+        "The node has suspended retention by time, and the expiry of offsets and of queued records. Its disks \
+         may fill meanwhile. It {releases} delayed records, and leads only what no other replica can."
+    )];
 
     let (kind, problem, remedy) = match suspension.cause {
         Cause::Majority => {
@@ -60,7 +59,8 @@ fn finding(id: BrokerId, suspension: Suspension, now: Timestamp) -> Finding {
             evidence.push("No majority of nodes agrees on the time.".to_owned());
             ("unconfirmed_clock", format!("is {size} ahead of another node's"), CORRECT_OR_ACCEPT)
         }
-        Cause::Jump => {
+        Cause::Jump | Cause::Pause => {
+            let now = time.unchecked();
             let remaining = duration(suspension.ends_at().0.saturating_sub(now.0).max(0) as f64 / 1000.0);
             evidence.push(format!(
                 "No majority of nodes confirms the new time. The node will trust it in {remaining}."

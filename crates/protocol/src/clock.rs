@@ -35,19 +35,28 @@ const NO_SKEW: i64 = i64::MIN;
 pub struct CheckedTime {
     wall: Timestamp,
     is_trusted: bool,
+    /// See [`Self::for_release`].
+    allows_release: bool,
 }
 
 impl CheckedTime {
     /// Creates a time by which nothing expires.
     #[must_use]
     pub const fn untrusted(wall: Timestamp) -> Self {
-        Self { wall, is_trusted: false }
+        Self { wall, is_trusted: false, allows_release: false }
     }
 
     /// Returns the time, or `None` if nothing may expire by it.
     #[must_use]
     pub fn trusted(self) -> Option<Timestamp> {
         self.is_trusted.then_some(self.wall)
+    }
+
+    /// Returns the time, or `None` if no delayed record may be released by it. A release loses nothing, so a
+    /// single node goes on with releases after a jump that looks like a pause of its machine.
+    #[must_use]
+    pub fn for_release(self) -> Option<Timestamp> {
+        self.allows_release.then_some(self.wall)
     }
 
     /// Returns the time for a step that loses nothing, such as the roll of a segment.
@@ -60,7 +69,7 @@ impl CheckedTime {
 #[cfg(feature = "testkit")]
 impl From<Timestamp> for CheckedTime {
     fn from(wall: Timestamp) -> Self {
-        Self { wall, is_trusted: true }
+        Self { wall, is_trusted: true, allows_release: true }
     }
 }
 
@@ -72,6 +81,8 @@ pub struct SharedClock(Arc<Decision>);
 struct Decision {
     /// The skew of trusted readings, or [`NO_SKEW`].
     trusted_skew_ms: AtomicI64,
+    /// The skew of readings by which delayed records are released, or [`NO_SKEW`].
+    release_skew_ms: AtomicI64,
     /// The skew of the best estimate of the true time, or [`NO_SKEW`].
     estimated_skew_ms: AtomicI64,
     /// Written last, so that a reader that finds it cleared also sees the result of the comparison.
@@ -82,6 +93,7 @@ impl Default for Decision {
     fn default() -> Self {
         Self {
             trusted_skew_ms: AtomicI64::new(NO_SKEW),
+            release_skew_ms: AtomicI64::new(NO_SKEW),
             estimated_skew_ms: AtomicI64::new(NO_SKEW),
             awaits_comparison: AtomicBool::new(false),
         }
@@ -92,8 +104,14 @@ impl SharedClock {
     /// Decides whether `now` is trusted.
     #[must_use]
     pub fn check(&self, now: Now) -> CheckedTime {
-        let is_trusted = is_near(skew_ms(now), self.0.trusted_skew_ms.load(Ordering::Relaxed));
-        CheckedTime { wall: now.wall, is_trusted: is_trusted || has_bug(Bug::Clock) }
+        let has_skew = |expected_ms: &AtomicI64| {
+            is_near(skew_ms(now), expected_ms.load(Ordering::Relaxed)) || has_bug(Bug::Clock)
+        };
+        CheckedTime {
+            wall: now.wall,
+            is_trusted: has_skew(&self.0.trusted_skew_ms),
+            allows_release: has_skew(&self.0.release_skew_ms),
+        }
     }
 
     /// Returns `now` for timestamps that are stored. If the wall clock seems to be behind, the estimated true

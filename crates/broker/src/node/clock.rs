@@ -23,6 +23,8 @@ use super::{Node, NodeFailure};
 const STORE_BACKOFF: Duration = Duration::from_secs(5);
 /// Maximum size in bytes of the file of the suspension.
 const FILE_SIZE_MAX: u64 = 1024;
+/// The end of the file's line if the cause is [`Cause::Pause`].
+const PAUSE_SUFFIX: &str = " pause";
 
 /// The node's trust in its wall clock, and the state of its file.
 #[derive(Debug)]
@@ -112,6 +114,17 @@ impl Node {
         peers.compare(broker, &registered, now.mono)
     }
 
+    /// Notifies the trust whether the published image has another node.
+    pub(super) fn apply_node_count(&mut self) {
+        let cluster = &self.published.cluster;
+        let own = self.identity.node_id;
+        let has_other_node = cluster.brokers.keys().chain(cluster.controllers.keys()).any(|id| *id != own);
+
+        // A quorum of Kafka's controllers may not be registered.
+        let is_only_voter = self.control.as_ref().is_some_and(|control| control.metadata_log.is_only_voter());
+        self.clock.trust.set_single_node(is_only_voter && !has_other_node);
+    }
+
     /// Applies `ottla.clock.accepted.ms`.
     pub(super) fn apply_accepted_clock(&mut self) {
         let image = Arc::clone(&self.published);
@@ -165,19 +178,22 @@ impl Node {
 /// Writes the start and the lead of a suspension to the file in `dir`, or removes it. Blocks on disk I/O.
 pub(super) fn store(disk: &dyn Disk, dir: &Path, suspension: Option<Suspension>) -> Result<(), StorageError> {
     let path = dir.join(SUSPECT_CLOCK);
-    let Some(Suspension { since, lead_ms, .. }) = suspension else {
+    let Some(Suspension { since, lead_ms, cause }) = suspension else {
         disk.remove_file(&path)?;
         return disk.sync_dir(dir);
     };
-    replace_file(disk, &path, format!("{since} {lead_ms}\n").as_bytes())
+    let suffix = if cause == Cause::Pause { PAUSE_SUFFIX } else { "" };
+    replace_file(disk, &path, format!("{since} {lead_ms}{suffix}\n").as_bytes())
 }
 
-/// Reads the file. Its suspension counts as a jump, until a comparison finds another cause.
+/// Reads the file. Its suspension counts as a pause or a jump, until a comparison finds another cause.
 fn load(disk: &dyn Disk, dir: &Path, now: Timestamp) -> Option<Suspension> {
     let parse = |bytes: Vec<u8>| {
-        let (since, lead_ms) = str::from_utf8(&bytes).ok()?.trim().split_once(' ')?;
+        let line = str::from_utf8(&bytes).ok()?.trim();
+        let cause = if line.ends_with(PAUSE_SUFFIX) { Cause::Pause } else { Cause::Jump };
+        let (since, lead_ms) = line.trim_end_matches(PAUSE_SUFFIX).split_once(' ')?;
         let since = Timestamp(since.parse().ok()?);
-        Some(Suspension { cause: Cause::Jump, lead_ms: lead_ms.parse().ok()?, since })
+        Some(Suspension { cause, lead_ms: lead_ms.parse().ok()?, since })
     };
     let content = read_file(disk, &dir.join(SUSPECT_CLOCK), FILE_SIZE_MAX).transpose()?;
 
@@ -188,12 +204,8 @@ fn load(disk: &dyn Disk, dir: &Path, now: Timestamp) -> Option<Suspension> {
 
 fn log_suspension(suspension: Option<Suspension>) {
     if let Some(Suspension { cause, lead_ms, .. }) = suspension {
-        tracing::warn!(
-            ?cause,
-            lead_ms,
-            "wall clock is not trusted; suspending deletions and releases by time"
-        );
+        tracing::warn!(?cause, lead_ms, "wall clock is not trusted; suspending deletions by time");
     } else {
-        tracing::info!("wall clock is trusted again; resuming deletions and releases by time");
+        tracing::info!("wall clock is trusted again; resuming deletions by time");
     }
 }

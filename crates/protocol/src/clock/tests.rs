@@ -8,7 +8,8 @@ use crate::time::Monotonic;
 use crate::types::BrokerId;
 
 const MINUTE: i64 = 60_000;
-const DAY: i64 = 1440 * MINUTE;
+const HOUR: i64 = 60 * MINUTE;
+const DAY: i64 = 24 * HOUR;
 const IDS: [BrokerId; 4] = [BrokerId(0), BrokerId(1), BrokerId(2), BrokerId(3)];
 
 /// Returns the reading, `elapsed_ms` after the start, of a clock that is ahead by `error_ms`.
@@ -152,5 +153,65 @@ fn operator_ends_a_suspension_only_with_the_same_time_and_without_a_majority() {
         trust.on_accepted(at(0, operator_error_ms).wall, now);
         assert_eq!(is_trusted(trust, now), expected);
         assert_eq!(is_trusted_after(trust, comparison, now), expected);
+    }
+}
+
+fn single_node() -> ClockTrust {
+    let mut trust = ClockTrust::without_peers(at(0, 0));
+    trust.set_single_node(true);
+    trust
+}
+
+fn releases(trust: &mut ClockTrust, now: Now) -> bool {
+    trust.observe(now);
+    trust.shared().check(now).for_release().is_some()
+}
+
+#[test]
+fn single_node_that_pauses_every_night_releases_always_and_deletes_every_other_day() {
+    let trust = &mut single_node();
+    for day in 1..=10 {
+        let morning = at((day - 1) * 10 * HOUR, day * 14 * HOUR);
+        assert!(releases(trust, morning));
+        assert!(!is_trusted(trust, morning));
+
+        let evening = at(day * 10 * HOUR, day * 14 * HOUR);
+        assert!(releases(trust, evening));
+        assert_eq!(is_trusted(trust, evening), day % 2 == 0, "day {day}");
+    }
+}
+
+#[test]
+fn single_node_releases_after_pauses_and_steps_back_in_any_order() {
+    for errors_ms in [[10 * HOUR, 9 * HOUR, 20 * HOUR], [-HOUR, 9 * HOUR, 8 * HOUR]] {
+        let trust = &mut single_node();
+        for (elapsed_ms, error_ms) in (1..).zip(errors_ms) {
+            assert!(releases(trust, at(elapsed_ms, error_ms)), "{errors_ms:?}");
+        }
+    }
+}
+
+#[test]
+fn jump_holds_releases_if_it_is_too_long_for_a_pause_or_another_node_can_confirm_it() {
+    assert!(releases(&mut single_node(), at(1, -9 * DAY)));
+    assert!(!releases(&mut ClockTrust::without_peers(at(0, 0)), at(1, HOUR)));
+
+    let trust = &mut single_node();
+    assert!(releases(trust, at(1, HOUR)));
+    assert!(!releases(trust, at(2, 7 * DAY)));
+    assert!(!releases(trust, at(3, 7 * DAY + HOUR)));
+    assert!(!releases(trust, at(DAY, 7 * DAY + HOUR)));
+    assert!(releases(trust, at(DAY + 2, 7 * DAY + HOUR)));
+}
+
+#[test]
+fn clock_that_was_behind_and_is_corrected_while_the_node_is_down_is_trusted() {
+    let stored = Suspension { cause: Cause::Jump, lead_ms: -2 * HOUR, since: at(0, -2 * HOUR).wall };
+    for (error_ms, expected) in [(0, true), (-2 * HOUR, false)] {
+        let now = at(MINUTE, error_ms);
+        let trust = &mut ClockTrust::without_peers(now);
+        trust.restore(stored, now);
+        assert_eq!(is_trusted(trust, now), expected);
+        assert_eq!(trust.shared().for_timestamps(now), at(MINUTE, 0));
     }
 }

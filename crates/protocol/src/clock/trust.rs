@@ -11,6 +11,10 @@ use crate::time::{Monotonic, Now, Timestamp};
 const SUSPENSION_MS: i64 = 86_400_000;
 /// Minimum time between two renewals of a suspension, in milliseconds. The node stores each one.
 const RENEWAL_INTERVAL_MS: i64 = 3_600_000;
+/// Maximum forward jump that can be the pause of a virtual machine, in milliseconds: a long weekend.
+const PAUSE_MS_MAX: i64 = 4 * 86_400_000;
+/// Minimum duration of a suspension after each such pause, in milliseconds.
+const SUSPENSION_AFTER_PAUSE_MS: i64 = 3_600_000;
 /// Time within which small steps of an unconfirmed clock add up to a jump.
 const STEP_WINDOW: Duration = Duration::from_secs(86_400);
 /// Maximum time from a reading to its comparison. A delay makes the clock appear earlier than it is.
@@ -19,7 +23,9 @@ const ROUND_TRIP_MAX: Duration = Duration::from_secs(30);
 /// The evidence against a clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// The clock has jumped.
+    /// The clock has jumped, but never forward by more than a machine pauses.
+    Pause,
+    /// The clock has jumped further, or it has jumped while other clocks contested it.
     Jump,
     /// The clock differs from most others.
     Majority,
@@ -27,14 +33,14 @@ pub enum Cause {
     Dispute,
 }
 
-/// A period in which a node deletes and releases nothing by time.
+/// A period in which a node deletes nothing by time. Only a single node may release delayed records in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Suspension {
     /// The latest evidence.
     pub cause: Cause,
     /// The time by which the clock seems to be ahead, in milliseconds. It is negative if the clock is behind.
     pub lead_ms: i64,
-    /// The time of the latest jump or renewal, on the suspect clock.
+    /// The time from which the suspension lasts a day, on the suspect clock.
     pub since: Timestamp,
 }
 
@@ -63,6 +69,8 @@ enum Support {
 #[derive(Debug)]
 pub struct ClockTrust {
     support: Support,
+    /// `true` if the cluster has no other node, whose clock could confirm a jump.
+    is_single_node: bool,
     suspension: Option<Suspension>,
     /// The skew of a reading without a jump.
     expected_skew_ms: i64,
@@ -91,6 +99,7 @@ impl ClockTrust {
     fn new(support: Support, now: Now) -> Self {
         let trust = Self {
             support,
+            is_single_node: false,
             suspension: None,
             expected_skew_ms: skew_ms(now),
             measured_at: now.mono,
@@ -114,13 +123,26 @@ impl ClockTrust {
         if has_bug(Bug::Clock) { None } else { self.suspension }
     }
 
-    /// Continues the suspension of the previous process, unless the clock was set back in between. That is
-    /// the correction of a clock that was ahead.
+    /// Continues the suspension of the previous process, unless the clock may have been corrected in between.
     pub fn restore(&mut self, stored: Suspension, now: Now) {
-        if now.wall.0.saturating_add(TOLERANCE_MS) >= stored.since.0 {
+        let was_set_back = now.wall.0.saturating_add(TOLERANCE_MS) < stored.since.0;
+
+        // A clock that was behind is either corrected, or the node was down for as long as the error. Even in
+        // the second case it deletes nothing early.
+        let time_before_jump_ms = stored.since.0.saturating_sub(stored.lead_ms);
+        let has_caught_up =
+            stored.lead_ms < 0 && now.wall.0.saturating_add(TOLERANCE_MS) >= time_before_jump_ms;
+
+        if !was_set_back && !has_caught_up {
             self.suspension = Some(stored);
         }
         self.observe(now);
+    }
+
+    /// Sets whether this node is the only one of its cluster.
+    pub fn set_single_node(&mut self, is_single_node: bool) {
+        self.is_single_node = is_single_node;
+        self.publish();
     }
 
     /// Sets the total time for which the machine has slept since the start. The monotonic clock omits it.
@@ -142,11 +164,7 @@ impl ClockTrust {
         // The skew is measured again only after a jump or a whole window, so that small steps add up.
         let step_ms = skew_ms(now).saturating_sub(self.expected_skew_ms);
         if !is_near(step_ms, 0) {
-            // The step adds to the known error. So a jump that cancels it is a correction, such as a clock
-            // that was an hour ahead and is set back by an hour.
-            let lead_ms = self.suspension.map_or(0, |earlier| earlier.lead_ms).saturating_add(step_ms);
-            let jump = Suspension { cause: Cause::Jump, lead_ms, since: now.wall };
-            self.suspension = if is_near(lead_ms, 0) { None } else { Some(jump) };
+            self.suspension = self.suspension_after_jump(step_ms, now.wall);
             self.measure(now);
         } else if now.mono.since(self.measured_at) >= STEP_WINDOW {
             self.measure(now);
@@ -198,6 +216,35 @@ impl ClockTrust {
         }
     }
 
+    /// Returns the suspension after the clock has jumped by `step_ms`, to `wall`.
+    fn suspension_after_jump(&self, step_ms: i64, wall: Timestamp) -> Option<Suspension> {
+        // The step adds to the known error. So a jump that cancels it is a correction, such as a clock that
+        // was an hour ahead and is set back by an hour.
+        let lead_ms = self.suspension.map_or(0, |earlier| earlier.lead_ms).saturating_add(step_ms);
+        if is_near(lead_ms, 0) {
+            return None;
+        }
+
+        let cause = match self.suspension.map(|earlier| earlier.cause) {
+            None | Some(Cause::Pause) if step_ms <= PAUSE_MS_MAX => Cause::Pause,
+            _ => Cause::Jump,
+        };
+
+        // A machine that pauses every night would never end its suspension if each pause began a new day.
+        let is_pause = (0..=PAUSE_MS_MAX).contains(&step_ms);
+        let since = match self.suspension {
+            Some(Suspension { cause: Cause::Pause, since, .. }) if is_pause => {
+                since.max(Timestamp(wall.0.saturating_sub(SUSPENSION_MS - SUSPENSION_AFTER_PAUSE_MS)))
+            }
+            // A clock that has jumped further is more suspect, so the pause does not shorten its day.
+            Some(Suspension { cause: Cause::Jump, since, .. }) if is_pause => {
+                Timestamp(since.0.saturating_add(step_ms))
+            }
+            _ => wall,
+        };
+        Some(Suspension { cause, lead_ms, since })
+    }
+
     fn confirm(&mut self, reading: Now) {
         self.support = Support::Confirmed;
         self.suspension = None;
@@ -225,7 +272,9 @@ impl ClockTrust {
 
     /// Passes the current decision to the threads that read [`Self::shared`].
     fn publish(&self) {
-        let is_contested = self.suspension.is_some_and(|suspension| suspension.cause != Cause::Jump);
+        let is_contested = self
+            .suspension
+            .is_some_and(|suspension| matches!(suspension.cause, Cause::Majority | Cause::Dispute));
         assert!(!is_contested || self.support != Support::Confirmed, "a contested clock is not confirmed");
 
         let awaits_comparison = self.support == Support::Pending;
@@ -233,7 +282,14 @@ impl ClockTrust {
         let trusted_skew_ms = if is_trusted { self.expected_skew_ms } else { NO_SKEW };
         let lead_ms = self.suspension.map_or(0, |suspension| suspension.lead_ms);
 
+        // A single node would wait a day for nothing, because no other clock can confirm its own. A pause has
+        // really passed, and a clock that is behind releases nothing early.
+        let is_harmless = self.suspension.is_some_and(|suspension| suspension.cause == Cause::Pause);
+        let allows_release = is_trusted || (self.is_single_node && is_harmless);
+        let release_skew_ms = if allows_release { self.expected_skew_ms } else { NO_SKEW };
+
         let decision = &self.shared.0;
+        decision.release_skew_ms.store(release_skew_ms, Ordering::Relaxed);
         decision.trusted_skew_ms.store(trusted_skew_ms, Ordering::Relaxed);
         decision.estimated_skew_ms.store(self.expected_skew_ms.saturating_sub(lead_ms), Ordering::Relaxed);
         decision.awaits_comparison.store(awaits_comparison, Ordering::Release);

@@ -78,3 +78,22 @@ fn restart_continues_a_suspension_and_downtime_starts_none() {
         assert_eq!(is_trusted(&host), expected, "{jump_ms} {restart_ms}");
     }
 }
+
+#[test]
+fn single_node_releases_after_a_pause_also_when_it_restarts() {
+    let releases = |host: &NodeHost| host.node.shared_clock().check(host.now).for_release().is_some();
+    for (jump_ms, expected) in [(10 * HOUR_MS, true), (WEEK_MS, false)] {
+        let disk = SimulatedDisk::new(1);
+        let mut host = NodeHost::start(&disk, &setup(""), 1);
+        host.now.wall.0 += jump_ms;
+        host.handle(NodeInput::Tick);
+        host.run();
+        assert_eq!((releases(&host), is_trusted(&host)), (expected, false));
+
+        let now = host.now;
+        drop(host);
+        disk.crash(CrashMode::LoseUnsynced);
+        let host = NodeHost::boot(&disk, &setup(""), now, 2).unwrap();
+        assert_eq!((releases(&host), is_trusted(&host)), (expected, false));
+    }
+}
