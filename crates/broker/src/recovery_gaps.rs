@@ -2,6 +2,7 @@
 //! node can tell from them that something is older than a recovery, although the command has run on only one.
 
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{Offset, ProducerId};
 
 /// Number of metadata offsets that are skipped. Broker epochs are offsets, so they keep increasing too.
@@ -25,6 +26,17 @@ pub fn recovery_count(image: &MetadataImage) -> i64 {
 pub(crate) fn has_recovery_between(earlier: Offset, current: Offset) -> bool {
     // The gap begins at the end of the recovered node's log, which may be below `earlier`.
     current.0.saturating_sub(earlier.0) > OFFSET_GAP / 2
+}
+
+/// Returns the number of producer ids to skip on a copied directory whose last metadata record has the time
+/// `copied_at`.
+///
+/// The original may itself have run on this copy, as when one backup is restored twice. It has then skipped
+/// the same gap, but earlier. So the number grows with the age of the copy, by ten blocks a second.
+pub(crate) fn producer_id_gap_of_copy(copied_at: Timestamp, now: Timestamp) -> i64 {
+    const AGE_MS_MAX: i64 = 10 * 365 * 86_400_000;
+    let age_ms = now.0.saturating_sub(copied_at.0).clamp(0, AGE_MS_MAX);
+    PRODUCER_ID_GAP + 10 * age_ms
 }
 
 /// Returns a producer id above all that were allocated before a recovery. It is negative in a cluster that

@@ -42,7 +42,7 @@ use ottla_protocol::types::{BrokerId, DirectoryId, Offset, PartitionId, TopicId}
 use ottla_replication::quorum::{QuorumLimits, QuorumReplicaConfig, ReplicaKey, Voter, VoterSet};
 use ottla_storage::StorageError;
 use ottla_storage::io::{Disk, read_file};
-use ottla_storage::layout::BOOTSTRAP_CHECKPOINT;
+use ottla_storage::layout::{BOOTSTRAP_CHECKPOINT, CLUSTER_METADATA_DIR};
 
 use super::boot::{BootError, Directories, Identity, NodeSetup, voter_endpoint};
 use super::format::KRAFT_VERSIONS;
@@ -52,6 +52,7 @@ use super::status::ControllerCounters;
 use crate::node::metadata_log::{
     Appended, LoadedBatch, MetadataLog, MetadataLogOptions, QuorumError, TooLarge,
 };
+use crate::recovery_gaps::producer_id_gap_of_copy;
 
 /// Maximum size in bytes of `bootstrap.checkpoint`, which holds feature levels and credentials.
 const BOOTSTRAP_SIZE_MAX: u64 = 64 << 20;
@@ -150,6 +151,9 @@ pub(super) struct QuorumController {
     uncommitted: VecDeque<Uncommitted>,
     /// Size in bytes of the log after the newest snapshot, at startup.
     bytes_after_snapshot: u64,
+    /// The time of the last record of a metadata log that is a copy, until this node has skipped the producer
+    /// ids that the original may have allocated since.
+    copied_at: Option<Timestamp>,
     pub(super) counters: ControllerCounters,
 }
 
@@ -178,6 +182,7 @@ impl QuorumController {
         let end = image.provenance.last_contained_offset.next();
         metadata_log.load(end, |batch| loading.replay(batch))?;
         metadata_log.check_static_voters()?;
+        let copied_at = loading.copied_at(&**disk, directories);
 
         let mut uncommitted = VecDeque::new();
         if !metadata_log.is_only_voter() {
@@ -220,6 +225,7 @@ impl QuorumController {
             provenance,
             uncommitted,
             bytes_after_snapshot,
+            copied_at,
             counters: ControllerCounters::default(),
         })
     }
@@ -251,6 +257,13 @@ impl QuorumController {
 
         let origin = Origin::controller(Operation::Bootstrap);
         self.append_from(&origin, self.controller.activate(&self.bootstrap), now.wall)?;
+
+        // A new producer with the id of one that still runs would have its batches dropped as duplicates.
+        if let Some(copied_at) = self.copied_at.take() {
+            let count = producer_id_gap_of_copy(copied_at, now.wall);
+            tracing::info!(count, "metadata log is a copy; skipping the producer ids that may be in use");
+            self.append(self.controller.skip_lost_producer_ids(count), now.wall)?;
+        }
         Ok(())
     }
 
@@ -651,6 +664,19 @@ impl Loading {
             deleted_topics: Vec::new(),
             bytes: 0,
         }
+    }
+
+    /// Returns the time of the last replayed record, if the metadata log is a copy.
+    fn copied_at(&self, disk: &dyn Disk, directories: &Directories) -> Option<Timestamp> {
+        let last_written = self.provenance.last_contained_log_timestamp;
+
+        // A tool such as `cp -r` or `scp` keeps no times, and so leaves none of the usual signs. But it has
+        // created the directory after the last record in it was written.
+        let origin = disk.origin(&directories.metadata.join(CLUSTER_METADATA_DIR));
+        let created = origin.and_then(|origin| origin.created_ns).map(|ns| Timestamp(ns / 1_000_000));
+        let is_newer_than_records = self.bytes > 0 && created.is_some_and(|created| created > last_written);
+
+        (is_newer_than_records || directories.of_metadata().is_new_copy()).then_some(last_written)
     }
 
     fn replay(&mut self, batch: LoadedBatch) -> Result<(), BootError> {

@@ -42,4 +42,11 @@ impl Controller {
         };
         Outcome::in_order(vec![record.into()], response)
     }
+
+    /// Skips `count` producer ids, which the original of a copied directory may have allocated.
+    #[must_use]
+    pub fn skip_lost_producer_ids(&self, count: i64) -> Outcome<()> {
+        let record = self.skip_producer_ids(self.next_producer_id().saturating_add(count));
+        Outcome::atomic(record.into_iter().collect(), ())
+    }
 }

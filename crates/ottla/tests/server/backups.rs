@@ -3,7 +3,9 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 
+use ottla_protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use rustix::process::Signal;
 
 use crate::admin::{Cluster, node};
@@ -173,4 +175,39 @@ async fn last_in_sync_replica_returns_with_its_disk() {
         }
     }
     cluster.shell.prints("consume orders --from beginning", "", "only\nonly\n").await;
+}
+
+/// Allocates a producer id.
+async fn new_producer_id(node: &Server) -> i64 {
+    let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
+    let response = node.client().await.send_to_any(&request).await.unwrap();
+    assert_eq!(response.error_code, 0);
+    response.producer_id
+}
+
+#[tokio::test]
+async fn node_on_a_copy_reuses_no_producer_id_however_often_it_is_restored() {
+    for copy_option in ["-a", "-r"] {
+        let mut cluster = with_orders(node()).await;
+        let node = &mut cluster.nodes[0];
+        let [data, backup] = ["data", "backup"].map(|name| node.path(name));
+        node.stop(Signal::TERM).await;
+        copy_dir(&data, &backup);
+
+        node.start().await;
+        let mut ids = vec![new_producer_id(node).await];
+        assert!(ids[0] < 100_000, "a restart skips nothing: {ids:?}");
+        for _ in 0..2 {
+            node.stop(Signal::TERM).await;
+            fs::remove_dir_all(&data).unwrap();
+            assert!(Command::new("cp").arg(copy_option).args([&backup, &data]).status().unwrap().success());
+
+            // Only the first start finds the signs of the copy.
+            node.start().await;
+            node.stop(Signal::TERM).await;
+            node.start().await;
+            ids.push(new_producer_id(node).await);
+        }
+        assert!(ids[0] + 100_000 < ids[1] && ids[1] < ids[2], "cp {copy_option}: {ids:?}");
+    }
 }

@@ -53,6 +53,13 @@ pub(in crate::node) struct Directory {
     pub(super) incarnation_origin: DirectoryOrigin,
 }
 
+impl Directory {
+    /// Returns `true` if the directory is a copy on which no broker has started yet.
+    pub(in crate::node) const fn is_new_copy(&self) -> bool {
+        self.incarnation_origin.is_copy()
+    }
+}
+
 /// The node's log directories.
 #[derive(Debug)]
 pub(in crate::node) struct Directories {
