@@ -25,6 +25,7 @@ const READERS: &[&str] = &[
     "crates/metadata/src/controller.rs",
     "crates/metadata/src/image.rs",
     "crates/metadata/src/image/configs.rs",
+    "crates/metadata/src/config/min_isr.rs",
     "crates/metadata/src/config/mirrors.rs",
     "crates/metadata/src/policy.rs",
     "crates/balancer/src",
@@ -98,7 +99,7 @@ impl Sources {
         let synonyms = synonyms(&read(&format!("{CONFIG}/table.rs"))?);
 
         let mut constants = read(&format!("{CONFIG}.rs"))?;
-        for module in ["flows", "followed", "queues"] {
+        for module in ["flows", "followed", "min_isr", "queues"] {
             constants += &read(&format!("{CONFIG}/{module}.rs"))?;
         }
 

@@ -28,7 +28,7 @@ use crate::zookeeper::ZooKeeperSettings;
 
 /// The defaults of a partial configuration, besides [`REPLICATION_DEFAULTS`]: a combined broker and
 /// controller.
-const ZERO_CONFIGURATION: [(&str, &str); 11] = [
+const ZERO_CONFIGURATION: [(&str, &str); 12] = [
     ("process.roles", "broker,controller"),
     ("node.id", "1"),
     ("controller.listener.names", "CONTROLLER"),
@@ -38,6 +38,7 @@ const ZERO_CONFIGURATION: [(&str, &str); 11] = [
     ("ottla.trash.retention.ms", "86400000"),
     ("ottla.balancer.enable", "true"),
     ("ottla.scrubber.enable", "true"),
+    ("ottla.two.copies.enable", "true"),
     ("ottla.usage.retention.days", "35"),
     ("ottla.registry.listener", "localhost:8081"),
 ];

@@ -16,6 +16,7 @@ pub mod followed;
 mod layers;
 mod listeners;
 pub mod markdown;
+pub mod min_isr;
 pub mod mirrors;
 mod number_set;
 mod placeholder;

@@ -392,6 +392,9 @@ pub const OTTLA_VERSION_UNCOUNTED_ADDING: i16 = 2;
 /// The feature whose maximum level is a broker's `ottla.failure.detection.ms`. A broker without it is fenced
 /// only when its session expires.
 pub const FAILURE_DETECTION: &str = "ottla.failure.detection.ms";
+/// The feature of a broker that, as a leader, raises the default of `min.insync.replicas` to 2 for three or
+/// more replicas.
+pub const TWO_COPIES: &str = "ottla.two.copies";
 
 /// The inclusive range of levels that a node supports for a feature.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -199,7 +199,14 @@ fn find_target(
         ));
     }
 
-    Target::find(source, image, &|topic| EffectiveTopicConfig::of_topic(topic, image, config).topic)
+    Target::find(source, image, &|name| {
+        let EffectiveTopicConfig { mut topic, min_isr, .. } =
+            EffectiveTopicConfig::of_topic(name, image, config);
+        if let Some(state) = image.topics.by_name(name) {
+            topic.min_insync_replicas = i32::try_from(min_isr.of_all_partitions(state)).unwrap_or(i32::MAX);
+        }
+        topic
+    })
 }
 
 /// Returns the instruction to give `user` a missing right.

@@ -1,5 +1,6 @@
 //! Resolution of broker and topic configs from their static and dynamic layers.
 
+use ottla_metadata::config::min_isr::MinIsr;
 use ottla_metadata::config::schemas::SchemaRules;
 use ottla_metadata::topic_name::SCHEMAS;
 use std::sync::Arc;
@@ -92,6 +93,10 @@ pub struct EffectiveTopicConfig {
     /// `true` if an acks=all write waits for a sync on every in-sync replica (`ack.durability`,
     /// `flush.messages=1`).
     pub ack_waits_for_sync: bool,
+    /// `true` if such a write waits for those syncs in a partition with three or more replicas.
+    pub syncs_two_copies: bool,
+    /// The minimum ISR size, which may depend on a partition's number of replicas.
+    pub min_isr: MinIsr,
     /// `true` if the topic is tiered, but this broker has no remote storage.
     pub lacks_remote_storage: bool,
     /// `true` if readers conclude from the latest offset that a record does not exist.
@@ -152,6 +157,7 @@ impl EffectiveTopicConfig {
 
         let mut config = Self::new(topic, broker);
         config.schemas = SchemaRules::of(name, &config.topic);
+        config.min_isr = broker.topics.min_isr.of_topic(name, overrides);
 
         // Without eligible leader replicas, the last member of the ISR is elected even after it has lost
         // power.
@@ -202,6 +208,8 @@ impl EffectiveTopicConfig {
             schemas: None,
             needs_current_end: false,
             ack_waits_for_sync: topic.ack_needs_sync() || topic.flush_messages == 1,
+            syncs_two_copies: broker.topics.syncs_two_copies && topic.ack_durability == AckDurability::Auto,
+            min_isr: broker.topics.min_isr,
             lacks_remote_storage: topic.remote_storage_enable && !broker.remote_storage.is_enabled,
             topic,
         }

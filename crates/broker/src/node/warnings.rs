@@ -115,7 +115,7 @@ pub(super) fn warn_of_overridden_min_isr(layers: &ConfigLayers) {
             configured,
             dynamic,
             "min.insync.replicas in the configuration file has no effect: a dynamic broker config overrides it. \
-             Change that with kafka-configs.sh"
+             Change that with `ottla broker alter --all --set min.insync.replicas=N`"
         );
     }
 }

@@ -272,6 +272,17 @@ impl Admin {
         topics: &'a [&'a str],
         key: &'a str,
     ) -> BoxFuture<'a, Result<BTreeMap<String, String>, Error>> {
+        self.describe_topic_config_from(topics, key, |_| true)
+    }
+
+    /// Like [`Admin::describe_topic_config`], but omits the topics whose value has a source that `accepts`
+    /// rejects.
+    pub fn describe_topic_config_from<'a>(
+        &'a self,
+        topics: &'a [&'a str],
+        key: &'a str,
+        accepts: fn(ConfigSource) -> bool,
+    ) -> BoxFuture<'a, Result<BTreeMap<String, String>, Error>> {
         Box::pin(async move {
             let resource = |&topic: &&str| DescribeConfigsResource {
                 resource_type: ConfigResource::Topic(String::new()).wire_type(),
@@ -284,9 +295,12 @@ impl Admin {
             };
 
             let results = self.client.send_to_any(&request).await?.results.into_iter();
-            Ok(results
-                .filter_map(|result| Some((result.resource_name, result.configs.into_iter().next()?.value?)))
-                .collect_map())
+            let values = results.filter_map(|result| {
+                let config = result.configs.into_iter().next()?;
+                let is_accepted = accepts(ConfigSource::from(config.config_source));
+                is_accepted.then_some((result.resource_name, config.value?))
+            });
+            Ok(values.collect_map())
         })
     }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use ottla_protocol::types::BrokerId;
 
 use self::resolve::ListenerKeys;
+use super::min_isr::MinIsr;
 use super::section::{Explicit, section};
 use super::usage::ZoneNetworks;
 use super::validate::assignor_name;
@@ -442,7 +443,7 @@ section! {
 }
 
 section! {
-    /// Settings for topic creation and deletion.
+    /// Settings for topic creation and deletion, and the defaults that depend on the number of replicas.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct TopicDefaults from keys {
         auto_create: bool = key("auto.create.topics.enable", Boolean, Text("true"), Any, ReadOnly, "create unknown topics named in Metadata requests", Implemented);
@@ -453,6 +454,11 @@ section! {
             => keys.is_set("num.partitions").then_some(num_partitions)
         };
         replication_factor: i16 = key("default.replication.factor", Int, Text("1"), Any, ReadOnly, "replication factor of topics that are auto-created or created with -1", Implemented);
+        syncs_two_copies: bool = key("ottla.two.copies.enable", Boolean, Text("false"), Any, ReadOnly, "acks=all on three or more replicas means at least two synced copies: min.insync.replicas defaults to 2 there, and ack.durability=auto syncs; true by default for a node without process.roles", Implemented);
+        /// The default of `min.insync.replicas`, which may depend on a partition's number of replicas.
+        min_isr: MinIsr {
+            => MinIsr::default_in(keys.0)
+        };
         /// For each of [`INTERNAL_TOPICS`](crate::topic_name::INTERNAL_TOPICS), whether the controller
         /// derives its replication factor from the number of brokers (`ottla.replication.factor.max`).
         has_automatic_replication_factor: [bool; 3] {

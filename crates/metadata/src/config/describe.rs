@@ -17,6 +17,7 @@ use super::definition::{ConfigDef, UpdateMode};
 use super::flows::FLOW_USER;
 use super::followed::LINK_SCOPE;
 use super::layers::topic_synonyms;
+use super::min_isr::{MIN_INSYNC_REPLICAS, MinIsr};
 use super::table::{BROKER_SYNONYMS, GROUP_SYNONYMS};
 use super::tables;
 use super::{
@@ -121,10 +122,13 @@ fn entries(
         Some(kind @ ConfigResourceType::Topic) => {
             topic_name::validate(name)
                 .map_err(|reason| ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, reason))?;
-            if image.topics.by_name(name).is_none() {
-                return Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.into());
-            }
-            Ok(topic(&overrides(kind), layers))
+            let described = image.topics.by_name(name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+
+            let overrides = overrides(kind);
+            let mut entries = topic(&overrides, layers);
+            let min_isr = MinIsr::default_in(layers).of_topic(name, &overrides);
+            show_min_isr(&mut entries, min_isr.of_all_partitions(described), min_isr);
+            Ok(entries)
         }
         Some(ConfigResourceType::Broker) if name.is_empty() => Ok(cluster_default(layers)),
         Some(ConfigResourceType::Broker) => {
@@ -165,6 +169,21 @@ pub fn topic(overrides: &ConfigMap, layers: &ConfigLayers) -> Vec<ConfigEntry> {
         entry(def.name, Some(def), value, synonyms)
     };
     sorted(shown.map(entry).collect())
+}
+
+/// Shows the `effective` minimum ISR size in a topic's `entries`, if it is higher than the configured one.
+/// Its source is the default, so that a tool which manages the topic's configs has nothing to remove.
+pub(crate) fn show_min_isr(entries: &mut [ConfigEntry], effective: usize, min_isr: MinIsr) {
+    if effective == min_isr.configured() {
+        return;
+    }
+
+    if let Some(shown) = entries.iter_mut().find(|shown| shown.name == MIN_INSYNC_REPLICAS) {
+        let value = Some(effective.to_string());
+        let synonym =
+            ConfigSynonym { name: shown.name.clone(), value: value.clone(), source: ConfigSource::Default };
+        *shown = entry(MIN_INSYNC_REPLICAS, shown.def, value, vec![synonym]);
+    }
 }
 
 /// Returns the configs of a group, sorted by name.

@@ -201,6 +201,7 @@ static OTHER_BROKER_KEYS: &[ConfigDef] = &[
     key("offsets.load.buffer.size", Int, Text("5242880"), AtLeast(1.0), ReadOnly, "read buffer size for loading coordinator state", NotApplicable(LOAD_BUFFER)),
     key("ottla.ignore.unsupported.dynamic.configs", Boolean, Text("false"), Any, ReadOnly, "start although a rejected key is stored as a dynamic broker config, so that it can be deleted; the key has no effect", Implemented),
     key("ottla.initial.broker.count", Int, Text("0"), AtLeast(0.0), ReadOnly, "number of brokers that ottla.replication.factor.max assumes while fewer are registered; --join sets it on the node that forms a cluster", Implemented),
+    key("ottla.min.insync.replicas.automatic", Boolean, Text("true"), Any, ClusterWide, "with ottla.two.copies.enable, raise a cluster-wide min.insync.replicas of 1 to 2 for three or more replicas; becomes false when you set that value", Implemented),
     key("ottla.policy.config.bounds", List, Text(""), ListOf(AllowEmpty, &[]), ClusterWide, "allowed ranges of topic configs, such as retention.ms=3600000..2592000000,min.insync.replicas=2..; an unlimited retention exceeds every maximum", Implemented),
     key("ottla.policy.exempt.pattern", String, Text(""), Any, ClusterWide, "regular expression for the whole names of the topics to which no policy applies", Implemented),
     key("ottla.policy.partitions.max", Int, Text("2147483647"), AtLeast(1.0), ClusterWide, "maximum number of partitions of a topic that is created or grows", Implemented),

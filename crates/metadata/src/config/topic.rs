@@ -14,7 +14,7 @@ use crate::image::ConfigMap;
 /// The durability guarantee for a record acknowledged with acks=all (`ack.durability`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AckDurability {
-    /// `Synced` if `min.insync.replicas` is 1, otherwise `Replicated`.
+    /// `Synced` or `Replicated`, depending on the replicas (docs/design/durability.md#acknowledgements).
     Auto,
     /// The record is in the page cache of every in-sync replica.
     Replicated,

@@ -29,13 +29,13 @@ use super::{Controller, Outcome, RequestContext};
 use crate::api_error::{ApiError, code_and_message};
 use crate::config::flows::{self, FLOW_USER};
 use crate::config::followed::{FOLLOWED, LINK_SCOPE};
+use crate::config::min_isr::{MIN_INSYNC_REPLICAS, MIN_ISR_AUTOMATIC, TWO_COPIES_ENABLE};
 use crate::config::{ConfigLayers, describe, mirrors, queues, tables, validate};
 use crate::features::MetadataVersion;
 use crate::image::{ConfigMap, ConfigResource, ConfigResourceType, ZOOKEEPER_ROLLBACK_ENABLE};
 use crate::policy::{Checker, Policies};
 use crate::topic_name::REMOTE_LOG_METADATA;
 
-const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 /// Maximum length of a config value in bytes. A `ConfigRecord` cannot hold more.
 pub(super) const VALUE_LENGTH_MAX: usize = 32_767;
@@ -213,7 +213,8 @@ impl Controller {
         let resource = resource_of(request.resource_type, &request.resource_name)?;
         let changes = changes_of(request)?;
         let existing = self.latest.configs.get_or_empty(&resource);
-        let values = new_values(&resource, &changes, &existing)?;
+        let mut values = new_values(&resource, &changes, &existing)?;
+        mark_chosen_min_isr(&resource, &mut values, layers);
 
         if let Some(ending) = self.end_promotion(&resource, &existing, &values, context)? {
             return Ok(to_records(&resource, ending));
@@ -460,6 +461,10 @@ impl Controller {
             }
         }
 
+        if is_broker && name == MIN_ISR_AUTOMATIC && !resource.name.is_empty() {
+            return reject(format!("{name} can be set only for all brokers."));
+        }
+
         if is_broker && name == CORDONED_LOG_DIRS {
             if !self.metadata_version().is_cordoned_log_dirs_supported() {
                 let needed = MetadataVersion::from_level(30).map_or("", MetadataVersion::name);
@@ -559,7 +564,9 @@ impl Controller {
     /// broker config, its topic name is empty, which means all topics.
     fn cleared_elrs(&self, records: &[MetadataRecord]) -> Vec<MetadataRecord> {
         let cleared = records.iter().filter_map(|record| match record {
-            MetadataRecord::Config(config) if config.name == MIN_INSYNC_REPLICAS => {
+            MetadataRecord::Config(config)
+                if [MIN_INSYNC_REPLICAS, MIN_ISR_AUTOMATIC].contains(&&*config.name) =>
+            {
                 let is_topic = config.resource_type == ConfigResourceType::Topic.id();
                 let topic_name = if is_topic { config.resource_name.clone() } else { String::new() };
                 Some(ClearElrRecord { topic_name }.into())
@@ -567,6 +574,18 @@ impl Controller {
             _ => None,
         });
         cleared.collect()
+    }
+}
+
+/// Adds the mark that distinguishes an operator's cluster-wide `min.insync.replicas` from the stored default.
+/// A request that names the mark keeps its own value, so that an undo restores both keys.
+///
+/// AlterConfigs gets no mark: it must repeat the stored value, even if its sender has not chosen one.
+fn mark_chosen_min_isr(resource: &ConfigResource, values: &mut NewValues, layers: &ConfigLayers) {
+    let is_enabled = layers.static_config().get(TWO_COPIES_ENABLE).is_some_and(validate::is_true);
+    let is_set = values.get(MIN_INSYNC_REPLICAS).is_some_and(Option::is_some);
+    if is_enabled && is_set && *resource == ConfigResource::cluster_default() {
+        values.entry(MIN_ISR_AUTOMATIC.to_owned()).or_insert_with(|| Some("false".to_owned()));
     }
 }
 

@@ -10,8 +10,10 @@ use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::types::{BrokerId, DirectoryId, PartitionId, TopicId};
 
 use super::Controller;
+use crate::config::min_isr::MinIsr;
 use crate::config::{ConfigLayers, ConfigValue, NumberSet};
 use crate::features::MetadataVersion;
+use crate::features::TWO_COPIES;
 use crate::image::{LeaderRecoveryState, PartitionRegistration, TopicImage};
 
 /// The `leader` value of a `PartitionChangeRecord` that leaves the leader unchanged.
@@ -444,7 +446,7 @@ impl Controller {
         topic_id: TopicId,
         index: i32,
         partition: &'a PartitionRegistration,
-        min_isr: usize,
+        min_isr: MinIsr,
         is_acceptable_leader: &'a dyn Fn(BrokerId) -> bool,
     ) -> PartitionChange<'a> {
         // A partition that depends on its ELR keeps it after the feature is disabled, until its ISR has
@@ -454,7 +456,7 @@ impl Controller {
             partition,
             id: PartitionId { topic_id, partition: index },
             metadata_version: self.metadata_version(),
-            min_isr,
+            min_isr: self.enforced_min_isr(min_isr, partition),
             elr_enabled: self.latest.features.is_elr_enabled()
                 || (depends_on_elr && !has_bug(Bug::AbandonElr)),
             election: Election::Online,
@@ -471,13 +473,23 @@ impl Controller {
         }
     }
 
-    /// Returns the topic's `min.insync.replicas`. A partition with fewer replicas requires all of them
-    /// instead.
-    pub(super) fn configured_min_isr(&self, topic: &TopicImage, layers: &ConfigLayers) -> usize {
-        match self.topic_config(layers, &topic.name, "min.insync.replicas") {
-            Some(ConfigValue::Int(count)) => usize::try_from(count).unwrap_or(1),
-            _ => 1,
+    /// Returns the topic's `min.insync.replicas`.
+    pub(super) fn configured_min_isr(&self, topic: &TopicImage, layers: &ConfigLayers) -> MinIsr {
+        MinIsr::default_in(layers).of_topic(&topic.name, &self.topic_overrides(&topic.name))
+    }
+
+    /// Returns the ISR size below which no leader of `partition` commits a record. A partition with fewer
+    /// replicas requires all of them instead.
+    pub(super) fn enforced_min_isr(&self, min_isr: MinIsr, partition: &PartitionRegistration) -> usize {
+        // The ELR relies on this bound. A broker that runs Kafka, or has Kafka's defaults, commits with the
+        // configured minimum, and a member of the ELR would then lack those records.
+        let raises_minimum = |id: &BrokerId| {
+            self.latest.cluster.broker(*id).is_some_and(|broker| broker.features.contains_key(TWO_COPIES))
+        };
+        if min_isr.needs_two_copies() && partition.replicas.iter().all(raises_minimum) {
+            return min_isr.of_partition(partition);
         }
+        min_isr.configured()
     }
 
     /// Returns the type of the elections that the controller starts by itself, which depends on the topic's

@@ -225,7 +225,8 @@ impl Controller {
         }
 
         let min_isr = self.configured_min_isr(topic, &layers);
-        if isr.len() < min_isr.min(replicas.len()) && election != Election::Unclean {
+        let isr_size_min = self.enforced_min_isr(min_isr, partition).min(replicas.len());
+        if isr.len() < isr_size_min && election != Election::Unclean {
             // The adding replicas may hold acknowledged records that too few original replicas have. Remove
             // them only once the original replicas have caught up.
             let original: Vec<i32> = replicas.iter().map(|id| id.0).collect();

@@ -24,6 +24,7 @@ use super::configs::{AlterOperation, ConfigChange};
 use super::trash::has_config;
 use super::{Controller, Outcome, RequestContext, check_record_count, placement, policies};
 use crate::api_error::ApiError;
+use crate::config::min_isr::MinIsr;
 use crate::config::validate::is_true;
 use crate::config::{
     AuditConfig, ConfigLayers, ConfigValue, NumberSet, RemoteStorageConfig, broker_def, describe,
@@ -514,7 +515,12 @@ impl Creation<'_> {
             return CreatableTopicResult { topic_config_error_code, ..result };
         }
 
-        let configs = describe::topic(overrides, self.layers).into_iter().map(|entry| {
+        let replicas = partitions.first().map_or(0, |partition| partition.replicas.len());
+        let min_isr = MinIsr::default_in(self.layers).of_topic(&topic.name, overrides);
+        let mut entries = describe::topic(overrides, self.layers);
+        describe::show_min_isr(&mut entries, min_isr.with_replicas(replicas), min_isr);
+
+        let configs = entries.into_iter().map(|entry| {
             let def = entry.def.map(|def| self.layers.topic_value(def, overrides));
             CreatableTopicConfigs {
                 name: entry.name,
@@ -527,7 +533,6 @@ impl Creation<'_> {
             }
         });
 
-        let replicas = partitions.first().map_or(0, |partition| partition.replicas.len());
         CreatableTopicResult {
             num_partitions: i32::try_from(partitions.len()).unwrap_or(i32::MAX),
             replication_factor: i16::try_from(replicas).unwrap_or(i16::MAX),

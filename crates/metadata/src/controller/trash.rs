@@ -16,7 +16,8 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicId};
 use super::{Controller, Outcome, RequestContext, TopicAccess};
 use crate::api_error::ApiError;
 use crate::authorizer::{AclOperation, CLUSTER_NAME, ResourceType};
-use crate::config::{ConfigLayers, ConfigValue, TrashConfig, topic_def};
+use crate::config::TrashConfig;
+use crate::config::min_isr::MinIsr;
 use crate::image::{ConfigResourceType, PartitionRegistration, TopicImage, UnbrokenSince, merge_partition};
 use crate::snapshot::partition_record;
 use crate::topic_name;
@@ -150,7 +151,7 @@ impl Controller {
         records.push(TopicRecord { name: topic.name.clone(), topic_id: id.0 }.into());
         records.extend(config_records(entry));
 
-        let min_isr = restored_min_isr(entry, &self.layers());
+        let min_isr = MinIsr::default_in(&self.layers()).of_topic(&topic.name, &entry.configs);
         let mut partitions = Vec::new();
         for (index, frozen) in &entry.topic.partitions {
             let mut partition = self.thaw(entry, *index, frozen, min_isr);
@@ -274,7 +275,7 @@ impl Controller {
         entry: &TrashEntry,
         index: i32,
         frozen: &PartitionRegistration,
-        min_isr: usize,
+        min_isr: MinIsr,
     ) -> PartitionRegistration {
         let cluster = &self.latest.cluster;
         let is_intact =
@@ -351,14 +352,4 @@ fn config_records(entry: &TrashEntry) -> impl Iterator<Item = MetadataRecord> {
             value: Some(value.to_string()),
         })
     })
-}
-
-/// Returns the `min.insync.replicas` that the topic has once it is restored.
-fn restored_min_isr(entry: &TrashEntry, layers: &ConfigLayers) -> usize {
-    let value = topic_def("min.insync.replicas")
-        .and_then(|def| def.parse(&layers.topic_value(def, &entry.configs).value?).ok());
-    match value {
-        Some(ConfigValue::Int(count)) => usize::try_from(count).unwrap_or(1),
-        _ => 1,
-    }
 }

@@ -132,6 +132,12 @@ impl PartitionRegistration {
         !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
     }
 
+    /// Returns the number of replicas, without those that a reassignment is adding.
+    #[must_use]
+    pub fn established_replica_count(&self) -> usize {
+        self.replicas.len().saturating_sub(self.adding_replicas.len())
+    }
+
     /// Returns the number of replicas that the partition has once any reassignment is complete.
     #[must_use]
     pub fn target_replica_count(&self) -> usize {

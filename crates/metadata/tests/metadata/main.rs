@@ -16,3 +16,4 @@ mod restore;
 mod scram;
 mod topics;
 mod trash;
+mod two_copies;

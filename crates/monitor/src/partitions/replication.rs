@@ -1,11 +1,12 @@
 //! The replication state of partitions according to a metadata image.
 
+use ottla_metadata::config::min_isr::MinIsr;
 use ottla_metadata::image::{
     BrokerRegistration, CORDONED_BROKERS, ConfigResource, LeaderRecoveryState, MetadataImage, TopicImage,
 };
 use ottla_metadata::topic_name;
 use ottla_protocol::collect::CollectTree;
-use ottla_reports::health::{Broker, BrokerState, MIN_ISR, Partition, Quorum, Snapshot, Topic};
+use ottla_reports::health::{Broker, BrokerState, Partition, Quorum, Snapshot, Topic};
 
 use crate::sources::Sources;
 
@@ -13,22 +14,20 @@ use crate::sources::Sources;
 #[derive(Clone, Copy)]
 pub(crate) struct Replication<'a> {
     pub image: &'a MetadataImage,
-    pub default_min_isr: usize,
+    pub default_min_isr: MinIsr,
 }
 
 impl<'a> Replication<'a> {
     /// Wraps `image`, with this node's default for topics without their own `min.insync.replicas`.
     pub fn new(sources: &Sources, image: &'a MetadataImage) -> Self {
         let dynamic = sources.config_resolver.broker(image);
-        let default = dynamic.as_ref().unwrap_or(&sources.config).topic_config.min_insync_replicas;
-        Self { image, default_min_isr: usize::try_from(default).unwrap_or(1) }
+        Self { image, default_min_isr: dynamic.as_ref().unwrap_or(&sources.config).topics.min_isr }
     }
 
     /// Returns the partitions of a topic, by index.
     pub fn partitions(self, topic: &'a TopicImage) -> impl Iterator<Item = Partition<'a>> {
-        let overrides = self.image.configs.get(&ConfigResource::topic(&topic.name));
-        let own = overrides.and_then(|configs| configs.get(MIN_ISR)?.trim().parse().ok());
-        let configured_min_isr = own.unwrap_or(self.default_min_isr);
+        let overrides = self.image.configs.get_or_empty(&ConfigResource::topic(&topic.name));
+        let min_isr = self.default_min_isr.of_topic(&topic.name, &overrides);
         topic.partitions.iter().map(move |(index, registration)| Partition {
             index: *index,
             leader: registration.has_leader().then_some(registration.leader),
@@ -37,7 +36,7 @@ impl<'a> Replication<'a> {
             adding: &registration.adding_replicas,
             is_reassigning: registration.is_reassigning(),
             is_recovering: registration.leader_recovery_state != LeaderRecoveryState::Recovered,
-            configured_min_isr,
+            configured_min_isr: min_isr.of_partition(registration),
         })
     }
 

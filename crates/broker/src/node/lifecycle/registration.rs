@@ -1,10 +1,9 @@
 //! Registration requests of brokers and controllers.
 
-use std::time::Duration;
-
 use ottla_metadata::config::{BrokerConfig, Listener};
 use ottla_metadata::features::{
-    FAILURE_DETECTION, OTTLA_VERSION, OTTLA_VERSION_UNCOUNTED_ADDING, VersionRange, supported_features,
+    FAILURE_DETECTION, OTTLA_VERSION, OTTLA_VERSION_UNCOUNTED_ADDING, TWO_COPIES, VersionRange,
+    supported_features,
 };
 use ottla_protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use ottla_protocol::messages::controller_registration_request::ControllerRegistrationRequest;
@@ -53,7 +52,7 @@ pub(in crate::node) fn of_broker(
         cluster_id: identity.cluster_id.clone(),
         incarnation_id: identity.incarnation_id,
         listeners: setup.advertised_listeners.iter().map(listener).collect(),
-        features: features(config.node.failure_detection).map(feature).collect(),
+        features: features(Some(config)).map(feature).collect(),
         rack: config.node.rack.clone(),
         is_migrating_zk_broker: false,
         log_dirs: log_dirs.into_iter().map(|id| id.0).collect(),
@@ -91,15 +90,18 @@ pub fn claim(node: &JoiningNode<'_>) -> BrokerRegistrationRequest {
     }
 }
 
-/// Returns Kafka's features, and two of Ottla's that are never finalized. Those only tell the controller
-/// about this node: the maximum of one is its level of Ottla's protocol, and that of the other its failure
-/// detection time in milliseconds.
-fn features(failure_detection: Option<Duration>) -> impl Iterator<Item = (&'static str, VersionRange)> {
+/// Returns Kafka's features, and Ottla's, which are never finalized. Those only tell the controller about
+/// this node: its level of Ottla's protocol, and with the static config of a `broker`, its failure detection
+/// time in milliseconds and whether it raises the default of `min.insync.replicas`.
+fn features(broker: Option<&BrokerConfig>) -> impl Iterator<Item = (&'static str, VersionRange)> + use<> {
     let up_to = |max| VersionRange { min: 0, max };
+    let failure_detection = broker.and_then(|config| config.node.failure_detection);
     let millis = failure_detection.map(|time| i16::try_from(time.as_millis()).unwrap_or(i16::MAX));
+    let needs_two_copies = broker.is_some_and(|config| config.topics.min_isr.needs_two_copies());
     let own = [
         Some((OTTLA_VERSION, up_to(OTTLA_VERSION_UNCOUNTED_ADDING))),
         millis.map(|millis| (FAILURE_DETECTION, up_to(millis))),
+        needs_two_copies.then_some((TWO_COPIES, up_to(1))),
     ];
     supported_features().into_iter().chain(own.into_iter().flatten())
 }

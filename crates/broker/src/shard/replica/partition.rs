@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_metadata::config::min_isr::TWO_COPIES_REPLICA_COUNT_MIN;
 use ottla_metadata::config::{AckDurability, BrokerConfig};
 use ottla_protocol::budget::Reservation;
 use ottla_protocol::error::ErrorCode;
@@ -727,7 +728,9 @@ impl Partition {
     /// provides the durability.
     fn waits_for_flush(&self) -> bool {
         let is_alone = self.replicas.as_ref().is_none_or(|replicas| replicas.has_sole_replica);
+        let replica_count = self.replicas.as_ref().map_or(1, |replicas| replicas.count());
         self.topic_config.ack_waits_for_sync
+            || (self.topic_config.syncs_two_copies && replica_count >= TWO_COPIES_REPLICA_COUNT_MIN)
             || (is_alone && self.topic_config.topic.ack_durability == AckDurability::Auto)
     }
 

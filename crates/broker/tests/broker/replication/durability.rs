@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use ottla_broker::testkit::metadata::ORDERS_AGAIN;
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
@@ -401,4 +402,44 @@ fn partition_gets_leader_if_no_replica_has_created_its_log() {
     cluster.loses_assignments = false;
     cluster.advance(seconds(12));
     assert!(state(&mut cluster).ends_with("/ 1,2"), "{}", state(&mut cluster));
+}
+
+/// Returns a cluster with `ottla.two.copies.enable`, whose `replicas` have acknowledged the record `a`.
+fn with_two_copies(replicas: &[i32], configs: &[(&str, &str)]) -> Cluster {
+    let mut cluster = Cluster::new(3, 3, &[("ottla.two.copies.enable", "true")]);
+    create(&mut cluster, replicas, configs);
+    acknowledged(&mut cluster, 1, &["a"]);
+    cluster
+}
+
+#[test]
+fn last_of_three_replicas_acknowledges_nothing_but_last_of_two_does() {
+    let rejected = Some((ErrorCode::NOT_ENOUGH_REPLICAS.into(), -1));
+    for (replicas, expected) in [(&[1, 2, 3][..], rejected), (&[1, 2], Some((0, 1)))] {
+        let mut cluster = with_two_copies(replicas, &[]);
+        take_down(&mut cluster, 3);
+        take_down(&mut cluster, 2);
+
+        let ticket = produce(&mut cluster, 1, -1, &["b"]);
+        assert_eq!(produced(&mut cluster, ticket), expected);
+    }
+}
+
+#[test]
+fn two_copies_survive_power_loss_of_all_replicas_unless_syncs_are_turned_off() {
+    let both = &["a", "b"][..];
+    let table = [(None, both), (Some(TWO_IN_SYNC), both), (Some(("ack.durability", "replicated")), &[])];
+    for (configs, expected) in table {
+        let mut cluster = with_two_copies(&[1, 2, 3], configs.as_slice());
+        acknowledged(&mut cluster, 1, &["b"]);
+
+        (1..=3).for_each(|id| cluster.kill(id, Some(CrashMode::LoseUnsynced)));
+        (1..=3).for_each(|id| cluster.fence(id));
+        (1..=3).for_each(|id| cluster.start(id));
+        cluster.advance(seconds(12));
+
+        let state = state(&mut cluster);
+        let (leader, _) = state.split_once(" / ").unwrap();
+        assert_eq!(read(&mut cluster, leader.parse().unwrap()), expected, "{configs:?}");
+    }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
 use ottla_balancer::planner::{self, BrokerInfo, Disk, Move, Tolerance, TooFewBrokers};
+use ottla_client::ConfigSource;
 use ottla_client::Topic;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::format::{ids, list_partitions, plural};
@@ -204,8 +205,13 @@ impl ClusterAdmin {
             return Ok(());
         }
 
-        let min_isrs = self.min_isrs(topics).await?;
-        let min_isr = |step: &Move| min_isrs.get(&*step.partition.topic).copied().unwrap_or(1);
+        // The default follows the number of replicas, so only a value that was set can be too high.
+        let names: Vec<&str> = topics.iter().map(|topic| &*topic.name).collect();
+        let is_set = |source| source != ConfigSource::Default;
+        let min_isrs = self.admin.describe_topic_config_from(&names, MIN_ISR, is_set).await?;
+        let min_isr = |step: &Move| -> usize {
+            min_isrs.get(&*step.partition.topic).and_then(|value| value.parse().ok()).unwrap_or(1)
+        };
         if let Some(step) = shrinks.iter().find(|step| step.to.len() < min_isr(step)) {
             let Move { partition, to, .. } = step;
             bail!(

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use anyhow::{bail, ensure};
+use ottla_client::ConfigSource;
 use ottla_client::{ConfigChange, ConfigResource};
 use ottla_metadata::config::queues::{DELAY_SOURCE, topic_names};
 use ottla_metadata::topic_name;
@@ -160,7 +161,7 @@ impl Topics {
         let topic = options.topic.as_str();
 
         // The value is the one that this command sets, the brokers' default if it deletes the topic's own, or
-        // else the current one.
+        // else the current one. A value that is set nowhere follows the number of replicas.
         let min_isr = if let Some(config) = options.set.iter().find(|config| config.key == MIN_ISR) {
             config.value.trim().parse().ok()
         } else if options.delete.iter().any(|key| key == MIN_ISR) {
@@ -169,7 +170,7 @@ impl Topics {
             let configs = self.admin.describe_configs(&ConfigResource::Topic(topic.to_owned())).await?;
             configs
                 .into_iter()
-                .find(|config| config.name == MIN_ISR)
+                .find(|config| config.name == MIN_ISR && config.source != ConfigSource::Default)
                 .and_then(|config| config.value?.parse().ok())
         };
 

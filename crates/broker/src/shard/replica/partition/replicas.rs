@@ -53,7 +53,7 @@ pub(crate) struct Replicas {
     /// The id of this broker.
     local: BrokerId,
     assignment: Assignment,
-    /// The topic's `min.insync.replicas`.
+    /// The partition's `min.insync.replicas`.
     isr_size_min: usize,
     /// `replica.lag.time.max.ms`.
     lag_max: Duration,
@@ -119,7 +119,7 @@ impl Replicas {
                 adding: uncounted_replicas(registration, image),
                 isr: registration.isr.clone(),
             },
-            isr_size_min: isr_size_min(topic_config),
+            isr_size_min: topic_config.min_isr.of_partition(registration),
             lag_max: lag_max(config),
             active: Vec::new(),
             target: registration.replicas.iter().copied().filter(is_target).collect(),
@@ -140,6 +140,11 @@ impl Replicas {
     /// Returns `true` if the broker has a replica that is not being added.
     pub fn is_established(&self, id: BrokerId) -> bool {
         self.assignment.replicas.contains(&id) && !self.adding.contains(&id)
+    }
+
+    /// Returns the number of replicas, including those that are being added or removed.
+    pub fn count(&self) -> usize {
+        self.assignment.replicas.len()
     }
 
     /// Returns the followers that `ottla.maintenance.slow.brokers` lists.
@@ -210,7 +215,8 @@ impl Replicas {
         config: &BrokerConfig,
         now: Monotonic,
     ) {
-        self.isr_size_min = isr_size_min(topic_config);
+        let established_count = self.assignment.replicas.len().saturating_sub(self.adding.len());
+        self.isr_size_min = topic_config.min_isr.with_replicas(established_count);
         self.lag_max = lag_max(config);
         if let Some(leader) = &mut self.leader {
             leader.set_config(self.isr_size_min, self.lag_max, now);
@@ -325,10 +331,6 @@ impl Replicas {
     pub fn wants_change(&self) -> bool {
         self.leader.as_ref().is_some_and(Leader::has_unsent_isr_change)
     }
-}
-
-fn isr_size_min(topic_config: &EffectiveTopicConfig) -> usize {
-    usize::try_from(topic_config.topic.min_insync_replicas).unwrap_or(1)
 }
 
 fn lag_max(config: &BrokerConfig) -> Duration {
