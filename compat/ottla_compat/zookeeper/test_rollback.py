@@ -122,12 +122,13 @@ def test_finalize_raises_features_and_ends_the_way_back(sample_cluster):
     node, client = brokers.node, Client(brokers)
     assert "newer than" in finalize(node, "--release-version", "3.8").stderr
     planned = json.loads(succeed(finalize(node, "--dry-run", "--json")))
-    assert planned["gave_up_rollback"] and MARKER in topics.dynamic_configs(client, 1, BROKER_RESOURCE, "")
+    assert planned["gave_up_rollback"]
+    assert MARKER in topics.dynamic_configs(client, 1, BROKER_RESOURCE, "", [MARKER])
 
     # This leaves the state of a run that is interrupted between its two steps.
     output = succeed(finalize(node, "--release-version", "3.9"))
     assert "upgraded" not in output and "ZooKeeper can be shut down" in output
-    until(lambda: MARKER not in topics.dynamic_configs(client, 1, BROKER_RESOURCE, ""))
+    until(lambda: MARKER not in topics.dynamic_configs(client, 1, BROKER_RESOURCE, "", [MARKER]))
     assert json.loads(succeed(finalize(node, "--json"))) == planned | {"gave_up_rollback": False}
     until(lambda: succeed(finalize(node)).startswith("nothing to do"))
     brokers.stop()

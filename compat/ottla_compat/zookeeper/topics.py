@@ -298,9 +298,9 @@ def alter_configs(client, node_id, resource_type, name, changes):
     client.call(lambda: node_id, "IncrementalAlterConfigs", Resources=[resource])
 
 
-def dynamic_configs(client, node_id, resource_type, name):
+def dynamic_configs(client, node_id, resource_type, name, keys=None):
     """Returns the configs that are set on the resource itself. The value of a password is `None`."""
-    resource = {"ResourceType": resource_type, "ResourceName": name, "ConfigurationKeys": None}
+    resource = {"ResourceType": resource_type, "ResourceName": name, "ConfigurationKeys": keys}
     (result,) = client.send(node_id, "DescribeConfigs", Resources=[resource])["Results"]
     source = 1 if resource_type == TOPIC_RESOURCE else 2 if name else 3
     return {it["Name"]: it["Value"] for it in result["Configs"] if it["ConfigSource"] == source}

@@ -22,6 +22,7 @@ mod number_set;
 mod placeholder;
 pub mod protection;
 pub mod queues;
+pub(crate) mod reconcilers;
 pub mod schemas;
 mod section;
 mod static_config;

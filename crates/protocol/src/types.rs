@@ -9,6 +9,10 @@ use base64::Engine;
 use base64::alphabet::URL_SAFE;
 use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 
+/// The value with which a DELETE of IncrementalAlterConfigs confirms that it may turn off one of Ottla's
+/// features of a topic. Apache Kafka ignores the value of a DELETE.
+pub const CONFIRMED_DELETION: &str = "confirm";
+
 macro_rules! integer_type {
     ($(#[$doc:meta])* $name:ident($raw:ty)) => {
         $(#[$doc])*

@@ -366,6 +366,7 @@ fn describe_configs(random: &mut Random) -> describe_configs_request::DescribeCo
         }),
         include_synonyms: random.bool(),
         include_documentation: random.bool(),
+        ottla_include_state: true,
     }
 }
 

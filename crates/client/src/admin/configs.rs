@@ -11,7 +11,7 @@ use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 use ottla_protocol::messages::incremental_alter_configs_response::IncrementalAlterConfigsResponse;
-use ottla_protocol::types::BrokerId;
+use ottla_protocol::types::{BrokerId, CONFIRMED_DELETION};
 
 use super::Admin;
 use crate::BoxFuture;
@@ -226,12 +226,12 @@ impl ConfigChange {
 
     fn to_request(&self) -> AlterableConfig {
         let (config_operation, name, value) = match self {
-            Self::Set { name, value } => (0, name, Some(value)),
-            Self::Delete { name } => (1, name, None),
-            Self::Append { name, value } => (2, name, Some(value)),
-            Self::Subtract { name, value } => (3, name, Some(value)),
+            Self::Set { name, value } => (0, name, value.as_str()),
+            Self::Delete { name } => (1, name, CONFIRMED_DELETION),
+            Self::Append { name, value } => (2, name, value.as_str()),
+            Self::Subtract { name, value } => (3, name, value.as_str()),
         };
-        AlterableConfig { name: name.clone(), config_operation, value: value.cloned() }
+        AlterableConfig { name: name.clone(), config_operation, value: Some(value.to_owned()) }
     }
 }
 
@@ -250,6 +250,7 @@ impl Admin {
                 }],
                 include_documentation: true,
                 include_synonyms: true,
+                ottla_include_state: true,
             };
 
             let what = || format!("describe the configs of {resource}");

@@ -14,18 +14,16 @@ use ottla_protocol::passwords::hide_passwords;
 use ottla_protocol::types::BrokerId;
 
 use super::definition::{ConfigDef, UpdateMode};
-use super::flows::FLOW_USER;
-use super::followed::LINK_SCOPE;
 use super::layers::topic_synonyms;
 use super::min_isr::{MIN_INSYNC_REPLICAS, MinIsr};
+use super::reconcilers::{UNLISTED_TOPIC_KEYS, is_state};
 use super::table::{BROKER_SYNONYMS, GROUP_SYNONYMS};
-use super::tables;
 use super::{
     ConfigLayers, ConfigSource, broker_def, broker_defs, client_metrics_defs, group_def, group_defs,
     topic_def, topic_defs,
 };
 use crate::api_error::ApiError;
-use crate::image::{ConfigMap, ConfigResource, ConfigResourceType, MetadataImage, PINNED_PARTITIONS};
+use crate::image::{ConfigMap, ConfigResource, ConfigResourceType, MetadataImage};
 use crate::topic_name;
 
 /// One config, as reported by DescribeConfigs and CreateTopics.
@@ -65,6 +63,8 @@ pub struct DescribeOptions {
     pub include_synonyms: bool,
     /// Whether to include the documentation of each key.
     pub include_documentation: bool,
+    /// Whether to list the configs that hold Ottla's state, although the request does not name them.
+    pub include_state: bool,
 }
 
 /// Returns the result for one resource of a DescribeConfigs request. The caller handles authorization and
@@ -89,12 +89,15 @@ pub fn resource(
         Ok(entries) => {
             let requested = request.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
 
-            // These topic configs are listed only if the request names them, because the nodes set them.
-            // MirrorMaker would copy them to a cluster that rejects them, and tools that reconcile configs
-            // would delete them.
-            let is_topic = request.resource_type == ConfigResourceType::Topic.id();
+            // State is listed only on request. MirrorMaker would copy it to a cluster that rejects it, and a
+            // reconciler would try to remove it.
+            let kind = ConfigResourceType::from_id(request.resource_type);
             let is_hidden = |name: &str| {
-                is_topic && [PINNED_PARTITIONS, FLOW_USER, LINK_SCOPE, tables::MEMO].contains(&name)
+                if options.include_state {
+                    kind == Some(ConfigResourceType::Topic) && UNLISTED_TOPIC_KEYS.contains(&name)
+                } else {
+                    kind.is_some_and(|kind| is_state(kind, name))
+                }
             };
 
             let is_requested = |name: &String| requested.map_or(!is_hidden(name), |keys| keys.contains(name));

@@ -21,16 +21,16 @@ use ottla_protocol::messages::incremental_alter_configs_response::{
 };
 use ottla_protocol::messages::metadata_record::MetadataRecord;
 use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
-use ottla_protocol::types::BrokerId;
+use ottla_protocol::types::{BrokerId, CONFIRMED_DELETION};
 
 use super::followed::update_link_scope;
 use super::protection::check_protected_change;
-use super::{Controller, Outcome, RequestContext};
+use super::{Controller, Outcome, RequestContext, TopicAccess};
 use crate::api_error::{ApiError, code_and_message};
 use crate::config::flows::{self, FLOW_USER};
 use crate::config::followed::{FOLLOWED, LINK_SCOPE};
 use crate::config::min_isr::{MIN_INSYNC_REPLICAS, MIN_ISR_AUTOMATIC, TWO_COPIES_ENABLE};
-use crate::config::{ConfigLayers, describe, mirrors, queues, tables, validate};
+use crate::config::{ConfigLayers, describe, mirrors, queues, reconcilers, validate};
 use crate::features::MetadataVersion;
 use crate::image::{ConfigMap, ConfigResource, ConfigResourceType, ZOOKEEPER_ROLLBACK_ENABLE};
 use crate::policy::{Checker, Policies};
@@ -129,7 +129,8 @@ impl Controller {
         Outcome::atomic(records, IncrementalAlterConfigsResponse { throttle_time_ms: 0, responses })
     }
 
-    /// Handles an AlterConfigs request. The given values replace all configs of the resource.
+    /// Handles an AlterConfigs request. The given values replace all configs of the resource, except for the
+    /// omitted ones of Ottla's features.
     #[must_use]
     pub fn alter_configs(
         &self,
@@ -223,6 +224,7 @@ impl Controller {
         let values = self.accept(&resource, &existing, values, context, layers)?;
         self.check_exists(&resource)?;
         self.check_config_policies(&resource, &values, context.access, checker)?;
+        check_deletions_confirmed(&resource, &existing, &changes, &values, context.access)?;
         Ok(self.change_records(&resource, &existing, values))
     }
 
@@ -242,15 +244,12 @@ impl Controller {
             return Err(ApiError::invalid_request(reason));
         }
 
-        // The request deletes the keys that it omits, except for four that only an explicit change may
-        // remove: the rollback to ZooKeeper, the user and the scope of a flow that continues, and the memo of
-        // a table.
+        // The request deletes the keys that it omits, except for those that only an explicit change may
+        // remove.
         let existing = self.latest.configs.get_or_empty(resource);
-        let is_kept =
-            |name: &str| [ZOOKEEPER_ROLLBACK_ENABLE, FLOW_USER, LINK_SCOPE, tables::MEMO].contains(&name);
         let deleted = existing
             .keys()
-            .filter(|name| !requested.contains_key(&***name) && !is_kept(name))
+            .filter(|name| !requested.contains_key(&***name) && !reconcilers::is_kept(name))
             .map(|name| (name.to_string(), None));
         let mut values: NewValues = deleted.collect_map();
 
@@ -612,6 +611,44 @@ pub fn check_broker_changes(
 
     validate::broker_update(layers, &all, per_broker)?;
     Ok(all)
+}
+
+/// Checks that `changes` turn off no feature of a topic by accident. A reconciler deletes every config that
+/// its file lacks, so such a deletion needs the value [`CONFIRMED_DELETION`]. `values` are the accepted
+/// changes.
+fn check_deletions_confirmed(
+    resource: &ConfigResource,
+    existing: &ConfigMap,
+    changes: &[ConfigChange],
+    values: &NewValues,
+    access: &dyn TopicAccess,
+) -> Result<(), ApiError> {
+    if resource.kind != ConfigResourceType::Topic || access.is_mirror_service() {
+        return Ok(());
+    }
+
+    for ConfigChange { name, value, .. } in changes {
+        let is_deleted = values.get(name) == Some(&None);
+        if !is_deleted || !reconcilers::is_kept(name) || value.as_deref() == Some(CONFIRMED_DELETION) {
+            continue;
+        }
+
+        let Some(default) = describe::def_of(resource.kind, name).and_then(|def| def.default_text()) else {
+            continue;
+        };
+        if existing.get(name.as_str()).is_some_and(|old| !old.trim().eq_ignore_ascii_case(default)) {
+            let topic = &resource.name;
+            return Err(ApiError::new(
+                ErrorCode::POLICY_VIOLATION,
+                format!(
+                    "Deleting {name} would change a feature of the topic {topic}. If a tool manages the topic, \
+                     add that config to the tool's file. To delete it, first set it to `{default}`, or run \
+                     `ottla topic alter {topic} --delete {name}`."
+                ),
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Parses the changes of one resource. Errors: a key is repeated, an operation is unknown, or a value is

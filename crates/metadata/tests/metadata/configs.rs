@@ -18,7 +18,7 @@ use ottla_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use ottla_protocol::types::BrokerId;
+use ottla_protocol::types::{BrokerId, CONFIRMED_DELETION};
 
 use crate::protection::ottla_cluster;
 
@@ -291,6 +291,91 @@ fn legacy_alter_configs_replaces_all_values() {
 }
 
 #[test]
+fn legacy_alter_configs_keeps_the_omitted_configs_of_features() {
+    let cases = [
+        (ConfigResource::topic("a"), "flush.ms", "ottla.iceberg.mode", "json"),
+        (ConfigResource::topic("a"), "flush.ms", "ack.durability", "synced"),
+        (ConfigResource::topic("a"), "flush.ms", "confluent.value.schema.validation", "true"),
+        (ConfigResource::topic("a"), "flush.ms", "errors.deadletterqueue.group.enable", "true"),
+        (ConfigResource::group("g"), "share.delivery.count.limit", "ottla.share.ordering", "key"),
+        (ConfigResource::group("g"), "share.delivery.count.limit", "share.release.backoff.mode", "fixed"),
+        (ConfigResource::cluster_default(), "max.connections", "ottla.policy.partitions.max", "9"),
+    ];
+    for (resource, kafka_key, key, value) in cases {
+        let mut scenario = scenario();
+        scenario.store_config(&resource, kafka_key, Some("5"));
+        scenario.store_config(&resource, key, Some(value));
+
+        // The cluster's minimum of in-sync replicas cannot be removed.
+        let minimum = alter_configs_request::AlterableConfig {
+            name: "min.insync.replicas".into(),
+            value: Some("1".into()),
+        };
+        let is_broker = resource.kind == ConfigResourceType::Broker;
+        let resources = vec![alter_configs_request::AlterConfigsResource {
+            resource_type: resource.kind.id(),
+            resource_name: resource.name.to_string(),
+            configs: if is_broker { vec![minimum] } else { Vec::new() },
+        }];
+        let request = AlterConfigsRequest { resources, validate_only: false };
+        let response = scenario.run(|controller, context| controller.alter_configs(&request, context));
+
+        assert_eq!(response.responses[0].error_code, 0, "{key}: {response:?}");
+        let configs = scenario.image().configs.get_or_empty(&resource);
+        assert_eq!(configs.get(key).map(|text| &**text), Some(value), "{key}");
+        assert!(!configs.contains_key(kafka_key), "{key}");
+    }
+}
+
+#[test]
+fn deletion_turns_off_a_feature_of_a_topic_only_if_it_is_confirmed() {
+    let cases = [
+        ("json", None, 44, "ottla.iceberg.mode=json"),
+        ("json", Some("json"), 44, "ottla.iceberg.mode=json"),
+        ("json", Some(CONFIRMED_DELETION), 0, ""),
+        ("off", None, 0, ""),
+    ];
+    for (mode, value, code, remaining) in cases {
+        let mut scenario = scenario();
+        scenario.store_config(&ConfigResource::topic("a"), tables::MODE, Some(mode));
+
+        assert_eq!(alter(&mut scenario, TOPIC, "a", &[(tables::MODE, DELETE, value)]).0, code);
+        assert_eq!(values(&scenario, ConfigResourceType::Topic, "a"), remaining);
+    }
+}
+
+#[test]
+fn state_is_described_only_on_request() {
+    let cases = [
+        (ConfigResource::topic("a"), tables::RESUME, "7 gap=skip"),
+        (ConfigResource::topic("a"), "ottla.mirror.name", "prod"),
+        (ConfigResource::group("g"), FLOW_USER, "User:bob from 10.0.0.1"),
+        (ConfigResource::group("g"), LINK_SCOPE, "prod"),
+        (ConfigResource::cluster_default(), "ottla.maintenance.brokers", "2"),
+    ];
+    for (resource, key, value) in cases {
+        let mut scenario = scenario();
+        scenario.store_config(&resource, key, Some(value));
+        let layers =
+            ConfigLayers::new(StaticConfig::default().into(), &scenario.image().configs, BrokerId(1));
+
+        let is_listed = |configuration_keys, include_state| {
+            let request = DescribeConfigsResource {
+                resource_type: resource.kind.id(),
+                resource_name: resource.name.to_string(),
+                configuration_keys,
+            };
+            let options = DescribeOptions { include_state, ..DescribeOptions::default() };
+            let result = describe::resource(&request, options, scenario.image(), &layers, BrokerId(1));
+            result.configs.iter().any(|config| config.name == key && config.value.as_deref() == Some(value))
+        };
+        assert!(!is_listed(None, false), "{key}");
+        assert!(is_listed(None, true), "{key}");
+        assert!(is_listed(Some(vec![key.to_owned()]), false), "{key}");
+    }
+}
+
+#[test]
 fn rollback_marker_cannot_be_set_or_changed() {
     let mut new = Scenario::with_config(&[1], MetadataVersion::IBP_3_9_IV0, "");
     let mut taken_over = Scenario::taken_over();
@@ -473,7 +558,7 @@ fn table_needs_read_and_shares_the_stored_user_with_a_delay_topic() {
     let mode = |value| (tables::MODE, SET, Some(value));
     let interval = |value| (tables::COMMIT_INTERVAL_MS, SET, Some(value));
     let delay = (DELAY_TARGET, SET, Some("bob.jobs"));
-    let no_delay = (DELAY_TARGET, DELETE, None);
+    let no_delay = (DELAY_TARGET, DELETE, Some(CONFIRMED_DELETION));
 
     // The sender, its changes, their error code, and the stored user afterwards.
     let steps = [
@@ -494,7 +579,7 @@ fn table_needs_read_and_shares_the_stored_user_with_a_delay_topic() {
         ("eve", vec![mode("json")], 40, "bob"),
         ("eve", vec![mode("off")], 0, "bob"),
         ("eve", vec![mode("json"), no_delay, ("retention.ms", SET, Some("-1"))], 0, "eve"),
-        ("eve", vec![(tables::MODE, DELETE, None)], 0, ""),
+        ("eve", vec![(tables::MODE, DELETE, Some(CONFIRMED_DELETION))], 0, ""),
     ];
     for (sender, changes, code, user) in steps {
         let resources = vec![resource(TOPIC, TOPIC_NAME, &changes)];
@@ -548,7 +633,8 @@ fn legacy_alter_configs_neither_drops_nor_borrows_the_user_of_a_flow() {
         ("bob", vec![(DEAD_LETTER_TOPIC, "dlq.bob")], 0, "bob"),
         ("eve", vec![(DEAD_LETTER_TOPIC, "dlq.bob")], 0, "bob"),
         ("eve", vec![(DEAD_LETTER_TOPIC, "dlq.eve"), (FLOW_USER, "User:bob from 10.0.0.1")], 0, "eve"),
-        ("bob", vec![], 0, ""),
+        ("bob", vec![], 0, "eve"),
+        ("bob", vec![(DEAD_LETTER_TOPIC, "")], 0, ""),
     ];
     for (sender, values, code, user) in steps {
         let configs = values.iter().map(|&(name, value)| alter_configs_request::AlterableConfig {

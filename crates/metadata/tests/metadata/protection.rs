@@ -59,7 +59,11 @@ pub fn alter_as(
         Some((name, value)) => {
             AlterableConfig { name: name.into(), config_operation: 0, value: Some(value.into()) }
         }
-        None => AlterableConfig { name: change.into(), config_operation: 1, value: None },
+        None => AlterableConfig {
+            name: change.into(),
+            config_operation: 1,
+            value: Some(ottla_protocol::types::CONFIRMED_DELETION.into()),
+        },
     };
     let resource = AlterConfigsResource {
         resource_type: resource.kind.id(),

@@ -31,7 +31,15 @@ fn describe_broker(count: usize, keys: Option<&[String]>) -> Vec<u8> {
         configuration_keys: keys.map(<[_]>::to_vec),
     };
     let resources = (0..count).map(resource).collect();
-    encode(4, &DescribeConfigsRequest { resources, include_synonyms: true, include_documentation: true })
+    encode(
+        4,
+        &DescribeConfigsRequest {
+            resources,
+            include_synonyms: true,
+            include_documentation: true,
+            ottla_include_state: false,
+        },
+    )
 }
 
 #[tokio::test]

@@ -633,6 +633,11 @@ impl Arbitrary for messages::describe_configs_request::DescribeConfigsRequest {
                 .array(version, messages::describe_configs_request::DescribeConfigsResource::arbitrary),
             include_synonyms: random.bool(),
             include_documentation: if version >= 3 { random.bool() } else { false },
+            ottla_include_state: if version >= 4 {
+                if random.bool() { random.bool() } else { false }
+            } else {
+                false
+            },
         }
     }
 }

@@ -18,6 +18,8 @@ pub struct DescribeConfigsRequest {
     pub include_synonyms: bool,
     /// `IncludeDocumentation`, from version 3.
     pub include_documentation: bool,
+    /// `OttlaIncludeState`, from version 4, tag 10000.
+    pub ottla_include_state: bool,
 }
 
 impl Message for DescribeConfigsRequest {
@@ -27,12 +29,20 @@ impl Message for DescribeConfigsRequest {
 
     fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
         message::begin_decode::<Self>(reader, version)?;
-        let this = Self {
+        let mut this = Self {
             resources: reader.array(version, DescribeConfigsResource::decode)?,
             include_synonyms: reader.bool()?,
             include_documentation: if version >= 3 { reader.bool()? } else { false },
+            ottla_include_state: false,
         };
-        reader.skip_tagged_fields()?;
+        for _ in 0..reader.tagged_field_count()? {
+            let field = reader.tagged_field()?;
+            match field.tag {
+                10000 => this.ottla_include_state = reader.bool()?,
+                _ => reader.skip_tagged_field(&field),
+            }
+            reader.end_tagged_field(&field)?;
+        }
         Ok(this)
     }
 
@@ -43,7 +53,16 @@ impl Message for DescribeConfigsRequest {
         if version >= 3 {
             writer.bool(self.include_documentation);
         }
-        writer.no_tagged_fields();
+        if version < 4 {
+            return;
+        }
+        let has_ottla_include_state = self.ottla_include_state;
+        writer.unsigned_varint(u32::from(has_ottla_include_state));
+        if has_ottla_include_state {
+            let start = writer.begin_tagged_field(10000);
+            writer.bool(self.ottla_include_state);
+            writer.end_tagged_field(start);
+        }
     }
 }
 

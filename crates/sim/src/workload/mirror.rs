@@ -216,7 +216,7 @@ fn alter_request(
     let configs = configs.iter().map(|(key, value)| AlterableConfig {
         name: (*key).to_owned(),
         config_operation: if value.is_some() { SET } else { DELETE },
-        value: value.map(str::to_owned),
+        value: Some(value.unwrap_or(ottla_protocol::types::CONFIRMED_DELETION).to_owned()),
     });
     let resources = vec![AlterConfigsResource {
         resource_type: resource.kind.id(),

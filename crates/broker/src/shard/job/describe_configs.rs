@@ -56,6 +56,7 @@ impl DescribeConfigsJob {
         let options = DescribeOptions {
             include_synonyms: request.include_synonyms,
             include_documentation: request.include_documentation,
+            include_state: request.ottla_include_state,
         };
 
         // A resource that the request repeats gets one result.

@@ -38,7 +38,11 @@ impl Cluster<'_> {
                 resource_name: (*name).to_owned(),
                 configuration_keys: keys.map(|keys| keys.iter().map(|key| (*key).to_owned()).collect()),
             });
-            let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
+            let request = DescribeConfigsRequest {
+                resources: resources.collect(),
+                ottla_include_state: true,
+                ..Default::default()
+            };
             let results = self.call(To::Any, request, Ok).await?.results;
 
             // A resource that the response omits keeps this error.

@@ -127,7 +127,7 @@ async fn connect(
 
 /// Returns the request for the configs of `resources`.
 pub fn configs_request(resources: Vec<DescribeConfigsResource>) -> DescribeConfigsRequest {
-    DescribeConfigsRequest { resources, ..Default::default() }
+    DescribeConfigsRequest { resources, ottla_include_state: true, ..Default::default() }
 }
 
 /// Returns the resource of DescribeConfigs for `keys` of one topic or broker. No keys select all.

@@ -174,8 +174,12 @@ fn resource(resource_type: i8, name: &impl ToString) -> DescribeConfigsResource 
     DescribeConfigsResource { resource_type, resource_name: name.to_string(), configuration_keys: None }
 }
 
+fn configs_request(resources: Vec<DescribeConfigsResource>) -> DescribeConfigsRequest {
+    DescribeConfigsRequest { resources, ottla_include_state: true, ..Default::default() }
+}
+
 async fn node_configs(connection: &Connection, id: i32) -> anyhow::Result<Value> {
-    let request = DescribeConfigsRequest { resources: vec![resource(BROKER, &id)], ..Default::default() };
+    let request = configs_request(vec![resource(BROKER, &id)]);
     let result = connection.send(&request).await?.results.pop().context("the response has no result")?;
     ApiError::check(result.error_code, result.error_message)?;
     Ok(result.configs.into_iter().map(config).collect())
@@ -186,9 +190,7 @@ async fn topic_configs(client: &Client, topics: &[Arc<Topic>]) -> anyhow::Result
     let mut configs = Map::new();
     for chunk in topics.chunks(TOPICS_PER_REQUEST) {
         let resources = chunk.iter().map(|topic| resource(TOPIC, &topic.name)).collect();
-        for result in
-            client.send_to_any(&DescribeConfigsRequest { resources, ..Default::default() }).await?.results
-        {
+        for result in client.send_to_any(&configs_request(resources)).await?.results {
             let own = result
                 .configs
                 .into_iter()

@@ -151,7 +151,7 @@ async fn configs(client: &mut Client, resource: &ConfigResource, prefixes: &[&st
         resource_name: resource.name.to_string(),
         configuration_keys: None,
     }];
-    let request = DescribeConfigsRequest { resources, ..Default::default() };
+    let request = DescribeConfigsRequest { resources, ottla_include_state: true, ..Default::default() };
     let response = client.call(client.any_node(), &request).await.ok()?;
 
     let mut entries = response.results.into_iter().find(|result| result.error_code == 0)?.configs;

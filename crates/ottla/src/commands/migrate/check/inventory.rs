@@ -80,7 +80,12 @@ impl Inventory {
         let mut topics = survey.partitions.keys().map(|partition| partition.topic.to_string()).collect_set();
         for node in survey.nodes.values() {
             let resources = vec![resource(BROKER_RESOURCE, &node.id.to_string())];
-            let request = DescribeConfigsRequest { resources, include_synonyms: true, ..Default::default() };
+            let request = DescribeConfigsRequest {
+                resources,
+                include_synonyms: true,
+                ottla_include_state: true,
+                ..Default::default()
+            };
             if node.is_serving {
                 let added = surveyor
                     .send(node, &request)
