@@ -281,7 +281,7 @@ def _draw_leaf(schema, dice):
             text = dice.choice(
                 [moment.isoformat(timespec="seconds"), moment.isoformat("T", "microseconds") + "999"]
             )
-            return text + dice.choice(["Z", "+05:30", "-08:00", ""])
+            return text + dice.choice(["Z", "+05:30", "-08:00", "+00:00"])
         case "string", _:
             return dice.text()
     return None

@@ -96,8 +96,9 @@ pub fn needs(request: &Request) -> Needs {
         ("GET", ["schemas", "ids" | "guids", _] | ["associations", ..]) | ("POST", ["subjects", _]) => {
             Needs::AnyState
         }
-        // Only Ottla has this parameter. The HTTP producer must work while `_schemas` is unavailable.
-        ("GET", ["subjects" | "config", ..]) if target.is_set("cached") => Needs::AnyState,
+        // Only Ottla has this parameter. The HTTP producer and the decoders must work while `_schemas` is
+        // unavailable.
+        ("GET", ["subjects" | "config" | "schemas", ..]) if target.is_set("cached") => Needs::AnyState,
         _ => Needs::CurrentState,
     }
 }

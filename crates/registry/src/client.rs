@@ -291,13 +291,19 @@ impl Registry {
 
     /// Returns `true` if `subject` has a live version. Errors: the registry neither confirms nor denies that.
     pub async fn has_subject(&self, subject: &str) -> Result<bool, RegistryError> {
+        Ok(self.resolve_subject(subject).await?.is_some())
+    }
+
+    /// Returns the name under which the live versions of `subject` are stored, which differs for an alias, or
+    /// `None` if it has none. Errors: the registry neither confirms nor denies that.
+    pub(crate) async fn resolve_subject(&self, subject: &str) -> Result<Option<String>, RegistryError> {
         // Any other 404 may come from a wrong URL.
         let missing = [Code::SubjectNotFound as u32, Code::VersionNotFound as u32];
 
         let path = RequestPath::new(&["subjects", subject, "versions", "latest"]).with("cached", true);
         match self.with_own_reservation().entry(&path).await {
-            Ok(_) => Ok(true),
-            Err(error) if missing.contains(&error.code) => Ok(false),
+            Ok(latest) => Ok(Some(latest.subject)),
+            Err(error) if missing.contains(&error.code) => Ok(None),
             Err(error) => Err(error),
         }
     }

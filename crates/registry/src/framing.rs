@@ -12,7 +12,7 @@ use std::str::FromStr;
 use crate::schema::{Fault, SchemaType, read_indexes};
 
 /// The key or the value of a record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
     /// The record's key, whose subject is `TOPIC-key`.
     Key,

@@ -28,6 +28,7 @@ pub mod schema;
 pub mod state;
 pub mod subject;
 mod time;
+mod topic_subjects;
 pub mod turns;
 pub mod validation;
 pub mod workers;

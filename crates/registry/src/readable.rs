@@ -5,11 +5,14 @@ mod internal;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use ottla_client::Client;
+use ottla_metadata::config::schemas::SubjectStrategy;
 use serde::Serialize;
 
 use crate::client::{Entry, Registry, RegistryError};
 use crate::framing::{Framed, Part, SchemaId};
 use crate::schema::{JsonStyle, SchemaType, without_schema};
+use crate::topic_subjects::TopicSubjects;
 use crate::workers::{HashedSource, Outputs, WorkError, Workers};
 
 /// Maximum number of schemas that a decoder holds.
@@ -44,7 +47,7 @@ pub enum Guessing {
 /// The parts of a record that decide how its key or its value is decoded.
 #[derive(Clone, Copy, Debug)]
 pub struct RecordFields<'a> {
-    /// The name of the record's topic, from which the subject is derived.
+    /// The name of the topic from which the subject is derived. See [`Self::origin`].
     pub topic: &'a str,
     /// The bytes of the key, or `None` if it is null.
     pub key: Option<&'a [u8]>,
@@ -55,6 +58,17 @@ pub struct RecordFields<'a> {
 }
 
 impl<'a> RecordFields<'a> {
+    /// The header in which a dead letter names the topic of the record that it copies.
+    pub const ORIGIN_HEADER: &'static str = "__dlq.errors.topic";
+
+    /// Returns the topic to which a record of `topic` was first written. `header` is its last
+    /// [`Self::ORIGIN_HEADER`].
+    #[must_use]
+    pub fn origin(topic: &'a str, header: Option<&'a [u8]>) -> &'a str {
+        let named = header.and_then(|bytes| str::from_utf8(bytes).ok());
+        named.filter(|name| ottla_metadata::topic_name::validate(name).is_ok()).unwrap_or(topic)
+    }
+
     const fn field(&self, part: Part) -> Option<&'a [u8]> {
         match part {
             Part::Key => self.key,
@@ -69,8 +83,9 @@ impl<'a> RecordFields<'a> {
     }
 }
 
-/// A schema id, and the subject of its record. In another subject, the id may be of another context.
-type SchemaKey = (SchemaId, String);
+/// A schema id, with the part and the topic that name it. For another subject, the id may be of another
+/// context.
+type SchemaKey = (SchemaId, Part, String);
 /// A schema, and the indexes of a Protobuf message.
 type MessageType = (SchemaKey, Vec<usize>);
 
@@ -95,6 +110,10 @@ pub struct Decoder {
     workers: Workers,
     guessing: Guessing,
     style: JsonStyle,
+    /// The client that reads the configs with which a topic declares its subjects.
+    client: Option<Client>,
+    /// `true` if a schema need not be of one of the topic's subjects.
+    accepts_any_subject: bool,
     schemas: BTreeMap<SchemaKey, Fetched>,
     /// The JSON texts of the last [`Self::decode_ahead`], by payload.
     ahead: BTreeMap<MessageType, BTreeMap<Vec<u8>, Bytes>>,
@@ -108,7 +127,7 @@ impl Decoder {
     /// A suitable number of records for one call of [`Self::decode_ahead`].
     pub const AHEAD_COUNT: usize = 256;
 
-    /// Creates a decoder without schemas.
+    /// Creates a decoder that uses only the schemas of the subjects that are named after a record's topic.
     #[must_use]
     pub const fn new(registry: Registry, workers: Workers, guessing: Guessing, style: JsonStyle) -> Self {
         Self {
@@ -116,11 +135,26 @@ impl Decoder {
             workers,
             guessing,
             style,
+            client: None,
+            accepts_any_subject: false,
             schemas: BTreeMap::new(),
             ahead: BTreeMap::new(),
             misses: BTreeMap::new(),
             outage: None,
         }
+    }
+
+    /// Also uses the subjects that the configs of a topic declare, if `client` may describe those.
+    #[must_use]
+    pub fn with_topic_configs(self, client: &Client) -> Self {
+        Self { client: Some(client.clone()), ..self }
+    }
+
+    /// Uses the schemas of all subjects. The result may then be wrong, so the caller must keep the bytes too,
+    /// unless its user has asked for this.
+    #[must_use]
+    pub fn with_any_subject(self) -> Self {
+        Self { accepts_any_subject: true, ..self }
     }
 
     /// Returns the error with which the registry or the workers have failed, if they have.
@@ -138,7 +172,7 @@ impl Decoder {
         let mut groups = BTreeMap::<MessageType, Vec<&[u8]>>::new();
         for (part, record) in fields {
             let Some(framed) = record.framed(*part) else { continue };
-            let key = (framed.id, part.subject(record.topic));
+            let key = (framed.id, *part, record.topic.to_owned());
             if let Ok(schema) = self.schema(&key).await
                 && let Ok((indexes, payload)) = framed.payload(schema.schema_type())
             {
@@ -167,7 +201,7 @@ impl Decoder {
     /// Returns the key or the value as JSON, or `None` if it has no known format. It may block for a worker,
     /// so it must not run on a thread that serves others.
     ///
-    /// Errors: it names a schema, which is unavailable or does not fit.
+    /// Errors: it names a schema, which is unavailable, is not its topic's, or does not fit.
     pub async fn decode(&mut self, part: Part, record: RecordFields<'_>) -> Result<Option<Decoded>, String> {
         let Some(field) = record.field(part) else {
             return Ok(None);
@@ -197,7 +231,7 @@ impl Decoder {
             return Ok(guess.map(|fields| plain("Protobuf without a schema", fields.to_string())));
         };
 
-        let key = (framed.id, part.subject(record.topic));
+        let key = (framed.id, part, record.topic.to_owned());
         let schema = self.schema(&key).await;
         let decoded = schema.and_then(|schema| self.decode_framed(&key, &schema, framed));
 
@@ -263,7 +297,7 @@ impl Decoder {
 
     /// Returns a schema, and fetches it on its first use. Errors: the reason why it is unavailable.
     async fn schema(&mut self, key: &SchemaKey) -> Result<HashedSource, String> {
-        let (id, subject) = key;
+        let (id, part, topic) = key;
         if let Some(schema) = self.schemas.get(key) {
             return Ok(schema.source.clone());
         }
@@ -276,13 +310,23 @@ impl Decoder {
         }
 
         // With a reservation of its own, the schema's memory is released when the decoder forgets it.
+        let subjects =
+            TopicSubjects { topic: topic.clone(), part: *part, strategy: SubjectStrategy::TopicRecord };
         let loading = async {
             let registry = self.registry.with_own_reservation();
-            let entry = registry.schema(*id, subject).await?;
+            let entry = registry.schema(*id, &subjects.main()).await?;
+            if !self.may_use(*id, &subjects).await? {
+                return Ok(None);
+            }
             entry.check_readable()?;
-            Fetched::new(&registry, &entry).await
+            Fetched::new(&registry, &entry).await.map(Some)
         };
-        let schema = loading.await.map_err(|error| self.record_failure(key, error))?;
+        let loaded = loading.await;
+        let Some(schema) = loaded.map_err(|error| self.record_failure(key, error))? else {
+            let reason = subjects.refusal(*id);
+            self.misses.insert(key.clone(), reason.clone());
+            return Err(reason);
+        };
 
         while self.schemas.len() >= SCHEMA_COUNT_MAX
             || self.schemas.values().map(|known| known.source.size()).sum::<usize>() > SCHEMAS_SIZE_MAX
@@ -293,6 +337,17 @@ impl Decoder {
         Ok(schema.source)
     }
 
+    /// Returns `true` if the schema `id` may decode the fields to which `subjects` apply by default.
+    async fn may_use(&self, id: SchemaId, subjects: &TopicSubjects) -> Result<bool, RegistryError> {
+        if self.accepts_any_subject || subjects.have_schema(id, &self.registry).await? {
+            return Ok(true);
+        }
+
+        let Some(client) = &self.client else { return Ok(false) };
+        let Some(configured) = subjects.configured(client).await else { return Ok(false) };
+        configured.have_schema(id, &self.registry).await
+    }
+
     /// Remembers why a schema cannot be used, and returns the message. A failure that would affect any schema
     /// is an outage.
     fn record_failure(&mut self, key: &SchemaKey, error: RegistryError) -> String {
@@ -300,7 +355,7 @@ impl Decoder {
             return self.outage.insert(error).message.clone();
         }
 
-        let (id, _) = key;
+        let (id, ..) = key;
         let reason = format!("the schema {id} is unavailable: {error}");
         self.misses.insert(key.clone(), reason.clone());
         reason

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use ottla_metadata::config::schemas::SubjectStrategy;
 use ottla_metadata::config::tables::AWAIT_SCHEMAS;
 use ottla_table::{Decoded, EncodedValue, RowType};
 
@@ -15,6 +16,7 @@ use crate::api::Code;
 use crate::client::{Registry, RegistryError};
 use crate::framing::{Framed, Part, SchemaId};
 use crate::schema::{Fault, SchemaType};
+use crate::topic_subjects::TopicSubjects;
 use crate::workers::{HashedSource, WorkError, Workers};
 
 /// Size in bytes of the known schemas and their types, above which they are forgotten.
@@ -31,8 +33,8 @@ type MessageType = (SchemaId, Vec<usize>);
 
 /// The decoder of one topic's values.
 pub struct RowDecoder {
-    /// `TOPIC-value`.
-    subject: String,
+    /// The subjects whose schemas become columns.
+    subjects: TopicSubjects,
     schemas: BTreeMap<SchemaId, HashedSource>,
     /// The types of rows, by message type and variant. A worker names the variant in the first byte of its
     /// output.
@@ -41,7 +43,7 @@ pub struct RowDecoder {
     cache_size: usize,
     /// Number of row types that were ever created.
     row_type_count: u64,
-    /// The last check of whether `subject` exists.
+    /// The last check of whether `TOPIC-value` exists.
     subject_check: Option<SubjectCheck>,
     /// Maximum number of values that the next call decodes. See [`Self::adapt_window`].
     window: usize,
@@ -74,7 +76,7 @@ impl SchemaLookup<'_> {
         }
 
         Err(Code::Unavailable.error(format!(
-            "the mirror has not copied the schema {id}: let it copy the schemas; if the source lacks it too, set \
+            "the mirror has not copied the schema {id}: let it copy the schemas; if the source's topic lacks it too, set \
              the topic's {AWAIT_SCHEMAS}=false until the table has passed the record"
         )))
     }
@@ -100,13 +102,25 @@ impl RowDecoder {
     #[must_use]
     pub fn new(topic: &str) -> Self {
         Self {
-            subject: Part::Value.subject(topic),
+            subjects: TopicSubjects {
+                topic: topic.to_owned(),
+                part: Part::Value,
+                strategy: SubjectStrategy::Topic,
+            },
             schemas: BTreeMap::new(),
             row_types: BTreeMap::new(),
             cache_size: 0,
             row_type_count: 0,
             subject_check: None,
             window: usize::MAX,
+        }
+    }
+
+    /// Applies the topic's `confluent.value.subject.name.strategy`.
+    pub fn set_strategy(&mut self, strategy: SubjectStrategy) {
+        if self.subjects.strategy != strategy {
+            self.subjects.strategy = strategy;
+            self.forget_schemas();
         }
     }
 
@@ -158,8 +172,9 @@ impl RowDecoder {
                     lookup.check_not_awaited(framed.id)?;
                     misses.insert(framed.id, Rejection::unknown(framed.id));
                 } else if let Err(rejection) = self.load(framed.id, registry).await? {
-                    // The registry reads all its records before it reports an id as unknown. So it then has
-                    // the schemas of all these values, and random bytes need no request each.
+                    // The registry reads all its records before it reports an id as unknown, or as that of
+                    // other subjects. So it then has the schemas of all these values, and random bytes need
+                    // no request each.
                     if matches!(rejection, Rejection::Mismatch(_)) {
                         lookup.check_not_awaited(framed.id)?;
                         highest_id = (lookup.highest_id)().unwrap_or(i32::MAX);
@@ -179,7 +194,7 @@ impl RowDecoder {
             |check: SubjectCheck| check.exists || check.checked_at.elapsed() < SUBJECT_CHECK_INTERVAL;
         if !self.subject_check.is_some_and(is_fresh) {
             let checked_at = Instant::now();
-            let exists = registry.has_subject(&self.subject).await?;
+            let exists = registry.has_subject(&self.subjects.main()).await?;
             self.subject_check = Some(SubjectCheck { checked_at, exists });
         }
 
@@ -195,13 +210,17 @@ impl RowDecoder {
     ) -> Result<Result<(), Rejection>, RegistryError> {
         let registry = registry.with_own_reservation();
         let loading = async {
-            let entry = registry.schema(id, &self.subject).await?;
+            let entry = registry.schema(id, &self.subjects.main()).await?;
+            if !self.subjects.have_schema(id, &registry).await? {
+                return Ok(None);
+            }
             entry.check_readable()?;
-            Ok::<_, RegistryError>(HashedSource::new(registry.source(&entry).await?)?)
+            Ok::<_, RegistryError>(Some(HashedSource::new(registry.source(&entry).await?)?))
         };
 
         let error = match loading.await {
-            Ok(schema) => {
+            Ok(None) => return Ok(Err(Rejection::Mismatch(self.subjects.refusal(id)))),
+            Ok(Some(schema)) => {
                 self.cache_size += ENTRY_SIZE + schema.size();
                 self.schemas.insert(id, schema);
                 return Ok(Ok(()));
@@ -219,7 +238,7 @@ impl RowDecoder {
         // subject is denied too, an external registry denies the node itself. That is an outage, and says
         // nothing about this record.
         if error.status() == 403 {
-            registry.has_subject(&self.subject).await?;
+            registry.has_subject(&self.subjects.main()).await?;
         }
         match error.status() {
             403 | 422 => Ok(Err(Rejection::Unusable(format!("the schema {id} cannot be used: {error}")))),

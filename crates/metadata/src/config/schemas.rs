@@ -48,6 +48,15 @@ pub enum SubjectStrategy {
     TopicRecord,
 }
 
+impl SubjectStrategy {
+    /// Parses the name of one of Confluent's classes, or returns `None`.
+    #[must_use]
+    pub fn from_name(name: &str) -> Option<Self> {
+        let index = STRATEGIES.iter().position(|known| *known == name)?;
+        Some([Self::Topic, Self::Record, Self::TopicRecord][index])
+    }
+}
+
 /// The rule for a topic's keys, or for its values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FieldRule {
@@ -173,8 +182,6 @@ impl FromValue for ValidationLevel {
 
 impl FromValue for SubjectStrategy {
     fn from_value(value: ConfigValue) -> Option<Self> {
-        let name = String::from_value(value)?;
-        let index = STRATEGIES.iter().position(|known| *known == name)?;
-        Some([Self::Topic, Self::Record, Self::TopicRecord][index])
+        Self::from_name(&String::from_value(value)?)
     }
 }

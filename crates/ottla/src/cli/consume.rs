@@ -85,6 +85,9 @@ pub struct ConsumeOptions {
     /// Also decode integer keys, and Protobuf without a schema. This is the default on a terminal
     #[arg(long, conflicts_with = "raw")]
     pub guess: bool,
+    /// Also decode with the schemas of subjects that are not the topic's. This is the default with --json
+    #[arg(long)]
+    pub any_subject: bool,
     /// A property of the formatter of Kafka's console consumer, such as print.key=true
     #[arg(long, alias = "formatter-property", hide = true, value_name = "KEY=VALUE")]
     #[arg(conflicts_with_all = ["print", "format", "null", "json"])]

@@ -84,7 +84,8 @@ async fn commands_register_check_encode_and_decode() {
     assert_eq!(cluster.run("consume orders --raw --count 1"), "\0\0\0\0\x01\x0e\n");
     cluster.shell.fails("consume orders --registry http://127.0.0.1:1", "--raw prints the bytes");
     cluster.shell.run("produce copy --input json", &cluster.run("consume orders --json")).unwrap();
-    assert_eq!(cluster.run("consume copy"), decoded);
+    assert_eq!(cluster.run("consume copy --any-subject"), decoded);
+    cluster.prints("consume copy", "is no version of copy-value");
     let found = cluster.nodes[0].http().json("/api/v1/topics/orders/records?text=%22id%22:8").await;
     assert_eq!(
         column(&found["records"], "value_decoded"),

@@ -19,6 +19,7 @@ mod memory;
 mod payloads;
 mod protobuf_clients;
 mod protobuf_rules;
+mod topic_subjects;
 mod values;
 
 use std::sync::LazyLock;

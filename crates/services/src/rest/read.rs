@@ -123,6 +123,7 @@ impl Call<'_> {
         let reader = budgets.record_reader(&self.request.requester.tenant, DECOMPRESSED_SIZE_MAX);
 
         let decoder = Decoder::new(self.registry(), self.workers(), Guessing::Off, JsonStyle::Avro);
+        let decoder = decoder.with_topic_configs(&self.client);
         let memory = self.service.memory.clone();
         let reserved = self.reserved.budget().reserve(0);
         let mut page =
@@ -255,14 +256,12 @@ impl Page {
 
         match self.format {
             Format::Schema(_) => {
-                let header = record
-                    .headers
-                    .into_iter()
-                    .filter(|header| header.key == part.header().as_bytes())
-                    .last()
-                    .and_then(|header| header.value);
-                let fields =
-                    RecordFields { topic: &self.topic, key: record.key, value: record.value, header };
+                let last_header = |name: &str| {
+                    record.headers.into_iter().filter(|header| header.key == name.as_bytes()).last()?.value
+                };
+                let topic = RecordFields::origin(&self.topic, last_header(RecordFields::ORIGIN_HEADER));
+                let header = last_header(part.header());
+                let fields = RecordFields { topic, key: record.key, value: record.value, header };
                 #[expect(clippy::disallowed_methods, reason = "the decoder waits only for spawned tasks")]
                 let decoded = Handle::current().block_on(self.decoder.decode(part, fields))?;
                 match decoded {

@@ -30,7 +30,8 @@ impl Decoding {
         let registry = session.registry().with_deadline(deadline);
         let workers = session.workers.with_timeout(deadline - Instant::now());
 
-        let decoder = Decoder::new(registry, workers, Guessing::On, JsonStyle::Plain).into();
+        let decoder = Decoder::new(registry, workers, Guessing::On, JsonStyle::Plain);
+        let decoder = decoder.with_topic_configs(session.cluster.client()).into();
         Self { topic: topic.to_owned(), decoder, deadline }
     }
 
@@ -75,11 +76,15 @@ impl Decoding {
     }
 
     fn fields<'a>(&'a self, entry: &Entry<'a>) -> [(Part, RecordFields<'a>); 2] {
-        [Part::Key, Part::Value].map(|part| {
+        let last_header = |name: &str| {
             let headers = entry.headers.into_iter().flatten();
-            let named = headers.filter(|header| header.key == part.header().as_bytes());
-            let header = named.last().and_then(|header| header.value);
-            (part, RecordFields { topic: &self.topic, key: entry.key, value: entry.value, header })
+            headers.filter(|header| header.key == name.as_bytes()).last()?.value
+        };
+        let topic = RecordFields::origin(&self.topic, last_header(RecordFields::ORIGIN_HEADER));
+
+        [Part::Key, Part::Value].map(|part| {
+            let header = last_header(part.header());
+            (part, RecordFields { topic, key: entry.key, value: entry.value, header })
         })
     }
 }

@@ -67,7 +67,9 @@ impl Selection {
 }
 
 fn decoder(client: &Client, options: &ConsumeOptions, guessing: Guessing) -> anyhow::Result<Decoder> {
-    Ok(Decoder::new(schema::open(&options.registry, client)?, schema::workers(), guessing, JsonStyle::Plain))
+    let registry = schema::open(&options.registry, client)?;
+    let decoder = Decoder::new(registry, schema::workers(), guessing, JsonStyle::Plain);
+    Ok(if options.any_subject { decoder.with_any_subject() } else { decoder.with_topic_configs(client) })
 }
 
 impl Decoding {
@@ -76,7 +78,10 @@ impl Decoding {
         let is_guessing = options.guess || (io::stdout().is_terminal() && !options.output.json);
         let guessing = if is_guessing { Guessing::On } else { Guessing::Off };
 
-        let decoder = decoder(client, options, guessing)?;
+        let mut decoder = decoder(client, options, guessing)?;
+        if options.output.json {
+            decoder = decoder.with_any_subject();
+        }
         let decoder = if options.raw { None } else { Some(decoder) };
         Ok(Self { decoder, action: "printing", raw_options: "--raw", has_warned: false })
     }
@@ -117,7 +122,7 @@ impl Decoding {
                     self.has_warned = true;
                     eprintln!(
                         "warning: {action} {} as bytes: {reason}\n  \
-                         --registry names another registry; {raw_options} decodes nothing.",
+                         --registry names another registry; --any-subject uses all its subjects; {raw_options} decodes nothing.",
                         field()
                     );
                 }
@@ -130,9 +135,10 @@ impl Decoding {
 fn fields_of(record: &ConsumerRecord) -> [(Part, RecordFields<'_>); 2] {
     let key = record.key.as_deref();
     let value = record.value.as_deref();
+    let topic = RecordFields::origin(&record.topic, record.headers.last_value(RecordFields::ORIGIN_HEADER));
 
     [Part::Key, Part::Value].map(|part| {
         let header = record.headers.last_value(part.header());
-        (part, RecordFields { topic: &record.topic, key, value, header })
+        (part, RecordFields { topic, key, value, header })
     })
 }

@@ -315,7 +315,8 @@ fn write_primitive(primitive: Primitive, value: &Document, row: &mut RowWriter) 
             row.fixed(number.to_le_bytes());
         }
         (Primitive::TimestampTz, _) => {
-            let time = value.as_str().and_then(WrittenTime::parse);
+            // A text without an offset may be in any zone, and the row would not show that.
+            let time = value.as_str().and_then(WrittenTime::parse).filter(|time| time.offset.is_some());
             let time = time.ok_or_else(|| value.mismatch("a time such as 2026-01-31T08:00:00Z"))?;
             row.fixed(microseconds(time.instant())?.to_le_bytes());
         }
