@@ -165,7 +165,9 @@ fn facts(table: &Table) -> Vec<(&'static str, Markup)> {
     }
     if let Some(contents) = &report.contents {
         facts.push(("Snapshots", html! { (count(contents.snapshot_count)) }));
-        facts.push(("Location", html! { span.mono.wrap { (view::text(&contents.location)) } }));
+        if let Some(location) = contents.visible_location() {
+            facts.push(("Location", html! { span.mono.wrap { (view::text(location)) } }));
+        }
     }
 
     if let Some(row) = &report.last_error_row {

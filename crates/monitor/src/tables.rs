@@ -20,6 +20,10 @@ use crate::metrics::{Metric, Writer};
 use crate::sources::Sources;
 use crate::viewer::Viewer;
 
+/// The text in the place of a reason that may contain a URL of the warehouse or of the catalog.
+const HIDDEN_REASON: &str =
+    "the reason is shown to users with READ on the topic, or DESCRIBE_CONFIGS on the cluster";
+
 /// The latest reports of the tables' service.
 pub struct TableState {
     warehouse: Mutex<Result<WarehouseReport, String>>,
@@ -63,9 +67,23 @@ impl TableState {
             if let Some(row) = &mut table.last_error_row {
                 row.reason = visible_reason(&row.reason, &table.topic, viewer).to_owned();
             }
+            if !sees_locations(&table.topic, viewer) {
+                hide_locations(table);
+            }
         }
 
-        TablesReport { warehouse: self.warehouse(sources), configured, tables }
+        // A user who is about to start a table gets the reason why none can start, but no URL yet.
+        let warehouse = self.warehouse(sources);
+        let is_visible = viewer.check_cluster(AclOperation::DescribeConfigs).is_ok()
+            || configured.iter().any(|table| sees_locations(&table.topic, viewer))
+            || (warehouse.is_err()
+                && query.topic.as_ref().is_some_and(|topic| sees_locations(topic, viewer)));
+        let warehouse = match warehouse {
+            warehouse if is_visible => warehouse,
+            Ok(_) => Ok(WarehouseReport::default()),
+            Err(_) => Err(HIDDEN_REASON.to_owned()),
+        };
+        TablesReport { warehouse, configured, tables }
     }
 
     pub(crate) fn findings(&self, sources: &Sources, viewer: &Viewer<'_>) -> Vec<Finding> {
@@ -167,6 +185,27 @@ fn write_table_metrics(table: &TableReport, out: &mut Writer) {
     }
     if let Some(duration_us) = table.last_commit_duration_us {
         out.add(Metric::TableCommitDuration, &[&table.topic], duration_us as f64 / 1e6);
+    }
+}
+
+/// Returns `true` if `viewer` may learn where the table of `topic` is, because it may read the same records
+/// or the brokers' configs.
+fn sees_locations(topic: &str, viewer: &Viewer<'_>) -> bool {
+    viewer.is_allowed(AclOperation::Read, ResourceType::Topic, topic)
+        || viewer.check_cluster(AclOperation::DescribeConfigs).is_ok()
+}
+
+/// Removes all texts that may contain a URL of the warehouse or of the catalog.
+fn hide_locations(table: &mut TableReport) {
+    if let Some(contents) = &mut table.contents {
+        contents.location.clear();
+        contents.metadata_location.clear();
+    }
+    if let Some(failure) = &mut table.failure {
+        HIDDEN_REASON.clone_into(&mut failure.error);
+    }
+    if let Some(stop) = &mut table.stop {
+        HIDDEN_REASON.clone_into(&mut stop.reason);
     }
 }
 

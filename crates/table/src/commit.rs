@@ -48,7 +48,7 @@ pub(crate) struct Base {
 
 /// The contents of a commit.
 pub(crate) struct Contents {
-    /// The new checkpoint. Each attempt sets its sequence number and its time.
+    /// The new checkpoint. Each attempt sets its sequence number, its time and its count of rows.
     pub checkpoint: Checkpoint,
     pub evolution: Evolution,
     /// The spec of the files that have one day.
@@ -217,8 +217,13 @@ impl Commit {
             manifests.extend(self.merge(inherited, sequence_number, base, environment).await);
         }
 
-        let checkpoint =
-            Checkpoint { sequence_number, committed_at: Some(timestamp_ms), ..checkpoint.clone() }.to_text();
+        let checkpoint = Checkpoint {
+            sequence_number,
+            committed_at: Some(timestamp_ms),
+            row_count: snapshot.row_count(),
+            ..checkpoint.clone()
+        };
+        let checkpoint = checkpoint.to_text();
         let list = manifest_list::encode(&snapshot, &manifests, &checkpoint, host.random())?;
         host.put(&list_key, list).await.context("cannot write a manifest list")?;
 

@@ -118,6 +118,11 @@ impl Snapshot {
     pub fn count(&self, key: &str) -> Option<u64> {
         self.summary.get(key)?.parse().ok()
     }
+
+    /// Returns the number of rows in all its data files, if its summary states that.
+    pub fn row_count(&self) -> Option<u64> {
+        self.count("total-records")
+    }
 }
 
 impl Metadata {

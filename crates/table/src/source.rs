@@ -20,8 +20,9 @@ pub(crate) struct Source {
     /// Number of fetches. It decides which partition is first, and so is served even if others fill the
     /// response.
     fetch_count: usize,
-    /// `true` if a log was found truncated at these positions before. Then only the same batch before a
-    /// position verifies it, because compaction or retention may since have removed the other one.
+    /// `true` if a log was found truncated at these positions before, or the cluster has gone back to a
+    /// backup from before them. Then only the same batch before a position verifies it, because compaction or
+    /// retention may since have removed the other one.
     pub was_truncated: bool,
 }
 
@@ -74,6 +75,11 @@ impl Source {
     pub fn uncompared_count(&self, partition_count: usize) -> usize {
         let cursors = self.cursors.iter().take(partition_count);
         cursors.filter(|cursor| cursor.needs_verification() && cursor.found_break.is_none()).count()
+    }
+
+    /// Returns `true` if every log was found to continue at its position.
+    pub fn is_verified(&self) -> bool {
+        self.cursors.iter().all(|cursor| !cursor.needs_verification() && cursor.found_break.is_none())
     }
 
     /// Returns the partitions whose log does not continue at their position.

@@ -27,7 +27,7 @@ use ottla_protocol::types::TopicId;
 use self::run::{Reading, Run};
 use self::status::{Contents, Status, Stop};
 use crate::catalog::Catalog;
-use crate::checkpoint::Checkpoint;
+use crate::checkpoint::{Checkpoint, epoch_count};
 use crate::commit::{self, Base, Commit, Environment, Outcome};
 use crate::host::Host;
 use crate::warehouse::Warehouse;
@@ -75,6 +75,12 @@ pub struct Settings {
     pub memo: Option<TableMemo>,
     /// Number of partitions of the topic.
     pub partition_count: usize,
+    /// `true` if the topic's `cleanup.policy` includes `compact`.
+    pub is_compacted: bool,
+    /// The name of the user with whose rights the table is written, or `None` for those of the nodes.
+    pub user: Option<String>,
+    /// `true` if those rights include `ALTER` on the cluster, and so extend to the tables of other users.
+    pub is_operator: bool,
     /// The table's memory in bytes. Only a single large record exceeds it.
     pub memory: usize,
     /// `true` if nothing may be read now, because of a quota.
@@ -177,6 +183,12 @@ impl Writer {
 
         if let Some(memo) = &mut self.status.memo {
             memo.mode = settings.mode;
+
+            // A lower count is the evidence of a backup, so it stays until all logs have passed their check.
+            if let Some(run) = self.run.as_ref().filter(|run| run.source.is_verified()) {
+                let committed = epoch_count(run.base.checkpoint.positions.iter().copied());
+                memo.epoch_count = Some(committed.max(epoch_count(run.source.positions())));
+            }
         }
 
         let pending = self.run.as_ref().filter(|run| run.has_progress());
@@ -221,7 +233,9 @@ impl Writer {
                 && idle.base.checkpoint == run.base.checkpoint
                 && run.is_idle()
             {
+                let was_truncated = run.source.was_truncated;
                 run.source = idle.source;
+                run.source.was_truncated = was_truncated;
             }
             self.run = Some(run);
         }
@@ -267,7 +281,7 @@ impl Writer {
         if run.commit.is_none() {
             run.rows.files.close_all(host).map_err(Interruption::Broken)?;
             run.rows.files.upload(host).await?;
-            run.commit = Some(Commit::new(commit_contents(run, &self.topic, host)));
+            run.commit = Some(Commit::new(commit_contents(run, &self.topic, settings, host)));
         }
 
         let started_at = host.now().mono;
@@ -354,11 +368,12 @@ impl Writer {
     }
 }
 
-fn commit_contents(run: &Run, topic: &Topic, host: &dyn Host) -> commit::Contents {
+fn commit_contents(run: &Run, topic: &Topic, settings: &Settings, host: &dyn Host) -> commit::Contents {
     let previous = &run.base.checkpoint;
     let checkpoint = Checkpoint {
         cluster_id: topic.cluster_id.clone(),
         topic_id: topic.id.to_string(),
+        user: settings.user.clone(),
         commit_id: new_commit_id(host),
         error_row_count: previous.error_row_count.saturating_add(run.rows.error_row_count),
         positions: run.source.positions().collect(),

@@ -179,7 +179,8 @@ impl FromValue for Resume {
     }
 }
 
-/// The facts about a topic's table that its cluster remembers, written `TABLE_ID MODE [TRUNCATED_AT]`.
+/// The facts about a topic's table that its cluster remembers, written
+/// `TABLE_ID MODE [TRUNCATED_AT] [epochs=EPOCH_COUNT]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TableMemo {
     /// Identifies the table, so that its loss is noticed, and it is not silently created again.
@@ -189,7 +190,14 @@ pub struct TableMemo {
     /// The id of the table's commit at which the log was found truncated. Compaction and retention can remove
     /// the evidence of that.
     pub truncated_at: Option<i64>,
+    /// Number of leader epochs, over all partitions, that the table has reached in this cluster's logs. A
+    /// table with more was written after the backup from which the cluster has started. An earlier release
+    /// stored none.
+    pub epoch_count: Option<u64>,
 }
+
+/// The start of the word with [`TableMemo::epoch_count`].
+const EPOCHS_PREFIX: &str = "epochs=";
 
 impl TableMemo {
     /// Parses a value of [`MEMO`]. Returns `None` if it is empty or malformed.
@@ -198,7 +206,10 @@ impl TableMemo {
         let mut words = text.split_whitespace();
         let table_id = words.next()?.parse().ok()?;
         let mode = TableMode::from_name(words.next()?);
-        Some(Self { table_id, mode, truncated_at: words.next().and_then(|id| id.parse().ok()) })
+
+        let truncated_at = words.clone().next().and_then(|id| id.parse().ok());
+        let epoch_count = words.find_map(|word| word.strip_prefix(EPOCHS_PREFIX)?.parse().ok());
+        Some(Self { table_id, mode, truncated_at, epoch_count })
     }
 }
 
@@ -207,6 +218,9 @@ impl fmt::Display for TableMemo {
         write!(formatter, "{} {}", self.table_id, self.mode.name())?;
         if let Some(commit_id) = self.truncated_at {
             write!(formatter, " {commit_id}")?;
+        }
+        if let Some(count) = self.epoch_count {
+            write!(formatter, " {EPOCHS_PREFIX}{count}")?;
         }
         Ok(())
     }
@@ -239,6 +253,13 @@ pub(crate) fn check_topic(name: &str, configs: &Configs) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn memo_keeps_each_of_its_optional_parts() {
+        for text in ["7 json", "7 json 9", "7 json epochs=3", "7 json 9 epochs=3"] {
+            assert_eq!(TableMemo::parse(text).unwrap().to_string(), text);
+        }
+    }
 
     #[test]
     fn decision_applies_only_to_its_commit_and_its_cause() {

@@ -104,7 +104,8 @@ impl Commands {
         if old_mode.is_none() && options.mode.is_none() && !self.has_subject(topic).await {
             eprintln!(
                 "note: there is no subject {topic}-value, and values without a schema stay bytes in kafka_value; \
-                 for JSON, run `ottla table start {topic} --mode json`"
+                 for JSON, run `ottla table start {topic} --mode json`; for subjects that are named after records, \
+                 the topic needs confluent.value.subject.name.strategy"
             );
         }
         if after
@@ -156,7 +157,7 @@ impl Commands {
         // The writer still commits the rows that it has read, unless its commits fail.
         let pending_count = if table.state == State::Running { report.pending_row_count } else { 0 };
         let unread_count = report.lag.map(|lag| lag.saturating_sub(pending_count));
-        let location = report.contents.as_ref().map(|contents| &contents.location);
+        let location = report.contents.as_ref().and_then(|contents| contents.visible_location());
         if self.is_json {
             print_json(&json!({
                 "topic": topic,
@@ -167,7 +168,7 @@ impl Commands {
             return Ok(ExitCode::SUCCESS);
         }
 
-        let place = location.map_or("the warehouse", String::as_str);
+        let place = location.unwrap_or("the warehouse");
         print(&format!("stopped the table of {topic}; it stays in {place}, with its rows\n"))?;
         if pending_count > 0 {
             print(&format!(

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::admin::{Cluster, column, node};
 use crate::command::Shell;
-use crate::harness::eventually;
+use crate::harness::{copy_dir, eventually};
 use crate::queues::start_with_eve;
 
 const START: &str = "table start orders --mode json --commit-interval 100ms";
@@ -240,6 +240,11 @@ async fn table_has_the_current_rights_of_its_user_who_sees_no_other_table() {
     let joe = eve.with("OTTLA_SASL_USER", "joe");
     joe.prints("table status", "", "orders").await;
     assert_eq!(reason_for(&joe), "");
+
+    // Only a reader of the topic learns where the warehouse is.
+    let has_location = |shell| json_of(shell, "table status").to_string().contains("data-tables");
+    assert!(has_location(&eve));
+    assert!(!has_location(&joe));
     assert!(reason_for(&eve).as_str().is_some_and(|reason| !reason.is_empty()));
 
     run("acl add eve --topic orders --operation read --deny");
@@ -257,4 +262,88 @@ async fn table_has_the_current_rights_of_its_user_who_sees_no_other_table() {
     eventually("the table has no user", async || is_reported().then_some(())).await;
     run("table start orders");
     assert!(!is_reported());
+}
+
+#[tokio::test]
+async fn subject_of_a_record_name_decodes_only_if_the_topic_declares_it() {
+    const STRATEGY: &str =
+        "confluent.value.subject.name.strategy=io.confluent.kafka.serializers.subject.RecordNameStrategy";
+    let cluster = Cluster::start([node().set("ottla.registry.listener", "127.0.0.1:0")]).await;
+    let schema = r#"{"type":"record","name":"Order","fields":[{"name":"order_number","type":"int"}]}"#;
+    cluster.shell.run("schema register Order - --type avro", schema).unwrap();
+
+    for (topic, options, is_decoded) in
+        [("counts", String::new(), false), ("orders", format!("-c {STRATEGY}"), true)]
+    {
+        cluster.create(topic, format!("--partitions 1 {options}").trim()).await;
+        cluster.shell.run(&format!("produce {topic}"), "\0\0\0\0\x01\x0e\n").unwrap();
+
+        let started = cluster.json(&format!("table start {topic}"));
+        let location = started["tables"][0]["contents"]["metadata_location"].as_str().unwrap();
+        let metadata = fs::read_to_string(location.trim_start_matches("file://")).unwrap();
+        let page = cluster.nodes[0].http().get(&format!("/api/v1/topics/{topic}/records")).await.body;
+
+        for text in [metadata, page, cluster.run(&format!("consume {topic}"))] {
+            assert_eq!(text.contains("order_number"), is_decoded, "{text}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn compacted_topic_from_a_backup_stops_its_table_without_the_last_batch() {
+    let cleaning = node().set("log.cleaner.backoff.ms", "100").set("log.initial.task.delay.ms", "0");
+    let mut cluster = Cluster::start([cleaning]).await;
+    let compacted = "-c cleanup.policy=compact -c segment.ms=100 -c min.cleanable.dirty.ratio=0";
+    cluster.create("orders", &format!("--partitions 1 {compacted}")).await;
+    let data = cluster.nodes[0].path("data");
+    let backup = cluster.nodes[0].path("backup");
+
+    cluster.nodes[0].stop(Signal::TERM).await;
+    copy_dir(&data, &backup);
+    cluster.nodes[0].start().await;
+
+    let produce = |cluster: &Cluster, key: &str| {
+        let line = format!("{}\n", json!({ "key": key, "value": "1" }));
+        cluster.shell.run("produce orders --input json", &line).unwrap();
+    };
+    produce(&cluster, "lost");
+    produce(&cluster, "lost");
+    cluster.run(START);
+    wait_for_rows(&cluster.shell, 2).await;
+
+    cluster.nodes[0].stop(Signal::TERM).await;
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(&backup, &data).unwrap();
+    cluster.nodes[0].start().await;
+
+    // The offset 0 has a record that the table lacks, and compaction removes the batch at the offset 1.
+    produce(&cluster, "missed");
+    let is_compacted = async || {
+        produce(&cluster, "replaced");
+        let offsets = cluster.run("consume orders --count 2 --format {offset},");
+        (offsets != "0,1,").then_some(())
+    };
+    eventually("the second batch is removed", is_compacted).await;
+
+    assert_eq!(json_of(&cluster.shell, START)["tables"][0]["stop"]["cause"], "truncated");
+}
+
+#[tokio::test]
+async fn user_of_a_new_topic_cannot_continue_the_table_of_another_user() {
+    let (_node, admin, eve) = start_with_eve(&["--topic orders --operation all"]).await;
+    let run = |line: &str| admin.run(line, "").unwrap();
+    run("topic create orders --partitions 1");
+    admin.run("produce orders", "1\n").unwrap();
+    run(START);
+    run("topic delete orders --yes");
+
+    run("topic create orders --partitions 1");
+    eve.prints("produce orders", "2\n", "").await;
+    eve.fails(START, "which another user has written");
+    eve.fails("table resume orders --reread", "waits for no decision");
+
+    run("topic alter orders --set ottla.flow.user=none");
+    let is_resumed = async || admin.run("table resume orders --reread", "").ok();
+    eventually("the operator has resumed the table", is_resumed).await;
+    wait_for_rows(&admin, 2).await;
 }

@@ -35,7 +35,8 @@ pub struct ConfiguredTable {
     pub leader_epoch: i32,
 }
 
-/// The place of a broker's tables. It contains no secret.
+/// The place of a broker's tables. It contains no secret. It is empty unless the requester may read the topic
+/// of a table, or describe the cluster's configs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WarehouseReport {
     /// The URL below which the tables are, as engines write it, without a final slash. For example,
@@ -88,9 +89,10 @@ pub struct TableReport {
 /// The current snapshot of a table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableContents {
-    /// The URL of the table's directory.
+    /// The URL of the table's directory. It is empty unless the requester may read the topic, or describe the
+    /// cluster's configs.
     pub location: String,
-    /// The URL of its current metadata file.
+    /// The URL of its current metadata file, which is hidden likewise.
     pub metadata_location: String,
     /// Number of rows, or `None` if another engine's snapshot does not state it.
     pub row_count: Option<u64>,
@@ -104,6 +106,14 @@ pub struct TableContents {
     pub snapshot_count: u64,
     /// The time of the last commit by any broker, or `None` before the first.
     pub last_commit_at: Option<i64>,
+}
+
+impl TableContents {
+    /// Returns the URL of the table's directory, unless it is hidden from the requester.
+    #[must_use]
+    pub fn visible_location(&self) -> Option<&str> {
+        Some(&*self.location).filter(|location| !location.is_empty())
+    }
 }
 
 /// A record whose row has its bytes and a reason, instead of its fields.

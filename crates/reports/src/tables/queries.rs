@@ -21,10 +21,10 @@ pub struct Queries {
 }
 
 impl Queries {
-    /// Returns the queries for `table`, or `None` if it has not been loaded.
+    /// Returns the queries for `table`, or `None` if its location is unknown.
     #[must_use]
     pub fn new(warehouse: &WarehouseReport, table: &TableReport) -> Option<Self> {
-        let location = &table.contents.as_ref()?.location;
+        let location = table.contents.as_ref()?.visible_location()?;
         let source = duckdb_source(warehouse, &table.topic, location);
 
         let mut duckdb = duckdb_setup(warehouse, location);

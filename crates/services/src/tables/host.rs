@@ -17,6 +17,7 @@ use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, join_all};
 use ottla_client::{Client, ConfigChange, ConfigResource, IsolationLevel, OffsetSpec, TopicFetch};
 use ottla_metadata::config::flows::FlowUser;
+use ottla_metadata::config::schemas::SubjectStrategy;
 use ottla_metadata::config::tables::{MEMO, RESUME, TABLE_CLIENT_ID, TableMemo};
 use ottla_monitor::{Route, Sources};
 use ottla_protocol::budget::{Budget, Tenant};
@@ -117,6 +118,10 @@ impl<'a> TableHost<'a> {
         if self.user.replace(user.cloned()).as_ref() != user {
             self.decoder.borrow_mut().forget_schemas();
         }
+    }
+
+    pub fn set_subject_strategy(&self, strategy: SubjectStrategy) {
+        self.decoder.borrow_mut().set_strategy(strategy);
     }
 
     /// Runs a method of the writer, and then releases the turns. Each effect blocks, so one poll is enough.

@@ -6,7 +6,9 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use ottla_broker::config::source::EffectiveTopicConfig;
+use ottla_metadata::authorizer::{self, AclOperation, CLUSTER_NAME, Requester, ResourceType};
 use ottla_metadata::config::flows::{FLOW_USER, Flow, FlowUser};
+use ottla_metadata::config::schemas::SubjectStrategy;
 use ottla_metadata::config::tables::{TABLE_CLIENT_ID, TableMemo, TableMode};
 use ottla_metadata::image::MetadataImage;
 use ottla_monitor::Monitor;
@@ -24,7 +26,7 @@ use crate::{SharedRegistry, quota};
 /// Time between two checks of an obstacle that is not in the metadata.
 const OBSTACLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time between two attempts to store the memo of a table.
+/// Time between two attempts to store the same memo of a table.
 const STORE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The parts of the node that a table's thread uses.
@@ -115,6 +117,8 @@ struct Configs {
     user: Option<FlowUser>,
     /// `ottla.iceberg.await.schemas`.
     awaits_schemas: bool,
+    /// `confluent.value.subject.name.strategy`.
+    subject_strategy: SubjectStrategy,
     /// The reason why the user may not have the table, with the remedy.
     denial: Option<String>,
 }
@@ -130,7 +134,7 @@ fn run(setup: &Setup, host: &TableHost<'_>, shared: &Shared) {
     let mut image = sources.image();
     let Some(mut configs) = read_configs(setup, &image) else { return };
     let mut obstacle_since = None;
-    let mut stored_at = None::<Instant>;
+    let mut last_store = None;
     loop {
         // The flag is read first, so that the image is at least as new as the one that has caused it.
         // Otherwise a table that was stopped would discard its pending rows, instead of committing them.
@@ -156,6 +160,7 @@ fn run(setup: &Setup, host: &TableHost<'_>, shared: &Shared) {
         configs.settings.memory = shared.memory.load(Ordering::Relaxed);
         host.set_user(configs.user.as_ref());
         host.awaits_schemas.set(configs.awaits_schemas);
+        host.set_subject_strategy(configs.subject_strategy);
 
         // The writer does not run if its user lacks a right, or during a restore. The topic may then still
         // lack records that its table has.
@@ -181,9 +186,7 @@ fn run(setup: &Setup, host: &TableHost<'_>, shared: &Shared) {
             quota.record(size, sources.host.now().mono);
         }
 
-        if stored_at.is_none_or(|time| time.elapsed() >= STORE_INTERVAL) {
-            stored_at = maybe_store_memo(host, writer.status(), &configs.settings);
-        }
+        maybe_store_memo(host, writer.status(), &configs.settings, &mut last_store);
 
         *shared.state.lock().unwrap_or_else(PoisonError::into_inner) = State {
             status: writer.status().clone(),
@@ -195,15 +198,25 @@ fn run(setup: &Setup, host: &TableHost<'_>, shared: &Shared) {
     }
 }
 
-/// Stores the writer's memo, unless the topic's config has it. Returns the time of the attempt, or `None` if
-/// none was needed.
-fn maybe_store_memo(host: &TableHost<'_>, status: &Status, settings: &Settings) -> Option<Instant> {
-    let memo = status.memo.filter(|memo| Some(*memo) != settings.memo)?;
+/// Stores the writer's memo, unless the topic's config has it. `last_store` is the last attempt, with its
+/// time.
+fn maybe_store_memo(
+    host: &TableHost<'_>,
+    status: &Status,
+    settings: &Settings,
+    last_store: &mut Option<(TableMemo, Instant)>,
+) {
+    let Some(memo) = status.memo.filter(|memo| Some(*memo) != settings.memo) else { return };
+
+    // A new memo is stored at once, so that it has the epochs of the pending rows before their commit.
+    if last_store.is_some_and(|(last, stored_at)| last == memo && stored_at.elapsed() < STORE_INTERVAL) {
+        return;
+    }
 
     if let Err(error) = host.store_memo(memo, settings.memo) {
         tracing::info!(error = format!("{error:#}"), "failed to store the memo of a table; retrying");
     }
-    Some(Instant::now())
+    *last_store = Some((memo, Instant::now()));
 }
 
 /// Returns `None` if the topic has no table in `image`.
@@ -236,10 +249,37 @@ fn read_configs(setup: &Setup, image: &MetadataImage) -> Option<Configs> {
         resume: config.iceberg_resume,
         memo: TableMemo::parse(&config.iceberg_memo),
         partition_count: topic.partitions.len(),
+        is_compacted: config.cleanup_policy.compact,
+        user: user.as_ref().map(|user| user.name.to_string()),
+        is_operator: user.as_ref().is_none_or(|user| may_alter_cluster(user, setup, image)),
 
         // These two are set before each step.
         memory: 0,
         is_throttled: false,
     };
-    Some(Configs { settings, user, awaits_schemas: config.iceberg_await_schemas, denial })
+    Some(Configs {
+        settings,
+        user,
+        awaits_schemas: config.iceberg_await_schemas,
+        subject_strategy: config.confluent_value_subject_name_strategy,
+        denial,
+    })
+}
+
+fn may_alter_cluster(user: &FlowUser, setup: &Setup, image: &MetadataImage) -> bool {
+    let config = &setup.monitor.sources.config.authorizer;
+    if !config.is_enabled {
+        return true;
+    }
+
+    let requester = Requester { user: &user.name, address: user.address };
+    authorizer::decide(
+        config,
+        &image.acls,
+        requester,
+        AclOperation::Alter,
+        ResourceType::Cluster,
+        CLUSTER_NAME,
+    )
+    .is_allowed()
 }

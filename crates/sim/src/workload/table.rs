@@ -204,6 +204,9 @@ fn choose_settings(sim: &Kernel) -> Settings {
         resume: Resume::default(),
         memo: None,
         partition_count: PARTITION_COUNT as usize,
+        is_compacted: false,
+        user: None,
+        is_operator: true,
         // With little memory, files are written before their commit begins.
         memory: if sim.chance(200) { 16 << 10 } else { 64 << 20 },
         is_throttled: false,

@@ -35,7 +35,8 @@ impl Decision {
         }
         options.push(skip("the rows that the rollback has removed stay missing"));
 
-        let reason = "another engine has rolled the table back behind Ottla's last commit".to_owned();
+        let reason = "another engine has rolled the table back behind Ottla's last commit, or has changed its rows and \
+            expired the snapshots that could rule that out".to_owned();
         Self { cause: StopCause::RolledBack, reason, options }
     }
 }
@@ -121,7 +122,7 @@ impl BrokenLog {
 
         let reason = format!(
             "the table has the offsets below {position} of partition {partition}, but the log has lost or \
-             replaced some of them"
+             replaced some of them, or cannot be compared after a return to a backup"
         );
         let options = vec![
             reread(format!(

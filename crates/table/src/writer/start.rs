@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, ensure};
+use ottla_metadata::config::flows::{FLOW_USER, NO_FLOW_USER};
 use ottla_metadata::config::tables::{ResumeChoice, StopCause, TableMemo};
 use ottla_protocol::types::LeaderEpoch;
 
@@ -11,7 +12,7 @@ use super::run::Run;
 use super::status::Contents;
 use super::{Interruption, Settings, Writer};
 use crate::catalog::Table;
-use crate::checkpoint::{CHECKPOINT_PROPERTY, Checkpoint, Position};
+use crate::checkpoint::{CHECKPOINT_PROPERTY, Checkpoint, Position, epoch_count};
 use crate::commit::{Base, is_own};
 use crate::host::Host;
 use crate::manifest_list::ManifestList;
@@ -27,12 +28,19 @@ impl Writer {
     ) -> Result<Run, Interruption> {
         let table = self.load_or_create(settings, host).await?;
         let checkpoint = Checkpoint::of(&table.metadata)?;
-        let key = self.check_owner(&table.metadata, &checkpoint)?;
+        let key = self.check_owner(&table.metadata, &checkpoint, settings)?;
 
-        let truncated_at = self.status.memo.or(settings.memo).and_then(|memo| memo.truncated_at);
+        // A cluster without a memo has seen none of the table's epochs.
+        let memo = self.status.memo.or(settings.memo);
+        let seen_epoch_count = memo.map_or(Some(0), |memo| memo.epoch_count);
+        let truncated_at = memo.and_then(|memo| memo.truncated_at);
         let truncated_at = truncated_at.filter(|commit_id| *commit_id == checkpoint.commit_id);
-        self.status.memo =
-            Some(TableMemo { table_id: table.metadata.table_id(), mode: settings.mode, truncated_at });
+        self.status.memo = Some(TableMemo {
+            table_id: table.metadata.table_id(),
+            mode: settings.mode,
+            truncated_at,
+            epoch_count: seen_epoch_count,
+        });
         self.status.contents = Some(Contents::of(&table, &checkpoint));
 
         let mut positions = checkpoint.positions.clone();
@@ -54,8 +62,15 @@ impl Writer {
             }
         }
 
+        // A cluster that has gone back to a backup uses the later epochs again, so only the batch before a
+        // position can reveal that. Compaction may have removed that batch, which then must not pass for a
+        // match.
+        let is_from_backup =
+            seen_epoch_count.is_some_and(|seen| seen < epoch_count(positions.iter().copied()));
+        let was_truncated = truncated_at.is_some() || (is_from_backup && settings.is_compacted);
+
         let base = Base { table, checkpoint, key, is_rollback_accepted: is_rolled_back };
-        let mut run = Run::new(base, Source::new(&positions, truncated_at.is_some()), host)?;
+        let mut run = Run::new(base, Source::new(&positions, was_truncated), host)?;
         if is_other_topic || is_rolled_back {
             let cause = if is_other_topic { StopCause::OtherTopic } else { StopCause::RolledBack };
             run.resume(cause);
@@ -80,9 +95,11 @@ impl Writer {
             cluster_id: self.topic.cluster_id.clone(),
             topic: self.topic.name.clone(),
             topic_id: self.topic.id.to_string(),
+            user: settings.user.clone(),
             commit_id: super::new_commit_id(host),
             sequence_number: 0,
             committed_at: None,
+            row_count: None,
             error_row_count: 0,
             positions: log_starts(settings, host).await?,
         };
@@ -102,12 +119,26 @@ impl Writer {
             .context("the table was created, but the catalog does not have it")?)
     }
 
-    /// Returns the key of the table's directory. Errors: this writer must never write to the table.
-    fn check_owner(&self, metadata: &Metadata, checkpoint: &Checkpoint) -> anyhow::Result<String> {
+    /// Returns the key of the table's directory. Errors: this writer may not write to the table.
+    fn check_owner(
+        &self,
+        metadata: &Metadata,
+        checkpoint: &Checkpoint,
+        settings: &Settings,
+    ) -> anyhow::Result<String> {
         // Some catalogs ignore the case of names. No decision of one topic's user may open another's table.
         ensure!(
             checkpoint.topic == self.topic.name,
             "the table of this name belongs to a topic with another name: rename that table"
+        );
+
+        // A table outlives its topic, and the next user of the name has no right to the old rows.
+        let name = &self.topic.name;
+        ensure!(
+            self.topic.has_written(checkpoint) || settings.is_operator || settings.user == checkpoint.user,
+            "the table of this name has the rows of an earlier topic, which another user has written: an operator \
+             can drop it, or continue it with `ottla topic alter {name} --set {FLOW_USER}={NO_FLOW_USER}` and \
+             `ottla table resume {name}`"
         );
         self.warehouse.key_of(&metadata.location)
     }

@@ -64,7 +64,13 @@ pub fn summary(table: &Table) -> String {
     let mut parts = vec![table.state.name().to_owned()];
     parts.extend(table.row_count().map(|count| plural(count, "row")));
     parts.extend(table.report.lag.map(|lag| format!("lag {}", count(lag))));
-    parts.extend(table.report.contents.as_ref().map(|contents| format!("in {}", contents.location)));
+    parts.extend(
+        table
+            .report
+            .contents
+            .as_ref()
+            .and_then(|contents| Some(format!("in {}", contents.visible_location()?))),
+    );
     parts.join(", ")
 }
 
@@ -93,7 +99,7 @@ fn facts(table: &Table) -> Vec<(&'static str, String)> {
 
     if let Some(contents) = &report.contents {
         let files = contents.file_count.zip(contents.size_bytes);
-        facts.push(("location", contents.location.clone()));
+        facts.extend(contents.visible_location().map(|location| ("location", location.to_owned())));
         facts.push(("rows", optional(contents.row_count, count)));
         facts.push(("error rows", count(contents.error_row_count)));
         facts.push((
