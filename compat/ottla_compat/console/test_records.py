@@ -212,18 +212,15 @@ def test_export_joins_its_parts_and_labels_an_incomplete_file(tab, node):
     tab.check_layout("records-export")
 
 
-def test_key_is_searched_in_its_partition_and_then_in_all(tab, node):
+def test_key_is_searched_in_all_partitions(tab, node):
     node.create_topic("t", 2)
     for partition in (0, 1):
         node.produce("t", numbered([1, 11]), partition)
     page = tab.open(node, "/topics/t")
     page.get_by_role("textbox", name="Key").fill("key-1")
     page.get_by_label("Comparison of the key").select_option("exact")
-    expect_keys(page, [1])
-    tab.expect_text("murmur2")
-    tab.check_layout("records-key")
-    tab.button("Search all partitions").click()
     expect_keys(page, [1, 1])
+    tab.check_layout("records-key")
 
 
 def test_record_is_copied_and_sent_again(tab, node):

@@ -265,10 +265,6 @@ if (document.getElementById("records")) {
   });
   ottla.on("ottla:done", "#produce form", () => tailState === "off" && !query.has("from") && restart());
   ottla.on("ottla:done", "#deletion button", restart);
-  ottla.on("click", "#everywhere", () => {
-    form.elements.key_match.value = "exact_anywhere";
-    restart();
-  });
 
   const show = (box, message) => Object.assign(box, { textContent: message, hidden: !message });
 

@@ -21,7 +21,7 @@ use ottla_protocol::messages::produce_request::{PartitionProduceData, ProduceReq
 use ottla_protocol::messages::produce_response::PartitionProduceResponse;
 use ottla_protocol::record::{BatchBuilder, BatchOptions, RecordHeader};
 use ottla_protocol::types::BrokerId;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::metadata::{self, REQUEST_TIMEOUT, no_such_partition, rejection};
 use crate::view::{self, FormDialog, field, format};
@@ -39,12 +39,18 @@ pub(super) struct NewRecord {
     key: Option<String>,
     #[serde(default)]
     key_encoding: Encoding,
-    value: Option<String>,
+    /// `None` if the member is missing, and `Some(None)` if it is null.
+    #[serde(default, deserialize_with = "present")]
+    value: Option<Option<String>>,
     #[serde(default)]
     value_encoding: Encoding,
     #[serde(default)]
     headers: Vec<NewHeader>,
     partition: Option<usize>,
+}
+
+fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Option<String>>, D::Error> {
+    Option::deserialize(deserializer).map(Some)
 }
 
 #[derive(Deserialize)]
@@ -81,8 +87,17 @@ pub(super) async fn api(
     Json(record): Json<NewRecord>,
 ) -> Result<(StatusCode, Json<Produced>), HttpError> {
     let key = record.key_encoding.decode_part(&session, &name, Part::Key, record.key.as_deref()).await?;
-    let value =
-        record.value_encoding.decode_part(&session, &name, Part::Value, record.value.as_deref()).await?;
+
+    // A null value deletes the key from a compacted topic, so it is no default.
+    let text = match (&record.value, record.value_encoding) {
+        (Some(text), _) => text.as_deref(),
+        (None, Encoding::Null) => None,
+        (None, _) => {
+            return Err(HttpError::bad_request("`value` is missing; for a tombstone, set it to null"));
+        }
+    };
+    let value = record.value_encoding.decode_part(&session, &name, Part::Value, text).await?;
+
     let batch = encode(key.as_deref(), value.as_deref(), &record)?;
     append(&session, &name, record.partition, key.as_deref(), batch).await
 }

@@ -3,7 +3,6 @@
 use std::ops::Range;
 
 use axum::http::StatusCode;
-use ottla_client::partition_for_key;
 use ottla_protocol::types::BrokerId;
 use serde::Serialize;
 
@@ -44,8 +43,6 @@ pub(super) struct RecordPage {
     pub last_partition: usize,
     /// Number of partitions of the topic.
     pub partition_count: usize,
-    /// `true` if only the partition of an exact key was scanned, although the topic has others.
-    pub is_key_partition: bool,
     /// The first problems.
     pub problems: Vec<Problem>,
 }
@@ -53,9 +50,7 @@ pub(super) struct RecordPage {
 impl RecordPage {
     /// Returns `true` if `params` select all partitions, but the topic has too many for one scan.
     pub fn omits_partitions(&self, params: &ScanParams) -> bool {
-        params.partition.is_empty()
-            && !self.is_key_partition
-            && self.last_partition + 1 < self.partition_count
+        params.partition.is_empty() && self.last_partition + 1 < self.partition_count
     }
 }
 
@@ -83,18 +78,8 @@ pub(super) async fn browse(
     let topic = metadata::describe(client, name).await?;
     let count = topic.partitions.len();
 
-    // An exact key is searched only in the partition to which Kafka's producer would send it.
-    let is_by_key = params.key_match == "exact" && params.partition.is_empty() && count > 1;
-    let key_partition = match &filter.exact_key {
-        Some(key) if is_by_key => {
-            Some(partition_for_key(key, i32::try_from(count).unwrap_or(i32::MAX)) as usize)
-        }
-        _ => None,
-    };
-    let range = match key_partition {
-        Some(index) => index..index + 1,
-        None => params.partitions(count)?,
-    };
+    // A key can be in any partition: producers have different hashes, and added partitions move keys.
+    let range = params.partitions(count)?;
 
     let scope = CursorScope { topic_id: topic.topic_id, kind: start.kind(), first_partition: range.start };
     let cursor = if params.cursor.is_empty() { None } else { Some(scope.decode(&params.cursor)?) };
@@ -159,7 +144,6 @@ pub(super) async fn browse(
         first_partition: range.start,
         last_partition: range.end.saturating_sub(1),
         partition_count: count,
-        is_key_partition: key_partition.is_some(),
         problems: problems.take(PROBLEM_COUNT_MAX).cloned().collect(),
         records: scan.page,
     })

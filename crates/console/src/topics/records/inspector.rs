@@ -119,7 +119,7 @@ fn actions(topic: &str, record: &Record) -> Markup {
                 data-fill=(json!({ "partition": partition, "offset": offset }).to_string()) { "Send again" }
         }
         @if let Some(search) = search {
-            a.small href={ (url) "?key_match=exact&" (search) "&partition=" (partition) } {
+            a.small href={ (url) "?key_match=exact&" (search) } {
                 "Records with this key"
             }
         }

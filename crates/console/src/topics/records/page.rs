@@ -111,7 +111,7 @@ fn range_controls(params: &ScanParams, partition_count: usize) -> Markup {
 }
 
 fn search_controls(params: &ScanParams) -> Markup {
-    let matches = [("", "Key contains"), ("exact", "Key is"), ("exact_anywhere", "Key is, in any partition")];
+    let matches = [("", "Key contains"), ("exact", "Key is")];
     let encodings = [("", "Text"), ("schema", "JSON for the schema"), ("hex", "Hex"), ("base64", "Base64")];
     html! {
         div.toolbar {
@@ -121,9 +121,9 @@ fn search_controls(params: &ScanParams) -> Markup {
                     placeholder="Text in any field" aria-label="Text in any field";
                 kbd aria-hidden="true" { "/" }
             }
-            (select("key_match", "Comparison of the key", &matches, &params.key_match))
+            (select("key_match", "Comparison of the key", &matches, params.key_match.trim_end_matches("_anywhere")))
             input name="key" value=(params.key) spellcheck="false" placeholder="Key" aria-label="Key";
-            span data-when="key_match=exact,exact_anywhere" hidden {
+            span data-when="key_match=exact" hidden {
                 (select("key_encoding", "Format of the searched key", &encodings, &params.key_encoding))
             }
             input name="header" value=(params.header) spellcheck="false" placeholder="Header=value"

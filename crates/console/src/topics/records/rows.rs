@@ -114,14 +114,6 @@ fn row(topic: &str, record: &Record, columns: &[FieldPath]) -> Markup {
 
 fn notes(params: &ScanParams, page: &RecordPage) -> Markup {
     html! {
-        @if page.is_key_partition {
-            (view::notice(Tone::Info, html! {
-                "This shows only partition " (page.first_partition) ", where Java's producer puts this key \
-                 (murmur2). The key can be in another one if its producer uses librdkafka's default \
-                 partitioner, or if partitions were added since. "
-                button #everywhere .button.small type="button" { "Search all partitions" }
-            }))
-        }
         @if page.omits_partitions(params) {
             (view::notice(Tone::Info, html! {
                 "This shows partitions 0 to " (page.last_partition) " of "

@@ -284,7 +284,7 @@ async fn produced_fields_are_distinguished_filtered_and_truncated() {
         let html = http.get(page).await.body;
         assert!(html.contains("&lt;script&gt;") && !html.contains("<script>"), "{html}");
     }
-    let produced = http.send("POST", RECORDS, json!({"key": "bob"})).await.json();
+    let produced = http.send("POST", RECORDS, json!({"key": "bob", "value": null})).await.json();
     assert_eq!(produced["partition"], partition_for_key(b"bob", 7));
 }
 
@@ -325,7 +325,8 @@ async fn bad_parameters_are_rejected_with_their_names() {
     for (record, status, text) in [
         (json!({"value": "abc", "value_encoding": "hex"}), 400, "hex digits"),
         (json!({"key": "é", "key_encoding": "base64"}), 400, "the key must be Base64"),
-        (json!({"partition": 2}), 404, "no partition 2"),
+        (json!({"key": "k"}), 400, "for a tombstone, set it to null"),
+        (json!({"value": "v", "partition": 2}), 404, "no partition 2"),
         (json!({"value": "x".repeat(2_000)}), 400, "MESSAGE_TOO_LARGE"),
         (json!({"vaule": "x"}), 422, "vaule"),
     ] {
@@ -367,14 +368,14 @@ async fn concurrent_scans_are_limited_and_end_with_their_connections() {
 }
 
 #[tokio::test]
-async fn exact_key_is_searched_in_its_partition_or_in_all() {
+async fn exact_key_is_found_whichever_partitioner_has_placed_it() {
     let (_server, http, client) = start_with(topic(3)).await;
     let own = partition_for_key(b"<1>", 3);
     append(&client, own, Compression::None, &at([1, 11], 1)).await;
     append(&client, (own + 1) % 3, Compression::None, &[(2, "<1>".into(), "v".into())]).await;
     for (query, expected) in [
-        ("key=%3C1%3E&key_match=exact", vec![1]),
-        ("key=3c313e&key_match=exact&key_encoding=hex", vec![1]),
+        ("key=%3C1%3E&key_match=exact", vec![2, 1]),
+        ("key=3c313e&key_match=exact&key_encoding=hex", vec![2, 1]),
         ("key=%3C1%3E&key_match=exact_anywhere&limit=1", vec![2, 1]),
         (&format!("key=%3C1%3E&key_match=exact&partition={}", (own + 1) % 3), vec![2]),
         ("key=1&key_match=exact_anywhere", vec![]),
