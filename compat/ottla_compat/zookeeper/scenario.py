@@ -152,7 +152,7 @@ class Scenario:
         """Returns the stopped nodes to Kafka, and starts it."""
         for node_id in order:
             self.checks.expect("the fence stays until the last node", self.chroot.exists("/controller"))
-            done = self.cluster.nodes[node_id].migrate("rollback")
+            done = self.cluster.nodes[node_id].migrate("rollback", "--accept-warnings")
             self.expect_success(f"`migrate rollback` returns node {node_id}", done)
         remaining = [path for path in ("/ottla", "/controller") if self.chroot.exists(path)]
         self.checks.expect_no_problem("the claim and the fence are deleted", remaining)

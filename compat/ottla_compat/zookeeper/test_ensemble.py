@@ -124,7 +124,7 @@ def test_cluster_that_kafka_protected_is_taken_over_and_rolled_back(
         assert set(znodes[path].acls) == set(of_kafka["/controller_epoch"].acls), path
     create_user(target.node, "bob")
     target.stop()
-    done = target.node.migrate("rollback")
+    done = target.node.migrate("rollback", "--accept-warnings")
     assert done.returncode == 0, done.stderr
     assert chroot.dump()["/config/users/bob"].acls == of_kafka[f"/config/users/{sample.USER}"].acls
     target.start_as("kafka")
@@ -140,7 +140,7 @@ def test_cluster_on_zookeeper_3_4_is_taken_over_and_rolled_back(sample_cluster, 
         assert "/ottla/cluster" in chroot.dump()
         create_user(target.node, "bob")
         target.stop()
-        done = target.node.migrate("rollback")
+        done = target.node.migrate("rollback", "--accept-warnings")
         assert done.returncode == 0, done.stderr
         assert "/config/users/bob" in chroot.dump() and "/ottla" not in chroot.dump()
 

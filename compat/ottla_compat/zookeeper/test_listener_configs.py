@@ -115,7 +115,7 @@ def test_takeover_restart_and_rollback(sample_cluster, zookeeper_server):
 
     os.rename(store + ".new", store)
     node.configure({STORE_KEY: FILE[STORE_KEY], JAAS_KEY: None})
-    run(node, "migrate", "rollback")
+    run(node, "migrate", "rollback", "--accept-warnings")
     assert target.chroot.read_json("/config/brokers/1") == znode
     assert accepts(target.start_as("kafka").node, PASSWORD)
     assert sample.read_values(node.address, 0) == sample.VALUES

@@ -30,7 +30,7 @@ def succeed(done):
 
 
 def roll_back(node, *arguments):
-    return json.loads(succeed(node.migrate("rollback", "--json", *arguments)))
+    return json.loads(succeed(node.migrate("rollback", "--json", "--accept-warnings", *arguments)))
 
 
 def finalize(node, *arguments):
@@ -154,7 +154,7 @@ def test_recreated_topic_survives_two_takeovers_and_rollbacks(sample_cluster, ve
         assert sample.read_values(node.address, 0) == ([b"0", b"kafka"] if number else sample.VALUES)
         recreate_topic(client, sample.TOPIC, [1], [b"%d" % number])
         brokers.kill() if number else brokers.stop()
-        assert succeed(node.migrate("rollback")).splitlines()[-1] == COMPLETE
+        assert succeed(node.migrate("rollback", "--accept-warnings")).splitlines()[-1] == COMPLETE
 
         has_id = "topic_id" in brokers.chroot.read_json(f"/brokers/topics/{sample.TOPIC}")
         files = glob.glob(f"{node.directory}/*/{sample.TOPIC}-0/partition.metadata")
@@ -185,9 +185,10 @@ def test_passwords_are_encrypted_and_files_keep_their_owner(sample_cluster):
     expect_refusal(brokers, node, "password.encoder.secret is not set")
 
     node.configure({"password.encoder.secret": "encoder-2449"})
+    expect_refusal(brokers, node, "add --accept-warnings")
     owner = OTHER_USER_ID if os.geteuid() == 0 else os.geteuid()
     os.chown(node.data, owner, -1)
-    done = node.migrate("rollback")
+    done = node.migrate("rollback", "--accept-warnings")
     assert "ack.durability" in done.stderr and password not in succeed(done) + done.stderr
     assert password.encode() not in b"".join(znode.data or b"" for znode in brokers.chroot.dump().values())
     paths = glob.glob(f"{node.data}/**", recursive=True, include_hidden=True)

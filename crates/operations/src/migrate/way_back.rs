@@ -138,6 +138,19 @@ impl WayBack {
         ))
     }
 
+    /// Checks that Kafka would keep all that the cluster has.
+    ///
+    /// Errors: there are warnings. The message has each with its remedy.
+    pub fn check_warnings(&self) -> anyhow::Result<()> {
+        ensure!(
+            self.warnings.is_empty(),
+            "the return to Kafka is refused, and nothing was changed\n  {}\n  Follow this advice, or add \
+             --accept-warnings.",
+            self.warnings.join("\n  ")
+        );
+        Ok(())
+    }
+
     /// Adds one config of the topic or broker `name`, if it is set on that resource itself.
     fn add(&mut self, source: ConfigSource, name: &str, key: &str, value: &str) {
         let (subject, command) = match source {
@@ -160,7 +173,8 @@ impl WayBack {
         } else if key == DELETE_PROTECTION {
             if value.trim().eq_ignore_ascii_case("true") {
                 self.warnings.push(format!(
-                    "{subject} has {key}={value}, which Kafka does not honor: protect it with ACLs instead"
+                    "{subject} has {key}={value}, which Kafka does not honor: protect it with ACLs instead, \
+                     and run `ottla {command} --set {key}=false`"
                 ));
             }
         } else if key == FLOW_USER {

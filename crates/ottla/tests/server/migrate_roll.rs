@@ -75,17 +75,20 @@ async fn status_and_plan_follow_the_cluster() {
     cluster.shell.prints("migrate status", "", "the cluster has ottla.disk.reserve.bytes=5").await;
     cluster.run("broker alter --all --delete ottla.disk.reserve.bytes");
     cluster.shell.fails("migrate roll --to kafka --dry-run", "one replica go offline: 1 (single-0)");
-    cluster.prints("migrate roll --to kafka --dry-run --node 1,3", "2/2 node");
+    cluster.prints("migrate roll --to kafka --dry-run --node 1,3 --accept-warnings", "2/2 node");
     let remedy = "`ottla topic alter single --delete ack.durability`";
-    cluster.prints("migrate roll --to kafka --dry-run --accept-downtime", remedy);
+    cluster.shell.fails("migrate roll --to kafka --dry-run --accept-downtime", remedy);
 
     cluster.nodes[2].stop(Signal::TERM).await;
     cluster
         .wait_for("migrate status", |it| column(&it["nodes"], "state") == json!(["up", "up", "down"]))
         .await;
     let first = "1/3 node 3 (broker,controller on 127.0.0.1): would start";
-    cluster.prints("migrate roll --to kafka --dry-run --accept-downtime", first);
-    cluster.prints("migrate roll --to kafka --dry-run --node 1", "the quorum needs 2 of 3 voters");
+    cluster.prints("migrate roll --to kafka --dry-run --accept-downtime --accept-warnings", first);
+    cluster.prints(
+        "migrate roll --to kafka --dry-run --node 1 --accept-warnings",
+        "the quorum needs 2 of 3 voters",
+    );
 }
 
 #[tokio::test]
@@ -178,4 +181,19 @@ async fn roll_is_refused_if_acls_hide_a_topic_or_deny_elections() {
     alice.fails(roll, "CLUSTER_AUTHORIZATION_FAILED");
     admin.run("acl add alice --cluster --operation alter", "").unwrap();
     alice.prints(roll, "", "1/1 node 1").await;
+}
+
+#[tokio::test]
+async fn return_to_kafka_is_refused_until_the_trash_is_empty() {
+    let cluster = Cluster::start([node().set("ottla.trash.retention.ms", "86400000")]).await;
+    cluster.create("old", "--partitions 1").await;
+    cluster.run("topic delete old --yes");
+    cluster.shell.prints("migrate status", "", "the trash has 1 topic").await;
+
+    let roll = "migrate roll --to kafka --accept-downtime --stop false --start false";
+    cluster.shell.fails(roll, "`ottla trash empty --all`\n  Follow this advice, or add --accept-warnings");
+    cluster.prints(&format!("{roll} --dry-run --accept-warnings"), "1/1 node 1");
+
+    cluster.run("trash empty --all --yes");
+    cluster.shell.prints(&format!("{roll} --dry-run"), "", "1/1 node 1").await;
 }

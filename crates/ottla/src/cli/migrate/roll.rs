@@ -37,6 +37,10 @@ pub struct RollOptions {
     /// Continue although some partitions, or the quorum, cannot do without one of their nodes
     #[arg(long)]
     pub accept_downtime: bool,
+    /// Return to Kafka despite the warnings of `ottla migrate status`, such as topics in the trash, which
+    /// Kafka never erases
+    #[arg(long)]
+    pub accept_warnings: bool,
     /// Maximum time for each command and each wait, such as 90s or 30m
     #[arg(long, default_value = "10m", value_name = "DURATION")]
     pub step_timeout: Seconds,

@@ -18,7 +18,7 @@ Examples:
   ottla migrate rollback --config server.properties --dry-run
   ottla migrate rollback --config server.properties
   ottla migrate rollback --config node-1.properties --config node-2.properties
-  ottla migrate rollback --config server.properties --skip-node 3")]
+  ottla migrate rollback --config server.properties --skip-node 3 --accept-warnings")]
 pub struct RollbackOptions {
     /// The server.properties file with which the node runs; repeatable for several nodes on this host
     #[arg(long = "config", short = 'c', value_name = "FILE", value_hint = ValueHint::FilePath)]
@@ -45,6 +45,9 @@ pub struct RollbackOptions {
     /// 2.4, 2.7, 2.8 or 3.9, according to the znodes]
     #[arg(long, value_name = "VERSION")]
     pub kafka_version: Option<KafkaVersion>,
+    /// Continue despite the warnings that --dry-run shows, such as configs that Kafka lacks
+    #[arg(long)]
+    pub accept_warnings: bool,
     /// The mode and the confirmation.
     #[command(flatten)]
     pub confirmation: Confirmation,

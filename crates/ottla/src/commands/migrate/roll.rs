@@ -151,6 +151,9 @@ async fn prepare(
         election.map_err(|error| add_remedy(error.into()))?;
     }
 
+    if !remaining.is_empty() && !options.accept_warnings {
+        way_back.check_warnings()?;
+    }
     for warning in way_back.warnings.iter().chain(&plan.downtime(&survey, &limits)) {
         eprintln!("warning: {warning}");
     }

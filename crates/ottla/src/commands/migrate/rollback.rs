@@ -41,6 +41,12 @@ pub async fn run(options: RollbackOptions) -> anyhow::Result<ExitCode> {
     }
 
     if !mode.is_dry_run && report.kafka_version.is_some() {
+        ensure!(
+            warnings.is_empty() || options.accept_warnings,
+            "the rollback is refused, and nothing was changed\n  Remove the causes of the warnings, or add \
+             --accept-warnings."
+        );
+
         let question =
             format!("Return {names} to Kafka? Ottla can then start only after all nodes have returned.");
         options.confirmation.confirm(&question)?;
