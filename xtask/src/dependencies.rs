@@ -19,7 +19,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("broker", "CORE"),
     ("mirror", "protocol metadata coordinator"),
     ("table", "protocol metadata"),
-    ("security", ""),
+    ("security", "protocol"),
     ("migration", "protocol storage replication metadata broker security config"),
     ("client", "protocol security"),
     ("reports", "protocol metadata security client"),

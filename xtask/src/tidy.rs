@@ -5,6 +5,7 @@ mod json_trees;
 mod modules;
 mod record_readers;
 mod test_executables;
+mod text_readers;
 mod tuples;
 mod vocabulary;
 
@@ -24,6 +25,7 @@ pub fn run() -> anyhow::Result<()> {
         ("server modules", modules::check_server(&files)),
         ("test executables", test_executables::check(&files)),
         ("record readers", record_readers::check(&files)),
+        ("text readers", text_readers::check(&files)),
         ("JSON trees", json_trees::check(&files)),
         ("tuples", tuples::check(&files)),
         ("comment width", comments::check_width(&files)),

@@ -138,6 +138,9 @@ class BuiltIn:
 
 
 def differences(line, of_kafka, of_ottla):
+    # Kafka's tool exits with 0 after a reset has failed.
+    if "--reset-offsets" in line and "\nError: " in of_kafka:
+        of_kafka = of_kafka.replace("exit 0", "exit 1", 1)
     texts = [text.split("\n") for text in (of_kafka, of_ottla)]
     if UNORDERED.match(line):
         texts = [sorted(it.removeprefix(" ") for it in text) for text in texts]
@@ -154,7 +157,11 @@ def test_output_is_that_recorded_with_kafka(options, checks, tmp_path):
                 continue
             output, line = runner.run(case), f"{case.tool} {' '.join(case.arguments)}"
             with open(file_of(case)) as file:
-                diff = differences(line, *(it.split("stderr:\n")[0] for it in (file.read(), output)))
+                expected = file.read()
+            # Kafka's tool exits with 0 after it has lost a record.
+            if "ERROR Error when sending message" in expected:
+                expected = expected.replace("exit 0", "exit 1", 1)
+            diff = differences(line, *(it.split("stderr:\n")[0] for it in (expected, output)))
             # No tool here deletes the records that those cases miss.
             if case.area != "delete-records":
                 checks.expect(case.name, not diff, "\n      ".join([line, *diff]))

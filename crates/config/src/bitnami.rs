@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail, ensure};
 use ottla_protocol::scram::ScramMechanism;
 use ottla_security::jaas::{PLAIN_MODULE, SCRAM_MODULE};
+use ottla_security::text_file;
 
 use super::environment::parse_boolean;
 use super::review::Warning;
@@ -274,7 +275,7 @@ fn set_stores(environment: &Environment, settings: &mut Settings) -> anyhow::Res
             settings.set("ssl.keystore.location", file("keystore.jks"), &DEFAULT);
         } else {
             for (key, name) in [("key", "keystore.key"), ("certificate.chain", "keystore.pem")] {
-                let text = std::fs::read_to_string(file(name))
+                let text = text_file::read(file(name))
                     .with_context(|| format!("cannot read {}, which KAFKA_TLS_TYPE=PEM needs", file(name)))?;
                 settings.set(&format!("ssl.keystore.{key}"), text, &DEFAULT);
             }

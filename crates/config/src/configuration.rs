@@ -175,6 +175,11 @@ impl Configuration {
         let zookeeper = has_zookeeper.then(|| ZooKeeperSettings::new(environment, &settings));
         review::review(&mut settings, has_zookeeper, &mut warnings, rejected);
 
+        // Kafka ignores unknown keys, and a configuration that works there must start.
+        if !is_kafka_configuration && !has_zookeeper {
+            rejected.extend(review::misspelled_safety_keys(&settings, &warnings));
+        }
+
         let declared_topics = declared_topics::parse(environment, &mut warnings);
 
         let mut default_cluster_id = flags::variable(environment, "OTTLA_DEFAULT_CLUSTER_ID");

@@ -5,6 +5,7 @@
 use std::path::Path;
 
 use anyhow::Context;
+use ottla_security::text_file;
 
 use super::review::Warning;
 use super::settings::{Settings, Source};
@@ -59,7 +60,7 @@ pub(super) fn apply(
         let value = if is_location {
             path.display().to_string()
         } else {
-            let text = std::fs::read_to_string(&path);
+            let text = text_file::read(&path);
             text.with_context(|| format!("cannot read {} ({name})", path.display()))?.trim().to_owned()
         };
         settings.set(key, value, &Source::Variable(name.to_owned()));

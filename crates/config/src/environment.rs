@@ -5,6 +5,7 @@ use std::fmt;
 
 use anyhow::Context;
 use ottla_protocol::collect::CollectTree;
+use ottla_security::text_file;
 
 /// A set of environment variables. Its `Debug` output omits the values, which may be secrets.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -37,8 +38,7 @@ impl Environment {
         let Some(path) = self.get(&format!("{name}_FILE")) else {
             return Ok(self.get(name).map(str::to_owned));
         };
-        let text =
-            std::fs::read_to_string(path).with_context(|| format!("cannot read {path} ({name}_FILE)"))?;
+        let text = text_file::read(path).with_context(|| format!("cannot read {path} ({name}_FILE)"))?;
         Ok(Some(text.trim().to_owned()).filter(|text| !text.is_empty()))
     }
 

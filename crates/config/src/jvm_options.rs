@@ -47,7 +47,7 @@ const HONORED: [&str; 16] = [
 
 /// Returns the properties of all variables, and warns about those that Ottla does not apply.
 ///
-/// Errors: the file of a variable is unreadable, or a property requires revocation checks.
+/// Errors: the file of a variable or the trust store is unreadable, or a property requires revocation checks.
 pub(super) fn properties(
     environment: &Environment,
     settings: &Settings,
@@ -76,6 +76,14 @@ pub(super) fn properties(
              certificates. Deny their principals with ACLs, and remove the property"
         );
 
+        // Java trusts its public CAs instead, which admits every holder of a public certificate.
+        let names_trust_store = properties.get(TRUST_STORE).is_some_and(|path| !path.trim().is_empty());
+        ensure!(
+            !names_trust_store || jvm::trust_store(&properties).0.is_some(),
+            "the file of -D{TRUST_STORE} in {variable} cannot be read. Correct the path, or remove the property \
+             to trust the public CAs of the operating system"
+        );
+
         let mut warn = |is_affected: &dyn Fn(&str) -> bool, reason: &str| {
             let names = properties.keys().filter(|name| is_affected(name)).map(|name| format!("-D{name}"));
             let names = names.collect::<Vec<_>>().join(", ");
@@ -87,10 +95,6 @@ pub(super) fn properties(
         let is_standard = |name: &str| STANDARD_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
         warn(&is_jmx, "Ottla has no JMX, and serves Prometheus metrics itself");
         warn(&|name| is_standard(name) && !is_jmx(name) && !HONORED.contains(&name), "Ottla is not a JVM");
-        warn(
-            &|name| name == TRUST_STORE && jvm::trust_store(&properties).0.is_none(),
-            "the file cannot be read, so the public CAs of the operating system are trusted",
-        );
         warn(
             &|name| has_store && (name == TRUST_STORE || name.ends_with(".proxyHost")),
             "the object store does not use it; set HTTPS_PROXY, or SSL_CERT_FILE to a PEM file",

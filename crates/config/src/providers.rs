@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use ottla_metadata::config::{Placeholder, StaticConfig, parse_properties, placeholders};
+use ottla_security::text_file;
 use regex::bytes::Regex;
 
 use super::review::Rejected;
@@ -163,7 +164,9 @@ impl AllowedPaths {
         let canonical = path.canonicalize().with_context(unreadable)?;
         let is_allowed = self.0.is_empty() || self.0.iter().any(|allowed| canonical.starts_with(allowed));
         ensure!(is_allowed, "{} is outside of allowed.paths", path.display());
-        std::fs::read_to_string(canonical).with_context(unreadable)
+
+        // Kafka's providers read UTF-8, also in a properties file.
+        text_file::read(canonical).with_context(unreadable)
     }
 }
 

@@ -30,6 +30,23 @@ const REPLACED: [(&str, &str); 8] = [
     ("port", "listeners"),
 ];
 
+/// The keys whose default opens a node, or keeps fewer records or copies than its operator may want.
+const SAFETY_KEYS: [&str; 13] = [
+    "ack.durability",
+    "authorizer.class.name",
+    "default.replication.factor",
+    "listener.security.protocol.map",
+    "log.cleanup.policy",
+    "log.dir",
+    "log.dirs",
+    "log.retention.hours",
+    "log.retention.minutes",
+    "log.retention.ms",
+    "metadata.log.dir",
+    "min.insync.replicas",
+    "ssl.client.auth",
+];
+
 /// A setting that does not prevent the start, but probably does not do what the operator intends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning {
@@ -130,6 +147,25 @@ pub(super) fn review(
     }));
 }
 
+/// Returns the unknown keys of `warnings` that are probably meant to be one of [`SAFETY_KEYS`].
+pub(super) fn misspelled_safety_keys(settings: &Settings, warnings: &[Warning]) -> Vec<Rejected> {
+    let names = listeners::known_names(settings);
+    let is_misspelled = |key: &str| {
+        let intended = suggestion(key, &names).and_then(|intended| definition(&intended));
+        intended.is_some_and(|intended| SAFETY_KEYS.contains(&intended.name))
+    };
+
+    let unknown =
+        warnings.iter().filter(|warning| !is_known(&warning.key) && broker_def(&warning.key).is_none());
+    unknown
+        .filter(|warning| is_misspelled(&warning.key))
+        .map(|warning| Rejected {
+            key: warning.key.clone(),
+            error: anyhow!("{warning}\n  Correct or remove it."),
+        })
+        .collect()
+}
+
 /// Returns `true` if `key` can be part of the static configuration.
 pub fn is_known(key: &str) -> bool {
     // `check` returns the unknown keys. It fails only for the value of a known key, here for the empty one.
@@ -199,7 +235,7 @@ pub fn why_unknown(key: &str, suggestion: Option<String>, has_zookeeper: bool) -
 }
 
 /// Returns `true` if `text` has the form of a key. Anything else may be a line of a private key.
-fn resembles_key(text: &str) -> bool {
+pub(super) fn resembles_key(text: &str) -> bool {
     let is_word = |word: &str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_lowercase());
     text.split_once('.').is_some_and(|(first, _)| is_word(first))
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))

@@ -22,6 +22,7 @@ use ottla_metadata::authorizer::STANDARD_AUTHORIZER;
 use ottla_metadata::config::{BrokerConfig, StaticConfig};
 use ottla_protocol::collect::CollectTree;
 use ottla_security::jaas::SCRAM_MODULE;
+use ottla_security::text_file;
 use ottla_storage::layout::{CLUSTER_METADATA_DIR, META_PROPERTIES};
 
 use crate::hosts::{advertised_host, configured_hosts, host_name};
@@ -241,7 +242,7 @@ impl SecureMode {
 
 /// Returns `None` if the file does not exist.
 fn read_authority(path: &Path) -> anyhow::Result<Option<Authority>> {
-    let authority = match std::fs::read_to_string(path) {
+    let authority = match text_file::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         text => text.map_err(Into::into).and_then(|text| Authority::from_pem(&text)),
     };

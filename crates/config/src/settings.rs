@@ -5,8 +5,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
-use ottla_metadata::config::{StaticConfig, parse_properties, properties_text};
+use anyhow::{Context, ensure};
+use ottla_metadata::config::{StaticConfig, parse_properties};
+use ottla_protocol::properties::logical_lines;
+use ottla_security::text_file;
+
+use super::review;
+use super::translation::old_key;
 
 /// Keys that set the same thing. Kafka prefers one of them, or rejects the pair, wherever they come from, so
 /// a key hides the others of its group in lower layers.
@@ -141,16 +146,20 @@ impl Settings {
         path: &Path,
         source: fn(PathBuf, usize) -> Source,
     ) -> anyhow::Result<()> {
-        let text = std::fs::read(path)
-            .map(properties_text)
+        let text = text_file::read_properties(path)
             .with_context(|| format!("cannot read configuration file {}", path.display()))?;
-
-        // Some editors start a UTF-8 file with a byte order mark, which would become part of the first key.
-        let text = text.trim_start_matches('\u{feff}');
-        let properties = parse_properties(text)
+        let properties = parse_properties(&text)
             .with_context(|| format!("cannot parse configuration file {}", path.display()))?;
 
-        for ((key, value), line) in properties.into_iter().zip(first_lines(text)) {
+        // Almost any text is a valid properties file. With none of its settings, a node would start as a new
+        // cluster without security.
+        ensure!(
+            properties.is_empty() || properties.iter().any(|(key, _)| is_setting(key)),
+            "{} is not the configuration of a broker: it has no setting, such as log.dirs=/var/lib/ottla",
+            path.display()
+        );
+
+        for ((key, value), (line, _)) in properties.into_iter().zip(logical_lines(&text)) {
             self.set(&key, value, &source(path.to_owned(), line));
         }
         Ok(())
@@ -195,19 +204,7 @@ pub(super) fn is_continued(line: &str) -> bool {
     line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
 }
 
-/// Returns the number of the line, starting at 1, on which each property of `text` begins.
-fn first_lines(text: &str) -> Vec<usize> {
-    let mut numbers = Vec::new();
-    let mut is_continuation = false;
-    for (index, line) in text.replace("\r\n", "\n").replace('\r', "\n").lines().enumerate() {
-        let line = line.trim_start_matches([' ', '\t', '\x0c']);
-        if !is_continuation {
-            if line.is_empty() || line.starts_with(['#', '!']) {
-                continue;
-            }
-            numbers.push(index + 1);
-        }
-        is_continuation = is_continued(line);
-    }
-    numbers
+/// Returns `true` if `key` has the form of a broker's key, in any version of Kafka.
+fn is_setting(key: &str) -> bool {
+    review::is_known(key) || old_key(key).is_some() || review::resembles_key(key)
 }

@@ -48,7 +48,7 @@ pub use definition::{ConfigDef, ConfigType, DefaultValue, EmptyList, Status, Upd
 pub use layers::{ConfigLayers, ConfigSource, Resolved};
 pub use listeners::{Listener, parse_listeners};
 pub use number_set::NumberSet;
-pub use ottla_protocol::properties::{PropertiesError, parse_properties, properties_text};
+pub use ottla_protocol::properties::{PropertiesError, parse_properties};
 pub use placeholder::{Placeholder, placeholders};
 pub use static_config::{StaticConfig, StaticConfigError};
 pub use token_secret::TokenSecret;

@@ -35,6 +35,7 @@ mod reference;
 pub mod remote;
 pub mod restore;
 pub mod schema;
+pub mod stdin;
 pub mod storage;
 pub mod support_bundle;
 pub mod table;

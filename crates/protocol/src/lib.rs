@@ -29,6 +29,7 @@ pub mod record;
 pub mod role;
 pub mod scram;
 pub mod share_fetch_response;
+pub mod text;
 pub mod throttle_time;
 pub mod time;
 pub mod types;

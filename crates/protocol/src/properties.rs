@@ -7,6 +7,8 @@
 use std::iter::Peekable;
 use std::str::Chars;
 
+use crate::text::{self, Encoding, TextError};
+
 /// A syntax error in a properties file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {reason}")]
@@ -17,12 +19,44 @@ pub struct PropertiesError {
     pub reason: &'static str,
 }
 
-/// Decodes the bytes of a properties file: as UTF-8 if they are valid UTF-8, otherwise as ISO 8859-1, which
-/// is the encoding that Kafka assumes.
-#[must_use]
-pub fn properties_text(bytes: Vec<u8>) -> String {
-    String::from_utf8(bytes)
-        .unwrap_or_else(|error| error.as_bytes().iter().copied().map(char::from).collect())
+/// The reason that the bytes of a properties file are not accepted as its text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum EncodingError {
+    /// The bytes are not text.
+    #[error(transparent)]
+    Text(#[from] TextError),
+    /// The property that starts on this line means something else to Kafka than an editor shows.
+    #[error(
+        "line {0} has characters in UTF-8 or another encoding, but Kafka reads this file as ISO 8859-1 \
+         (Latin-1); write each as an escape, such as \\u00fc for ü. If only Ottla reads the file, you can \
+         instead save it as UTF-8 with a byte order mark"
+    )]
+    Ambiguous(usize),
+}
+
+/// Decodes the bytes of a properties file. Without a byte order mark they are ISO 8859-1, as in Kafka's
+/// `Utils.loadProps`.
+///
+/// Errors: [`EncodingError`].
+pub fn properties_text(bytes: &[u8]) -> Result<String, EncodingError> {
+    let text = text::decode(bytes, Encoding::Latin1)?;
+    if text::has_byte_order_mark(bytes) {
+        return Ok(text);
+    }
+
+    match logical_lines(&text).into_iter().find(|(_, line)| is_ambiguous(line)) {
+        Some((number, _)) => Err(EncodingError::Ambiguous(number)),
+        None => Ok(text),
+    }
+}
+
+/// Returns `true` if the bytes of `line` were probably not saved as ISO 8859-1. For example, Kafka reads a
+/// password `ü` in UTF-8 as `Ã¼`. Either reading would be another password than some clients have.
+fn is_ambiguous(line: &str) -> bool {
+    // Only the additions of Windows, such as `€`, are above U+00FF. Kafka reads them as control characters.
+    let Ok(bytes) = line.chars().map(u8::try_from).collect::<Result<Vec<_>, _>>() else { return true };
+
+    !bytes.is_ascii() && str::from_utf8(&bytes).is_ok()
 }
 
 /// Parses properties text into key-value pairs, in file order. A duplicate key yields several pairs; as in
@@ -31,6 +65,22 @@ pub fn properties_text(bytes: Vec<u8>) -> String {
 /// Errors: a `\u` escape without four hexadecimal digits.
 pub fn parse_properties(text: &str) -> Result<Vec<(String, String)>, PropertiesError> {
     let mut entries = Vec::new();
+    for (line, logical) in logical_lines(text) {
+        let error = |reason| PropertiesError { line, reason };
+        let mut chars = logical.chars().peekable();
+        let key = unescape(&mut chars, true).map_err(error)?;
+        skip_separator(&mut chars);
+        let value = unescape(&mut chars, false).map_err(error)?;
+        entries.push((key, value));
+    }
+    Ok(entries)
+}
+
+/// Returns the text of each property, after the number of its first line, which starts at 1. Comments are
+/// dropped, and continued lines are joined.
+#[must_use]
+pub fn logical_lines(text: &str) -> Vec<(usize, String)> {
+    let mut logical_lines = Vec::new();
 
     // A carriage return alone also ends a line in Java.
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
@@ -51,15 +101,10 @@ pub fn parse_properties(text: &str) -> Result<Vec<(String, String)>, PropertiesE
             }
         }
 
-        let error = |reason| PropertiesError { line: index + 1, reason };
-        let mut chars = logical.chars().peekable();
-        let key = unescape(&mut chars, true).map_err(error)?;
-        skip_separator(&mut chars);
-        let value = unescape(&mut chars, false).map_err(error)?;
-        entries.push((key, value));
+        logical_lines.push((index + 1, logical));
     }
 
-    Ok(entries)
+    logical_lines
 }
 
 fn is_blank(c: char) -> bool {
@@ -165,10 +210,26 @@ mod tests {
     }
 
     #[test]
-    fn latin_1_and_utf_8_files_are_both_read() {
-        for bytes in [&b"# r\xe9seau\rrack=Z\xfcrich\r\n"[..], "# réseau\nrack=Zürich".as_bytes()] {
-            let entries = parse_properties(&properties_text(bytes.to_vec())).unwrap();
-            assert_eq!(entries, [("rack".to_owned(), "Zürich".to_owned())]);
+    fn file_is_latin_1_unless_it_has_a_byte_order_mark() {
+        for bytes in [
+            &b"# r\xe9seau\rrack=Z\xfcrich\r\n"[..],
+            "\u{feff}rack=Zürich".as_bytes(),
+            "# réseau – €\nrack=Z\\u00fcrich".as_bytes(),
+        ] {
+            assert_eq!(parsed(&properties_text(bytes).unwrap()), [pair("rack", "Zürich")]);
+        }
+    }
+
+    #[test]
+    fn property_that_kafka_would_misread_is_rejected() {
+        for bytes in [
+            "a=1\nrack=Zürich".as_bytes(),
+            "a=1\nusers=a,\\\n  Öz".as_bytes(),
+            // Two files were concatenated.
+            "a=1\n\u{feff}log.dirs=/data".as_bytes(),
+            b"a=1\npassword=5\x80",
+        ] {
+            assert_eq!(properties_text(bytes), Err(EncodingError::Ambiguous(2)));
         }
     }
 }

@@ -68,7 +68,7 @@ pub fn parse(variable: &str, text: &str) -> Properties {
 pub fn of_process() -> &'static Properties {
     static PROPERTIES: LazyLock<Properties> = LazyLock::new(|| {
         let text = |name: &str| match env::var(format!("{name}_FILE")) {
-            Ok(path) if !path.is_empty() => fs::read_to_string(path).ok(),
+            Ok(path) if !path.is_empty() => crate::text_file::read(path).ok(),
             _ => env::var(name).ok(),
         };
         VARIABLES.into_iter().flat_map(|name| parse(name, &text(name).unwrap_or_default())).collect()

@@ -7,6 +7,7 @@ mod java_regex;
 pub mod json;
 pub mod jvm;
 pub mod kerberos;
+pub mod text_file;
 pub mod tls;
 
 pub use configs::{Config, Configs};

@@ -16,6 +16,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use ottla_protocol::collect::CollectTree;
+use ottla_protocol::text::{Encoding, decode_lossy};
 use ottla_protocol::types::{BrokerId, DirectoryId};
 
 use crate::error::StorageError;
@@ -179,8 +180,7 @@ pub fn check_agreement<'a>(
 /// Parses a Java properties file. The last value of a repeated key wins. A file with a malformed escape has
 /// no keys, so it is rejected, as by Kafka.
 fn parse_properties(bytes: &[u8]) -> BTreeMap<String, String> {
-    // Java reads a properties file as ISO 8859-1, in which each byte is one character.
-    let text: String = bytes.iter().copied().map(char::from).collect();
+    let text = decode_lossy(bytes, Encoding::Latin1);
     ottla_protocol::properties::parse_properties(&text).unwrap_or_default().into_iter().collect_map()
 }
 

@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ottla_security::text_file;
 use serde_json::{Map, Value};
 
 use super::token_endpoint::TokenEndpoint;
@@ -63,7 +64,7 @@ impl TokenSource {
         match self {
             Self::File(path) => {
                 let owned = path.clone();
-                let read = tokio::task::spawn_blocking(move || std::fs::read_to_string(owned)).await;
+                let read = tokio::task::spawn_blocking(move || text_file::read(owned)).await;
                 read.map_err(io::Error::other).flatten().map_err(|error| {
                     let path = path.display();
                     AuthenticationError::Credentials(format!("cannot read the token file {path}: {error}"))

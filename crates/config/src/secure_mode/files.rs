@@ -6,6 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::path::Path;
 
 use anyhow::Context;
+use ottla_security::text_file;
 
 /// The mode of a file with a secret.
 pub(super) const OWNER_ONLY: u32 = 0o600;
@@ -33,7 +34,7 @@ pub(super) fn create_private_dir(dir: &Path) -> anyhow::Result<()> {
 }
 
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {
-    fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
+    text_file::read(path).with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// Replaces the file atomically and durably.

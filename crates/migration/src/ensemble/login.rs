@@ -9,6 +9,7 @@ use ottla_config::problem::Problem;
 use ottla_security::jaas::{self, KERBEROS_MODULE, LoginModule};
 use ottla_security::jvm;
 use ottla_security::kerberos::{CLIENT_KEYTAB, check_environment};
+use ottla_security::text_file;
 use zookeeper_client::SaslOptions;
 
 use super::EnsembleError;
@@ -60,7 +61,7 @@ impl LoginConfig {
 
         let path = &jvm::jaas_file(properties).unwrap_or_default();
         let invalid = |reason: String| EnsembleError::Credentials(format!("{path}: {reason}"));
-        let content = std::fs::read_to_string(path).map_err(|error| invalid(error.to_string()))?;
+        let content = text_file::read_jaas(path).map_err(|error| invalid(error.to_string()))?;
         let sections = jaas::parse_file(&content, properties).map_err(|error| invalid(error.to_string()))?;
 
         // A file without the default section only has logins for other purposes. A section that was named

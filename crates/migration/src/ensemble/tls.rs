@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use ottla_config::problem::Problem;
+use ottla_security::text_file;
 use ottla_security::tls::ClientTls;
 use ottla_security::{Config, Configs};
 
@@ -104,7 +105,7 @@ impl TlsConfig {
     pub(super) fn load(&self) -> Result<ClientTls, EnsembleError> {
         let mut complete = self.clone();
         for (key, path) in &self.password_files {
-            let content = std::fs::read_to_string(path)
+            let content = text_file::read(path)
                 .map_err(|error| EnsembleError::Credentials(format!("{path}: {error}")))?;
             complete.configs.insert(key, Config { key: path.clone(), value: content.trim_end().to_owned() });
         }

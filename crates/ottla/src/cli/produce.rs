@@ -11,7 +11,8 @@ use super::{ClusterOptions, Escaped, KeyValue, OutputOptions, RegistryOptions, S
 /// Options of `ottla produce`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Each line is a record. Unless --acks is 0 or 1, the producer is idempotent: no duplicates, no reordering.
+Each line is a record, so a file of JSON Lines needs no --input.
+Unless --acks is 0 or 1, the producer is idempotent: no duplicates, no reordering.
 A broker with auto.create.topics.enable creates a missing topic, and a note reports that.
 
 Examples:
@@ -30,12 +31,12 @@ pub struct ProduceOptions {
     /// Read from a file instead of standard input; repeatable
     #[arg(long, short, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub file: Vec<PathBuf>,
-    /// Input format
-    #[arg(long, short, value_enum, default_value = "lines")]
-    pub input: InputFormat,
-    /// Delimiter between records (escapes: \n \r \t \0 \\)
-    #[arg(long, short = 'D', default_value = "\\n", value_name = "TEXT")]
-    pub delimiter: Escaped,
+    /// Input format [default: lines, or binary with --delimiter]
+    #[arg(long, short, value_enum)]
+    pub input: Option<InputFormat>,
+    /// Delimiter between records (escapes: \n \r \t \0 \\) [default: \n]
+    #[arg(long, short = 'D', value_name = "TEXT")]
+    pub delimiter: Option<Escaped>,
     /// Separator between key and value; a record without it has no key
     #[arg(long, short = 'K', value_name = "TEXT")]
     pub key_separator: Option<Escaped>,
@@ -105,10 +106,20 @@ fn reject_record(_: &str) -> Result<String, &'static str> {
 /// The input format of `ottla produce`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum InputFormat {
-    /// Records separated by a delimiter.
+    /// Text: a line may end with CR LF, and a byte order mark selects UTF-8 or UTF-16.
     Lines,
-    /// JSON objects, as printed by `ottla consume --json`.
+    /// Records with every byte that is not part of a delimiter.
+    Binary,
+    /// Records with their keys and headers, as printed by `ottla consume --json`.
     Json,
+}
+
+impl ProduceOptions {
+    /// Returns the format of `--input`, or its default.
+    pub fn input_format(&self) -> InputFormat {
+        let default = if self.delimiter.is_some() { InputFormat::Binary } else { InputFormat::Lines };
+        self.input.unwrap_or(default)
+    }
 }
 
 /// A compression codec.

@@ -5,11 +5,15 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, ensure};
 use ottla_client::{ConsumerRecord, Header, Headers, Record, Timestamp};
 use ottla_protocol::record::reader::HEADER_COUNT_MAX;
+use ottla_protocol::text::{Encoding, decode};
+use ottla_registry::schema::compact_json;
 use ottla_reports::json::Bytes;
-use ottla_security::json;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::base64;
@@ -45,44 +49,90 @@ fn bytes_to_json(bytes: Option<&[u8]>) -> Value {
     json!(bytes.map(Bytes::new))
 }
 
+/// The members of a record's JSON object. Another member shows that the object is a user's own, whose content
+/// would be dropped.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Envelope<'a> {
+    #[serde(borrow)]
+    key: Option<&'a RawValue>,
+    /// It is required, because a null value deletes the key from a compacted topic.
+    value: &'a RawValue,
+    timestamp: Option<i64>,
+    headers: Option<Vec<(String, &'a RawValue)>>,
+
+    // These describe the record that was read. The command selects the destination.
+    #[serde(rename = "topic")]
+    _topic: Option<String>,
+    #[serde(rename = "partition")]
+    _partition: Option<i32>,
+    #[serde(rename = "offset")]
+    _offset: Option<i64>,
+    #[serde(rename = "timestamp_type")]
+    _timestamp_type: Option<IgnoredAny>,
+    #[serde(rename = "delivery_count")]
+    _delivery_count: Option<IgnoredAny>,
+    #[serde(rename = "key_decoded")]
+    _key_decoded: Option<IgnoredAny>,
+    #[serde(rename = "value_decoded")]
+    _value_decoded: Option<IgnoredAny>,
+}
+
+/// The form of bytes that are not UTF-8.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Encoded {
+    base64: String,
+}
+
 /// Parses the JSON object in `line` as a record for `topic`.
 ///
-/// The object's topic, partition and offset are ignored, because the command selects the destination. A value
-/// that is a JSON object or number is sent as its JSON text.
+/// A key or value that is neither a string nor null is sent as its JSON text, without white space. So numbers
+/// keep their digits.
 pub fn from_json(line: &[u8], topic: &Arc<str>) -> anyhow::Result<Record> {
-    let object = json::parse_unbounded(line).context("not a JSON object")?;
-    let Value::Object(fields) = object else { bail!("not a JSON object") };
+    let line = decode(line, Encoding::Utf8)?;
+    let envelope = parse_envelope(&line).map_err(|error| {
+        anyhow!(
+            "the line is not a record as `ottla consume --json` prints it: {error}\n  To send each line as a \
+             value, omit `--input json`. A record is {{\"key\": ..., \"value\": ...}}, and a tombstone has \
+             \"value\": null."
+        )
+    })?;
 
     let mut record = Record::new(Arc::clone(topic));
-    record.key = bytes_from_json(fields.get("key")).context("key")?.map(Into::into);
-    record.value = bytes_from_json(fields.get("value")).context("value")?.map(Into::into);
-    record.timestamp = match fields.get("timestamp") {
-        None | Some(Value::Null) => None,
-        Some(time) => Some(Timestamp(time.as_i64().context("timestamp is not an integer")?)),
-    };
+    if let Some(key) = envelope.key {
+        record.key = bytes_from_json(key).context("key")?;
+    }
+    record.value = bytes_from_json(envelope.value).context("value")?;
+    record.timestamp = envelope.timestamp.map(Timestamp);
 
-    if let Some(headers) = fields.get("headers").filter(|headers| !headers.is_null()) {
-        for header in headers.as_array().context("headers is not a list")? {
-            let Some([Value::String(name), value]) = header.as_array().map(Vec::as_slice) else {
-                bail!("a header is not [\"name\", value]");
-            };
-            let value = bytes_from_json(Some(value)).context("header value")?.map(Into::into);
-            record.headers.push(Header { name: name.as_str().into(), value });
-        }
+    for (name, value) in envelope.headers.unwrap_or_default() {
+        let value = bytes_from_json(value).context("header value")?;
+        record.headers.push(Header { name: name.as_str().into(), value });
     }
     Ok(record)
 }
 
-fn bytes_from_json(value: Option<&Value>) -> anyhow::Result<Option<Vec<u8>>> {
-    match value {
-        None | Some(Value::Null) => Ok(None),
-        Some(Value::String(text)) => Ok(Some(text.clone().into_bytes())),
-        Some(Value::Object(fields)) if fields.len() == 1 && fields.contains_key("base64") => {
-            let text = fields["base64"].as_str().context("base64 is not a string")?;
-            base64::decode(text).context("base64 cannot be decoded").map(Some)
-        }
-        Some(other) => Ok(Some(other.to_string().into_bytes())),
-    }
+fn parse_envelope(line: &str) -> anyhow::Result<Envelope<'_>> {
+    // serde would also fill a struct from a list.
+    ensure!(line.trim_start().starts_with('{'), "it is not a JSON object");
+    Ok(serde_json::from_str::<Envelope<'_>>(line)?)
+}
+
+fn bytes_from_json(raw: &RawValue) -> anyhow::Result<Option<bytes::Bytes>> {
+    let text = raw.get();
+    let bytes = if text == "null" {
+        return Ok(None);
+    } else if text.starts_with('"') {
+        serde_json::from_str::<String>(text)?.into_bytes()
+    } else if text.starts_with('{')
+        && let Ok(encoded) = serde_json::from_str::<Encoded>(text)
+    {
+        base64::decode(&encoded.base64).context("base64 cannot be decoded")?
+    } else {
+        compact_json(text).into_bytes()
+    };
+    Ok(Some(bytes.into()))
 }
 
 #[cfg(test)]
@@ -123,23 +173,39 @@ mod tests {
     }
 
     #[test]
-    fn objects_are_sent_as_their_text_and_missing_fields_are_null() {
-        let record = from_json(br#"{"value":{"a":1}}"#, &"t".into()).unwrap();
-        assert_eq!(record, Record::new("t").value(r#"{"a":1}"#));
+    fn object_is_sent_with_its_digits_and_its_order() {
+        let line =
+            br#"{"key": 1.10, "value": {"z": 1.234567890123456789, "a": [123456789012345678901234, "b c"]}}"#;
+        let value = r#"{"z":1.234567890123456789,"a":[123456789012345678901234,"b c"]}"#;
+        assert_eq!(from_json(line, &"t".into()).unwrap(), Record::new("t").key("1.10").value(value));
     }
 
     #[test]
-    fn invalid_record_is_rejected() {
+    fn tombstone_needs_an_explicit_null() {
+        assert_eq!(
+            from_json(br#"{"key":"k","value":null}"#, &"t".into()).unwrap(),
+            Record::new("t").key("k")
+        );
+        assert!(from_json(br#"{"key":"k"}"#, &"t".into()).is_err());
+    }
+
+    #[test]
+    fn line_that_is_not_a_record_is_rejected_with_the_remedy() {
         for line in [
-            "",
-            "[]",
+            "{}",
             "{",
-            r#"{"timestamp":"x"}"#,
-            r#"{"headers":{}}"#,
-            r#"{"headers":[["a"]]}"#,
-            r#"{"key":{"base64":"*"}}"#,
+            r#"["k","v",1,[],"t",0,0,0,0,0,0]"#,
+            r#"{"item":"apples"}"#,
+            r#"{"sensor":"a","value":3}"#,
+            r#"{"key":"k","payload":"v"}"#,
+            r#"{"value":1,"value":2}"#,
+            r#"{"value":1,"timestamp":"x"}"#,
+            r#"{"value":1,"headers":{}}"#,
+            r#"{"value":1,"headers":[["a"]]}"#,
         ] {
-            assert!(from_json(line.as_bytes(), &"t".into()).is_err(), "{line}");
+            let error = from_json(line.as_bytes(), &"t".into()).unwrap_err().to_string();
+            assert!(error.contains("omit `--input json`"), "{line}: {error}");
         }
+        assert!(from_json(br#"{"value":{"base64":"*"}}"#, &"t".into()).is_err());
     }
 }

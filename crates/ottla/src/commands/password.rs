@@ -4,6 +4,9 @@ use std::io::IsTerminal;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
+use ottla_security::text_file;
+
+use super::stdin;
 
 /// The environment variable with the password of `--sasl-user`.
 const VARIABLE: &str = "OTTLA_SASL_PASSWORD";
@@ -43,7 +46,7 @@ pub fn for_new_credential(user: &str, file: Option<&Path>) -> anyhow::Result<Str
     }
 
     if !std::io::stdin().is_terminal() {
-        let line = std::io::stdin().lines().next().transpose()?;
+        let line = stdin::lines().next().transpose().context("standard input")?;
         return first_line(&line.unwrap_or_default()).context("standard input");
     }
 
@@ -53,7 +56,7 @@ pub fn for_new_credential(user: &str, file: Option<&Path>) -> anyhow::Result<Str
 }
 
 fn from_file(path: &Path) -> anyhow::Result<String> {
-    let password = std::fs::read_to_string(path).map_err(Into::into).and_then(|text| first_line(&text));
+    let password = text_file::read(path).map_err(Into::into).and_then(|text| first_line(&text));
     password.with_context(|| format!("cannot read the password file {}", path.display()))
 }
 

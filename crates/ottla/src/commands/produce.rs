@@ -1,12 +1,11 @@
 //! `ottla produce`: sends input from files or standard input as records.
 
 mod input;
+mod source;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::fs::File;
-use std::io::{self, IsTerminal, Read};
-use std::path::PathBuf;
+use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,12 +24,11 @@ use serde_json::json;
 use tokio::sync::mpsc;
 
 use self::input::{Parser, Splitter};
+use self::source::Source;
 use super::watchdog::{Needs, Watchdog};
 use super::{lookup, output, schema};
 use crate::cli::ProduceOptions;
 
-/// Size in bytes of the chunks in which input is read.
-const READ_SIZE: usize = 256 << 10;
 /// Maximum number of chunks that are read ahead.
 const READ_AHEAD: usize = 4;
 /// Number of records between two checks of the delivery results.
@@ -235,9 +233,9 @@ impl RecordSender<'_> {
     async fn send_all(&self, progress: &ProgressBar) -> anyhow::Result<()> {
         let options = self.options;
         let (chunks, mut read) = mpsc::channel(READ_AHEAD);
-        let files = options.file.clone();
+        let source = Source::of(options);
         // Reading a terminal can block indefinitely, so the runtime does not wait for this task at shutdown.
-        let _reader = tokio::task::spawn_blocking(move || read_all(files, &chunks));
+        let _reader = tokio::task::spawn_blocking(move || source.read_all(&chunks));
 
         let parser = Parser::of(options);
         let mut splitter = Splitter::new(options);
@@ -378,38 +376,6 @@ impl Totals {
 fn size(record: &Record) -> u64 {
     let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, |bytes| bytes.len() as u64);
     length(&record.key) + length(&record.value)
-}
-
-/// Reads `files` in order, or standard input, until the end or until the receiver is dropped. An empty chunk
-/// marks the end of each source.
-fn read_all(files: Vec<PathBuf>, chunks: &mpsc::Sender<anyhow::Result<Vec<u8>>>) {
-    let result = if files.is_empty() {
-        read_chunks(&mut io::stdin().lock(), chunks).context("cannot read standard input")
-    } else {
-        files.into_iter().try_for_each(|path| {
-            let read = File::open(&path).and_then(|mut file| read_chunks(&mut file, chunks));
-            read.with_context(|| format!("cannot read {}", path.display()))
-        })
-    };
-    if let Err(error) = result {
-        let _ = chunks.blocking_send(Err(error));
-    }
-}
-
-fn read_chunks(source: &mut impl Read, chunks: &mpsc::Sender<anyhow::Result<Vec<u8>>>) -> io::Result<()> {
-    loop {
-        let mut chunk = vec![0; READ_SIZE];
-        let size = match source.read(&mut chunk) {
-            Ok(size) => size,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            Err(error) => return Err(error),
-        };
-
-        chunk.truncate(size);
-        if chunks.blocking_send(Ok(chunk)).is_err() || size == 0 {
-            return Ok(());
-        }
-    }
 }
 
 /// Returns a progress bar. It is hidden unless standard error is a terminal and the input is not typed

@@ -1,6 +1,5 @@
 //! `ottla schema`: lists, shows, registers, checks and deletes the schemas of a registry.
 
-use std::io::{self, Read};
 use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, bail};
@@ -14,6 +13,7 @@ use ottla_registry::{Entry, Registry, RegistryError, RequestPath, config_path};
 use ottla_reports::Cluster;
 use ottla_reports::format::counted;
 use ottla_security::json;
+use ottla_security::text_file;
 use serde_json::{Value, json};
 
 use super::lookup;
@@ -339,13 +339,9 @@ impl Command {
 
     /// Returns the body of a request with the schema in `file`.
     async fn body(&self, SchemaFile { file, format, reference, .. }: &SchemaFile) -> anyhow::Result<Value> {
-        let mut text = String::new();
-        let read = if file.as_os_str() == "-" {
-            io::stdin().read_to_string(&mut text)
-        } else {
-            std::fs::File::open(file).and_then(|mut opened| opened.read_to_string(&mut text))
-        };
-        read.with_context(|| format!("cannot read {}", file.display()))?;
+        let text =
+            if file.as_os_str() == "-" { super::stdin::lines().collect() } else { text_file::read(file) };
+        let text = text.with_context(|| format!("cannot read {}", file.display()))?;
 
         // An Avro schema is JSON too, so without `--type` the contents of a `.json` file decide.
         let is_avro =

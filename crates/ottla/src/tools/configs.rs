@@ -11,8 +11,9 @@ use ottla_client::{
 };
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
-use ottla_protocol::properties::{parse_properties, properties_text};
+use ottla_protocol::properties::parse_properties;
 use ottla_protocol::types::BrokerId;
+use ottla_security::text_file;
 
 use super::connection::Brokers;
 use super::{java, join};
@@ -376,10 +377,9 @@ impl Options {
     fn changes(&self) -> anyhow::Result<BTreeMap<String, Option<String>>> {
         let mut changes = self.delete_config.iter().map(|key| (key.trim().to_owned(), None)).collect_map();
         if let Some(path) = &self.add_config_file {
-            let text = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
-            changes.extend(
-                parse_properties(&properties_text(text))?.into_iter().map(|(key, value)| (key, Some(value))),
-            );
+            let text = text_file::read_properties(path)
+                .with_context(|| format!("cannot read {}", path.display()))?;
+            changes.extend(parse_properties(&text)?.into_iter().map(|(key, value)| (key, Some(value))));
         }
 
         // A comma separates two configs, except between brackets, as in `k1=v1,k2=[v2,v3]`.

@@ -7,6 +7,7 @@ use anyhow::Context;
 use clap::Args;
 use ottla_client::{BootstrapList, Client, ClientOptions, Sasl};
 use ottla_security::kerberos::EnvironmentError;
+use ottla_security::text_file;
 use ottla_security::{jaas, jvm};
 use tokio::time::{Instant, sleep};
 
@@ -76,7 +77,7 @@ impl Brokers {
 
 /// Returns the section `KafkaClient` of a JAAS file as a value of `sasl.jaas.config`.
 fn client_entry(path: &str) -> anyhow::Result<String> {
-    let sections = jaas::parse_file(&std::fs::read_to_string(path)?, jvm::of_process())?;
+    let sections = jaas::parse_file(&text_file::read_jaas(path)?, jvm::of_process())?;
     let module = sections
         .get("KafkaClient")
         .and_then(|modules| modules.first())

@@ -102,22 +102,24 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
             Options { list: true, .. } => list(
                 listed.iter().filter(|group| states.contains(&group.state) || group.state.is_empty()),
                 &options,
-            ),
-            Options { describe: true, .. } => describe::run(&admin, &groups, &options).await,
-            Options { delete: true, .. } => delete(&admin, &groups).await,
-            Options { delete_offsets: true, .. } => delete_offsets(&admin, groups[0], &options.topic).await,
-            _ => reset::run(&admin, &groups, &options).await,
+            )?,
+            Options { describe: true, .. } => describe::run(&admin, &groups, &options).await?,
+            Options { delete: true, .. } => delete(&admin, &groups).await?,
+            Options { delete_offsets: true, .. } => delete_offsets(&admin, groups[0], &options.topic).await?,
+            _ => return reset::run(&admin, &groups, &options).await,
         }
+        anyhow::Ok(ExitCode::SUCCESS)
     };
 
     match executing.await {
         // Kafka's tool exits with 1 only for wrong arguments. It prints any other failure, and exits with 0.
+        // After a failed reset, a script would then start its consumers at the wrong offsets.
         Err(error) if error.is::<Error>() || error.is::<Failure>() => {
             outln!("\nError: Executing consumer group command failed due to {}", java::message(&error));
+            Ok(if options.reset_offsets { ExitCode::FAILURE } else { ExitCode::SUCCESS })
         }
-        result => result?,
+        result => result,
     }
-    Ok(ExitCode::SUCCESS)
 }
 
 /// A failure of the command, in the words of Kafka's tool.

@@ -61,14 +61,18 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
 
     // The order is that of the text, so `orders-10` comes before `orders-2`.
     results.sort_by_cached_key(|(partition, _)| partition.to_string());
+    let mut exit = ExitCode::SUCCESS;
     for (partition, result) in results {
         match result.map(|listed| listed.offset) {
             Ok(Some(offset)) => outln!("{}:{}:{offset}", partition.topic, partition.partition),
             Ok(None) => {}
-            Err(error) => eprintln!("warning: skipped {partition}: {error}"),
+            Err(error) => {
+                eprintln!("error: skipped {partition}: {error}");
+                exit = ExitCode::FAILURE;
+            }
         }
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(exit)
 }
 
 fn parse_time(text: &str) -> Result<OffsetSpec, &'static str> {

@@ -1,6 +1,6 @@
 //! `kafka-console-producer`. Source: Kafka `ConsoleProducer` and `LineMessageReader`.
 
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use super::connection::{Brokers, connect};
 use crate::cli::KeyValue;
 use crate::commands::connection::properties::Properties;
+use crate::commands::stdin;
 
 #[derive(Args)]
 pub struct Options {
@@ -61,8 +62,8 @@ pub struct Options {
     message_send_max_retries: Vec<u32>,
 }
 
-/// Runs the tool. Without `--sync`, a record that cannot be sent is reported, and does not change the exit
-/// code.
+/// Runs the tool. Without `--sync`, a record that cannot be sent is reported, and the others are still
+/// sent. Unlike in Kafka, the exit code is then 1.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let reader =
         LineReader::new(&Properties::new(options.reader_config.as_deref(), &options.reader_property)?)?;
@@ -80,8 +81,11 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
 
     let client = connect(&properties, Some(settings.max_block)).await?;
     let producer = Producer::builder(&client).options(settings).start();
-    let report =
-        |error: ProduceError| eprintln!("error: cannot send a record to topic {}: {error}", options.topic);
+    let mut has_failed = false;
+    let mut report = |error: ProduceError| {
+        eprintln!("error: cannot send a record to topic {}: {error}", options.topic);
+        has_failed = true;
+    };
 
     let mut lines = read_lines();
     let mut deliveries = FuturesUnordered::new();
@@ -100,7 +104,11 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         };
 
         number += 1;
-        let mut record = match line.map(|line| reader.parse(&options.topic, &line?, number)) {
+        let parse = |line: io::Result<String>| {
+            let line = line.with_context(|| format!("cannot read line {number} of standard input"))?;
+            reader.parse(&options.topic, &line, number)
+        };
+        let mut record = match line.map(parse) {
             Some(Ok(record)) => record,
             Some(Err(error)) => break Err(error),
             None => break Ok(ExitCode::SUCCESS),
@@ -120,7 +128,8 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     // The records that were read are delivered also after Ctrl-C or a malformed line.
     producer.flush().await;
     deliveries.collect::<Vec<_>>().await.into_iter().filter_map(Result::err).for_each(report);
-    result
+    let exit = result?;
+    Ok(if has_failed { ExitCode::FAILURE } else { exit })
 }
 
 /// Returns the producer's settings. The tool's options are first written to `properties`, so that they
@@ -168,19 +177,24 @@ fn producer_options(options: &Options, properties: &mut Properties) -> anyhow::R
     })
 }
 
-/// Reads standard input on a thread of its own, with a prompt on a terminal. Invalid UTF-8 is replaced.
+/// Reads standard input on a thread of its own, with a prompt on a terminal.
 fn read_lines() -> mpsc::Receiver<io::Result<String>> {
     let (sender, lines) = mpsc::channel(1024);
     std::thread::spawn(move || {
         let has_prompt = io::stdin().is_terminal() && io::stdout().is_terminal();
-        let mut input = io::stdin().lock().split(b'\n');
+        let mut input = stdin::lines();
         loop {
             if has_prompt {
                 let _ = io::stdout().write_all(b">").and_then(|()| io::stdout().flush());
             }
-            let text =
-                |line: Vec<u8>| String::from_utf8_lossy(line.strip_suffix(b"\r").unwrap_or(&line)).into();
-            if input.next().is_none_or(|line| sender.blocking_send(line.map(text)).is_err()) {
+
+            // As in Java, a carriage return alone also ends a line.
+            let text = match input.next() {
+                Some(Ok(text)) => text.replace("\r\n", "\n").replace('\r', "\n"),
+                Some(Err(error)) => return drop(sender.blocking_send(Err(error))),
+                None => return,
+            };
+            if text.lines().any(|line| sender.blocking_send(Ok(line.to_owned())).is_err()) {
                 return;
             }
         }

@@ -21,11 +21,16 @@ impl Shell {
     /// Runs `ottla` with the words of `line`, and `input` as its standard input. Returns standard output
     /// followed by standard error, as an error if the command fails.
     pub fn run(&self, line: &str, input: &str) -> Result<String, String> {
+        self.run_with_bytes(line, input.as_bytes())
+    }
+
+    /// Like [`Self::run`], for an input that need not be UTF-8.
+    pub fn run_with_bytes(&self, line: &str, input: &[u8]) -> Result<String, String> {
         let mut command = self.command(line);
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         // A command that fails early does not read its input.
-        let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
+        let _ = child.stdin.take().unwrap().write_all(input);
         let output = child.wait_with_output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         // The notices about slow operations depend on the machine's load.

@@ -63,3 +63,13 @@ async fn filters_select_unhealthy_partitions() {
         assert_eq!(topics.iter().map(|it| it["topic"].as_str().unwrap()).collect::<String>(), expected);
     }
 }
+
+#[tokio::test]
+async fn failed_reset_of_kafkas_tool_is_no_success() {
+    let (node, shell) = node_with_orders(Server::new(1)).await;
+    let tool =
+        format!("kafka-consumer-groups --bootstrap-server {} --reset-offsets --group g", node.address());
+
+    shell.fails(&format!("{tool} --topic orders:99 --to-earliest --execute"), "do not exist");
+    shell.run(&format!("{tool} --topic orders --to-earliest --execute"), "").unwrap();
+}

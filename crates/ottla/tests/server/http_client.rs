@@ -85,7 +85,8 @@ impl Http {
         tokio::task::spawn_blocking(move || http.exchange(request.as_bytes())).await?
     }
 
-    fn exchange(&self, request: &[u8]) -> io::Result<Response> {
+    /// Sends the bytes of a request, and blocks until the response has arrived.
+    pub fn exchange(&self, request: &[u8]) -> io::Result<Response> {
         let socket = TcpStream::connect(&self.address)?;
         socket.set_read_timeout(Some(TIMEOUT))?;
         let Some(config) = &self.tls else { return exchange(socket, request) };

@@ -52,6 +52,7 @@ mod shards;
 mod share_groups;
 mod support_bundle;
 mod tables;
+mod text_input;
 mod tiered;
 mod tls;
 mod trash;

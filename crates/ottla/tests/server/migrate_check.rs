@@ -105,7 +105,7 @@ fn file_of_another_program_is_rejected_and_no_command_suggests_a_new_node() {
     let file = path.display();
     let data = dir.path().join("data");
     let report = check(&shell, &format!("{file} --data-dir {}", data.display()));
-    assert!(has(&report, "blockers", "neither zookeeper.connect nor process.roles"), "{report:#}");
+    assert!(has(&report, "blockers", "is not the configuration of a broker"), "{report:#}");
     assert!(!has(&report, "plan", "ottla serve"), "{report:#}");
 
     shell.fails(&format!("migrate rollback {file}"), "zookeeper.properties is not the configuration of");

@@ -3,6 +3,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ottla_protocol::text::{Encoding, decode_lossy};
 use rustls::pki_types::CertificateDer;
 use zeroize::Zeroizing;
 
@@ -13,9 +14,15 @@ use super::store_format::StoreError;
 const BEGIN: &str = "-----BEGIN";
 const DASHES: &str = "-----";
 
-/// Returns `true` if `bytes` contain the start of a PEM block.
-pub(super) fn is_pem(bytes: &[u8]) -> bool {
-    bytes.windows(BEGIN.len()).any(|window| window == BEGIN.as_bytes())
+/// Returns the text of a PEM file. The lines between its blocks, such as the names that OpenSSL prints, may
+/// have any encoding.
+pub(super) fn text(bytes: &[u8]) -> Zeroizing<String> {
+    Zeroizing::new(decode_lossy(bytes, Encoding::Utf8))
+}
+
+/// Returns `true` if `text` contains the start of a PEM block.
+pub(super) fn is_pem(text: &str) -> bool {
+    text.contains(BEGIN)
 }
 
 /// Returns the certificates of `text`, of which there is at least one.

@@ -85,25 +85,28 @@ impl StoreContents {
                  `keytool -importkeystore -deststoretype PKCS12`",
             )),
             [0x30, 0x80..=0x84, ..] => pkcs12::parse(bytes, passwords, purpose),
-            _ if !pem::is_pem(bytes) => {
-                Err(StoreError::invalid("the file is not a JKS, PKCS12 or PEM store"))
-            }
-            _ if passwords.store.is_some() => Err(StoreError::invalid(
-                "a PEM store has no store password; remove it (an encrypted key uses ssl.key.password)",
-            )),
-            _ => {
-                let text = Zeroizing::new(String::from_utf8_lossy(bytes).into_owned());
-                let trusted = pem::certificates(&text)?;
-                let mut keys = Vec::new();
-                if purpose == Purpose::Keys {
-                    keys.push(KeyEntry {
-                        key: pem::private_key(&text, passwords.key)?,
-                        chain: trusted.clone(),
-                    });
-                }
-                Ok(Self { keys, trusted })
-            }
+            _ => Self::parse_pem(&pem::text(bytes), passwords, purpose),
         }
+    }
+
+    fn parse_pem(text: &str, passwords: Passwords<'_>, purpose: Purpose) -> Result<Self, StoreError> {
+        if !pem::is_pem(text) {
+            return Err(StoreError::invalid(
+                "the file is not a JKS, PKCS12 or PEM store (PEM in UTF-16 needs a byte order mark)",
+            ));
+        }
+        if passwords.store.is_some() {
+            return Err(StoreError::invalid(
+                "a PEM store has no store password; remove it (an encrypted key uses ssl.key.password)",
+            ));
+        }
+
+        let trusted = pem::certificates(text)?;
+        let mut keys = Vec::new();
+        if purpose == Purpose::Keys {
+            keys.push(KeyEntry { key: pem::private_key(text, passwords.key)?, chain: trusted.clone() });
+        }
+        Ok(Self { keys, trusted })
     }
 }
 

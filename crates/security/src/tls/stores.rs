@@ -91,8 +91,14 @@ fn read_key_store(location: &Config) -> Result<Zeroizing<Vec<u8>>, TlsConfigErro
         let fail = |error| format!("failed to load {}: {error}", path.display());
         read_file(&path).map_err(|error| TlsConfigError::new(&location.key, fail(error)))
     };
-    let files = key_files(location).into_iter().map(read).collect::<Result<Vec<_>, _>>()?;
-    Ok(Zeroizing::new(files.iter().map(|file| file.as_slice()).collect::<Vec<_>>().join(&b'\n')))
+    let mut files = key_files(location).into_iter().map(read).collect::<Result<Vec<_>, _>>()?;
+
+    // Each file of a directory may have its own encoding.
+    if let [key, chain] = &files[..] {
+        let text = [pem::text(key).as_str(), pem::text(chain).as_str()].join("\n");
+        return Ok(Zeroizing::new(text.into_bytes()));
+    }
+    Ok(files.remove(0))
 }
 
 /// Loads the keys from `ssl.keystore.location`, or from the PEM text of `ssl.keystore.key` and its chain.

@@ -11,6 +11,7 @@ use axum::response::Response;
 use futures_util::StreamExt;
 use hyper::body::{Frame, SizeHint};
 use ottla_console::HttpError;
+use ottla_protocol::text::{Decoder, Encoding, Position};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -63,9 +64,10 @@ pub(super) fn hold_until_sent(response: Response, slot: impl Send + 'static) -> 
     response.map(|body| Body::new(SlotBody { body, rest: Bytes::new(), _slot: Box::new(slot) }))
 }
 
-/// Reads the body of a request. `admit` gets its size whenever that grows.
+/// Reads the body of a request, and returns its text in UTF-8. `admit` gets its size whenever that grows.
 ///
-/// Errors: it has more than `size_max` bytes, is not admitted, is incomplete, or arrives too slowly.
+/// Errors: it has more than `size_max` bytes, is not admitted, is incomplete, is not text, or arrives too
+/// slowly.
 pub(super) async fn read_body(
     body: Body,
     size_max: usize,
@@ -83,21 +85,30 @@ pub(super) async fn read_body(
 
     let reading = async {
         let mut chunks = body.into_data_stream();
-        let mut bytes = Vec::new();
+        let mut decoder = Decoder::new(Encoding::Utf8);
+        let mut text = String::new();
         while let Some(chunk) = chunks.next().await {
-            let chunk = chunk.map_err(|error| HttpError::bad_request(format!("invalid body: {error}")))?;
-            if chunk.len() > size_max - bytes.len() {
+            let chunk = chunk.map_err(invalid_body)?;
+            let decoded = decoder.decode(&chunk, Position::Middle).map_err(invalid_body)?;
+            if decoded.len() > size_max - text.len() {
                 return Err(too_large());
             }
 
-            admit(bytes.len() + chunk.len())?;
-            bytes.extend_from_slice(&chunk);
+            admit(text.len() + decoded.len())?;
+            text.push_str(&decoded);
         }
-        Ok(bytes.into())
+
+        // This fails if the body ends within a character, and otherwise returns no text.
+        decoder.decode(&[], Position::End).map_err(invalid_body)?;
+        Ok(text.into())
     };
 
     let timed_out = || HttpError::new(StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time");
     timeout(BODY_TIMEOUT, reading).await.map_err(|_| timed_out())?
+}
+
+fn invalid_body(error: impl std::fmt::Display) -> HttpError {
+    HttpError::bad_request(format!("invalid body: {error}"))
 }
 
 /// The body of a response, with the slot of its request. hyper drops a body, and so would free the slot, as

@@ -9,6 +9,7 @@ use object_store::aws::AwsCredential;
 use ottla_config::Environment;
 use ottla_metadata::config::parse_properties;
 use ottla_protocol::collect::CollectTree;
+use ottla_security::text_file;
 
 /// A file with an access key. It is read for each request, so that the key can be rotated.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +37,7 @@ impl CredentialsFile {
     pub fn read(&self) -> anyhow::Result<AwsCredential> {
         let (Self::Plugin(path) | Self::Shared(path, _)) = self;
         let described = format!("the credentials file {}", path.display());
-        let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {described}"))?;
+        let text = text_file::read(path).with_context(|| format!("cannot read {described}"))?;
 
         // Of a shared file, only the lines between `[PROFILE]` and the next section count.
         let (text, scope) = match self {

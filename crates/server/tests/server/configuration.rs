@@ -232,8 +232,8 @@ fn variables_of_jvm_and_kubernetes_are_ignored_quietly() {
 #[test]
 fn unknown_key_warns_with_suggestion_in_spelling_of_its_source() {
     for (input, reason) in [
-        ("log.retentoin.ms=1", "did you mean log.retention.ms?"),
-        ("--set retention.ms=1", "did you mean log.retention.ms?"),
+        ("log.segmnet.bytes=1", "did you mean log.segment.bytes?"),
+        ("--set segment.bytes=1", "did you mean log.segment.bytes?"),
         ("KAFKA_NUM_PARTITION=1", "did you mean KAFKA_NUM_PARTITIONS?"),
         ("KAFKA_CFG_NUMPARTITIONS=1", "did you mean KAFKA_CFG_NUM_PARTITIONS?"),
         ("KAFKA_ADVERTISED_HOST_NAME=a", "did you mean KAFKA_ADVERTISED_LISTENERS?"),
@@ -252,7 +252,6 @@ fn unknown_key_warns_with_suggestion_in_spelling_of_its_source() {
 #[test]
 fn security_setting_that_kafka_would_ignore_produces_warning() {
     for (input, warning) in [
-        ("KAFKA_AUTHORISER_CLASS_NAME=a", "KAFKA_AUTHORISER_CLASS_NAME: the key is unknown; did you mean"),
         (
             "KAFKA_CLIENT_USERS=a\nKAFKA_CLIENT_PASSWORDS=b",
             "KAFKA_CLIENT_USERS: no listener requires a login",
@@ -262,10 +261,37 @@ fn security_setting_that_kafka_would_ignore_produces_warning() {
         check(input, &format!("warning: environment variable has no effect: {warning}"));
     }
     let start = "warning: configuration key has no effect";
-    check("ssl.client.auht=required", &format!("{start}: ssl.client.auht (DIR/file:1): the key is unknown"));
     check(
         "KAFKA_TLS_TYPO_CLIENT_AUTH=required",
         &format!("{start}: KAFKA_TLS_TYPO_CLIENT_AUTH: no listener"),
+    );
+}
+
+#[test]
+fn misspelled_safety_key_is_rejected_unless_kafka_runs_with_the_configuration() {
+    for (input, intended) in [
+        ("KAFKA_AUTHORISER_CLASS_NAME=a", "KAFKA_AUTHORIZER_CLASS_NAME"),
+        ("ssl.client.auht=required", "ssl.client.auth"),
+        ("logs.dirs=DIR/data", "log.dirs"),
+        ("--set retention.ms=-1", "log.retention.ms"),
+    ] {
+        let hint = format!("did you mean {intended}?");
+        let partial = report(input);
+        assert!(partial.starts_with("\nerror:") && partial.contains(&hint), "{partial}");
+
+        let of_kafka = report(&format!("process.roles=broker,controller\nnode.id=1\n{input}"));
+        assert!(
+            of_kafka.lines().any(|line| line.starts_with("warning:") && line.contains(&hint)),
+            "{of_kafka}"
+        );
+    }
+}
+
+#[test]
+fn unreadable_trust_store_of_the_jvm_is_not_replaced_by_public_cas() {
+    check(
+        "KAFKA_OPTS=-Djavax.net.ssl.trustStore=DIR/missing",
+        "error: the file of -Djavax.net.ssl.trustStore",
     );
 }
 

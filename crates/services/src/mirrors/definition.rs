@@ -11,8 +11,9 @@ use anyhow::{Context, bail, ensure};
 use ottla_client::{Address, BootstrapList, ClientOptions, ConnectionOptions};
 use ottla_metadata::config::mirrors::MIRROR_CLIENT_ID;
 use ottla_protocol::collect::CollectTree;
-use ottla_protocol::properties::{parse_properties, properties_text};
+use ottla_protocol::properties::parse_properties;
 use ottla_registry::Registry;
+use ottla_security::text_file;
 use ottla_security::{Config, Configs};
 
 /// Maximum size in bytes of a response without records.
@@ -103,7 +104,7 @@ impl Definition {
                 "it does not exist; create it with the source's bootstrap.servers=HOST:PORT"
             );
 
-            let values = parse_properties(&properties_text(std::fs::read(&path)?))?.into_iter().collect_map();
+            let values = parse_properties(&text_file::read_properties(&path)?)?.into_iter().collect_map();
             let modified = |key| std::fs::metadata(values.get(key)?.trim()).ok()?.modified().ok();
             let modified_at = FILE_KEYS.map(modified);
             let version = Version { values, modified_at };

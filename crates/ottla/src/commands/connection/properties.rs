@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use ottla_protocol::collect::CollectTree;
-use ottla_protocol::properties::{parse_properties, properties_text};
+use ottla_protocol::properties::parse_properties;
+use ottla_security::text_file;
 use ottla_security::{Config, Configs};
 
 use crate::cli::{ConnectionSettings, KeyValue};
@@ -44,7 +45,7 @@ impl Properties {
 
     fn read(path: &Path) -> anyhow::Result<Self> {
         let context = || format!("cannot read --command-config {}", path.display());
-        let text = std::fs::read(path).map(properties_text).with_context(context)?;
+        let text = text_file::read_properties(path).with_context(context)?;
         let values = parse_properties(&text).with_context(context)?.into_iter().collect_map();
 
         // An unresolved placeholder would be sent as the password.
@@ -91,9 +92,8 @@ impl Properties {
 
     /// Overrides the file with the options. They can add TLS, but never remove it.
     pub fn apply_flags(&mut self, options: &ConnectionSettings, has_own_login: bool) -> anyhow::Result<()> {
-        let read = |path: &Path| {
-            std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
-        };
+        let read =
+            |path: &Path| text_file::read(path).with_context(|| format!("cannot read {}", path.display()));
 
         if let Some(path) = &options.tls_ca {
             self.remove("ssl.truststore.");

@@ -10,6 +10,7 @@ use anyhow::{Context, bail, ensure};
 use ottla_client::{Client, EachResult, GroupReset, PlannedOffset, ResetTo, Timestamp, TopicPartition};
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::Offset;
+use ottla_security::text_file;
 use serde_json::json;
 
 use super::Groups;
@@ -191,8 +192,7 @@ pub fn position(target: &ResetTarget) -> anyhow::Result<ResetTo> {
 
 /// Reads lines of `topic,partition,offset`, as written by `--export` and by `kafka-consumer-groups.sh`.
 fn read_file(file: &Path) -> anyhow::Result<BTreeMap<TopicPartition, Offset>> {
-    let bytes = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let text = String::from_utf8_lossy(&bytes);
+    let text = text_file::read(file).with_context(|| format!("cannot read {}", file.display()))?;
     let mut offsets = BTreeMap::new();
     for (index, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
         let parsed = parse_line(line);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use bytes::{Bytes, BytesMut};
 use ottla_client::{Header, Record};
+use ottla_protocol::text::{Encoding, decode};
 
 use super::topic_of;
 use crate::cli::{InputFormat, ProduceOptions};
@@ -15,6 +16,8 @@ use crate::commands::json_record::from_json;
 #[derive(Debug)]
 pub struct Splitter {
     delimiter: Vec<u8>,
+    /// `true` if the records are lines of text, whose last carriage return belongs to the line end.
+    has_text_lines: bool,
     buffer: BytesMut,
     /// Position in `buffer` before which no delimiter starts.
     searched: usize,
@@ -23,11 +26,13 @@ pub struct Splitter {
 impl Splitter {
     /// Creates a splitter for the delimiter of `options`. JSON input is always split at newlines.
     pub fn new(options: &ProduceOptions) -> Self {
-        let delimiter = match options.input {
-            InputFormat::Lines => options.delimiter.0.clone(),
-            InputFormat::Json => b"\n".to_vec(),
+        let format = options.input_format();
+        let delimiter = match &options.delimiter {
+            Some(delimiter) if format != InputFormat::Json => delimiter.0.clone(),
+            _ => b"\n".to_vec(),
         };
-        Self { delimiter, buffer: BytesMut::new(), searched: 0 }
+        let has_text_lines = format != InputFormat::Binary && delimiter == b"\n";
+        Self { delimiter, has_text_lines, buffer: BytesMut::new(), searched: 0 }
     }
 
     /// Appends a chunk of input.
@@ -47,13 +52,21 @@ impl Splitter {
         let record = self.buffer.split_to(self.searched + at).freeze();
         let _delimiter = self.buffer.split_to(self.delimiter.len());
         self.searched = 0;
-        Some(record)
+        Some(self.without_carriage_return(record))
     }
 
     /// Returns the unterminated record at the end of a file, if any.
     pub fn finish(&mut self) -> Option<Bytes> {
         self.searched = 0;
-        Some(self.buffer.split().freeze()).filter(|rest| !rest.is_empty())
+        let rest = self.buffer.split().freeze();
+        if rest.is_empty() { None } else { Some(self.without_carriage_return(rest)) }
+    }
+
+    fn without_carriage_return(&self, mut record: Bytes) -> Bytes {
+        if self.has_text_lines && record.ends_with(b"\r") {
+            record.truncate(record.len() - 1);
+        }
+        record
     }
 }
 
@@ -70,6 +83,8 @@ fn find(bytes: &[u8], needle: &[u8]) -> Option<usize> {
 pub struct Parser {
     topic: Arc<str>,
     input: InputFormat,
+    /// `true` if the values are JSON for a schema.
+    has_schema: bool,
     partition: Option<i32>,
     key: Option<Bytes>,
     key_separator: Option<Vec<u8>>,
@@ -84,7 +99,8 @@ impl Parser {
         let header = |header: &crate::cli::KeyValue| Header::new(header.key.as_str(), header.value.clone());
         Self {
             topic: topic_of(options),
-            input: options.input,
+            input: options.input_format(),
+            has_schema: options.schema.is_some(),
             partition: options.partition,
             key: options.key.clone().map(Bytes::from),
             key_separator: options.key_separator.clone().map(|separator| separator.0),
@@ -94,12 +110,15 @@ impl Parser {
         }
     }
 
-    /// Parses `text` as a record. Returns `None` for an empty line of JSON input.
+    /// Parses `text` as a record. Returns `None` for a blank line that cannot be one.
     pub fn parse(&self, text: Bytes) -> anyhow::Result<Option<Record>> {
+        if self.skips_blank_lines() && text.trim_ascii().is_empty() && !self.has_separator(&text) {
+            return Ok(None);
+        }
+
         let mut record = match self.input {
-            InputFormat::Json if text.trim_ascii().is_empty() => return Ok(None),
             InputFormat::Json => from_json(&text, &self.topic)?,
-            InputFormat::Lines => self.parse_line(text)?,
+            InputFormat::Lines | InputFormat::Binary => self.parse_line(text)?,
         };
 
         record.partition = self.partition;
@@ -108,6 +127,25 @@ impl Parser {
         }
         record.headers.extend(self.headers.iter().cloned());
         Ok(Some(record))
+    }
+
+    /// Returns `true` if a record is JSON or has several fields. Otherwise a blank line is a value, as in
+    /// Kafka's console producer.
+    fn skips_blank_lines(&self) -> bool {
+        let has_fields = self.key_separator.is_some() || self.header_separator.is_some();
+        match self.input {
+            InputFormat::Json => true,
+            InputFormat::Lines => self.has_schema || has_fields,
+            InputFormat::Binary => self.has_schema,
+        }
+    }
+
+    /// Returns `true` if `text` has a separator, which may be white space, such as a tab.
+    fn has_separator(&self, text: &[u8]) -> bool {
+        self.key_separator
+            .iter()
+            .chain(&self.header_separator)
+            .any(|separator| find(text, separator).is_some())
     }
 
     fn parse_line(&self, mut text: Bytes) -> anyhow::Result<Record> {
@@ -124,6 +162,11 @@ impl Parser {
         {
             record.key = self.unless_null(text.split_to(at));
             let _separator = text.split_to(separator.len());
+        }
+
+        // The JSON parser would reject such a value too, but without naming its encoding as the cause.
+        if self.has_schema {
+            decode(&text, Encoding::Utf8)?;
         }
 
         record.value = self.unless_null(text);
@@ -183,6 +226,22 @@ mod tests {
             let records = split(&["--delimiter", "::"], &[&text[..position], &text[position..]]);
             assert_eq!(records, ["one", "two:three", "", "four:"], "split at {position}");
         }
+    }
+
+    #[test]
+    fn carriage_return_ends_a_line_of_text_but_stays_in_binary_input() {
+        let chunks = ["a\r", "\n\r\nb\rc\r"];
+        assert_eq!(split(&[], &chunks), ["a", "", "b\rc"]);
+        assert_eq!(split(&["--input", "binary"], &chunks), ["a\r", "\r", "b\rc\r"]);
+        assert_eq!(split(&["--delimiter", "\\n"], &chunks), ["a\r", "\r", "b\rc\r"]);
+    }
+
+    #[test]
+    fn blank_line_is_a_record_only_if_lines_are_plain_values() {
+        assert_eq!(parse(&[], "").unwrap(), Some(Record::new("t").value("")));
+        assert_eq!(parse(&["--schema"], " ").unwrap(), None);
+        assert_eq!(parse(&["-K", "\\t"], "").unwrap(), None);
+        assert_eq!(parse(&["-K", "\\t"], "\t").unwrap(), Some(Record::new("t").key("").value("")));
     }
 
     fn parse(arguments: &[&str], text: &'static str) -> anyhow::Result<Option<Record>> {

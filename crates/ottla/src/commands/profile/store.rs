@@ -7,6 +7,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
+use ottla_security::text_file;
 use serde::{Deserialize, Serialize};
 
 use crate::cli::{ConnectionSettings, Mode};
@@ -31,7 +32,7 @@ impl Profiles {
     /// Errors: the file is unreadable or invalid.
     pub fn load() -> anyhow::Result<Self> {
         let Some(path) = path() else { return Ok(Self::default()) };
-        let text = match fs::read_to_string(&path) {
+        let text = match text_file::read(&path) {
             // A user without a usable home directory, as in many containers, has no profiles.
             Err(_) if !path.exists() => return Ok(Self::default()),
             text => text.with_context(|| format!("cannot read {}", path.display()))?,

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use clap::{ArgGroup, Args};
 use ottla_client::{Admin, Offset, PlannedOffset, ResetError, ResetTo, TopicPartition};
 use ottla_protocol::collect::CollectTree;
+use ottla_security::text_file;
 
 use super::{Failure, print_table};
 use crate::cli::{Instant, ResetTarget, Span, TopicPartitions};
@@ -77,7 +79,7 @@ fn read_file(
     group: &str,
     is_only_group: bool,
 ) -> anyhow::Result<BTreeMap<TopicPartition, ResetTo>> {
-    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let text = text_file::read(path).with_context(|| format!("cannot read {}", path.display()))?;
     let mut offsets = BTreeMap::new();
     for line in text.lines().filter(|line| !line.trim().is_empty()) {
         // The fields are counted from the end, because the name of a group may contain commas.
@@ -94,8 +96,9 @@ fn read_file(
     Ok(offsets)
 }
 
-/// Resets the offsets of `groups`, and prints the new ones. A group with members is reported and skipped.
-pub async fn run(admin: &Admin, groups: &[&str], all: &super::Options) -> anyhow::Result<()> {
+/// Resets the offsets of `groups`, and prints the new ones. A group with members is reported and skipped,
+/// and the exit code is then 1.
+pub async fn run(admin: &Admin, groups: &[&str], all: &super::Options) -> anyhow::Result<ExitCode> {
     let topics = &all.topic;
     let options = &all.reset;
     let is_all_groups = all.all_groups;
@@ -105,6 +108,7 @@ pub async fn run(admin: &Admin, groups: &[&str], all: &super::Options) -> anyhow
         eprintln!("warning: nothing is changed, because --execute is missing");
     }
 
+    let mut exit = ExitCode::SUCCESS;
     let mut rows = Vec::new();
     for group in groups {
         let is_only_group = groups.len() == 1 && !is_all_groups;
@@ -112,6 +116,7 @@ pub async fn run(admin: &Admin, groups: &[&str], all: &super::Options) -> anyhow
             options.from_file.as_ref().map(|path| read_file(path, group, is_only_group)).transpose()?;
         if listed.as_ref().is_some_and(BTreeMap::is_empty) {
             outln!("\nError: No reset plan for group {group} found");
+            exit = ExitCode::FAILURE;
             continue;
         }
 
@@ -121,6 +126,7 @@ pub async fn run(admin: &Admin, groups: &[&str], all: &super::Options) -> anyhow
                 outln!(
                     "\nError: Assignments can only be reset if the group '{group}' is inactive, but the current state is {state}."
                 );
+                exit = ExitCode::FAILURE;
                 continue;
             }
             Err(Ok(ResetError::UnknownPartition { partition, .. })) => {
@@ -141,11 +147,12 @@ pub async fn run(admin: &Admin, groups: &[&str], all: &super::Options) -> anyhow
         // With a single `--group`, the lines omit the group's name.
         let lines = rows.iter().map(|row| row[usize::from(all.group.len() == 1)..].join(",") + "\n");
         outln!("{}", lines.collect::<String>());
-        return Ok(());
+        return Ok(exit);
     }
 
     outln!("");
-    print_table([("GROUP", 15), ("TOPIC", 15), ("PARTITION", 10), ("NEW-OFFSET", 0)], &rows)
+    print_table([("GROUP", 15), ("TOPIC", 15), ("PARTITION", 10), ("NEW-OFFSET", 0)], &rows)?;
+    Ok(exit)
 }
 
 /// Returns the new offsets of one group, and commits them with `--execute`. `listed` has those of

@@ -19,6 +19,7 @@ use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
 use futures_util::stream::unfold;
 use ottla_protocol::budget::Reservation;
+use ottla_protocol::text::{Position, Transcoder};
 use ottla_registry::api::{self, ApiError, Code};
 use ottla_services::http::{RequestMemory, StreamHandler, combined_status};
 use tokio::sync::mpsc;
@@ -66,6 +67,7 @@ pub(super) struct Stream {
     headers: HeaderMap,
     /// The rest of the request's body, or `None` after its end or an error.
     chunks: Option<BodyDataStream>,
+    transcoder: Transcoder,
     objects: JsonObjects,
     handler: Box<dyn StreamHandler>,
     /// The unsent receipts of the last group. An error that has ended the stream follows them.
@@ -87,6 +89,7 @@ impl Stream {
             peer,
             headers,
             chunks: Some(body.into_data_stream()),
+            transcoder: Transcoder::default(),
             objects: JsonObjects::default(),
             handler,
             receipts: Vec::new(),
@@ -201,8 +204,11 @@ impl Stream {
             // The next object is incomplete. The deadline is the idle timeout for a group's first object, and
             // the end of the linger time after it.
             match timeout_at(deadline, chunks.next()).await {
-                Ok(Some(Ok(chunk))) => self.objects.push(chunk),
-                Ok(Some(Err(error))) => return Err(Code::BadRequest.error(format!("invalid body: {error}"))),
+                Ok(Some(Ok(chunk))) => {
+                    let chunk = self.transcoder.transcode(chunk, Position::Middle).map_err(invalid_body)?;
+                    self.objects.push(chunk);
+                }
+                Ok(Some(Err(error))) => return Err(invalid_body(error)),
                 Ok(None) if self.objects.size() > 0 => {
                     return Err(Code::Unprocessable.error("the stream ends within a record"));
                 }
@@ -234,4 +240,8 @@ impl Stream {
         self.receipts = self.handler.handle(group, &mut self.reserved).await;
         Ok(())
     }
+}
+
+fn invalid_body(error: impl std::fmt::Display) -> ApiError {
+    Code::BadRequest.error(format!("invalid body: {error}"))
 }

@@ -13,6 +13,7 @@ use std::{fs, thread};
 
 use anyhow::{Context, bail, ensure};
 use ottla_security::http::Endpoint;
+use ottla_security::text_file;
 use ottla_security::{Config, Configs, json};
 use serde_json::Value;
 
@@ -217,7 +218,7 @@ fn modified_at(path: &Path) -> Option<SystemTime> {
 }
 
 fn read(path: &Path) -> anyhow::Result<Vec<Key>> {
-    parse(&fs::read(path)?)
+    parse(text_file::read(path)?.as_bytes())
 }
 
 /// Parses a key set. Keys for encryption are skipped.
