@@ -157,6 +157,24 @@ async fn scram_needs_no_login_module_of_its_own() {
 }
 
 #[tokio::test]
+async fn mechanism_without_a_module_in_the_section_of_its_listener_is_not_offered() {
+    let (mut server, port) = with_sasl("OAUTHBEARER,PLAIN,SCRAM-SHA-512");
+    let path = server.path("jaas.conf");
+    let text = format!(
+        "KafkaServer {{ {PLAIN_MODULE} required user_alice=a; }}; client.KafkaServer {{ {SCRAM_MODULE} required; }};"
+    );
+    fs::write(&path, [b"// r\xe9seau\n", text.as_bytes()].concat()).unwrap();
+    let options = format!("-Djava.security.auth.login.config={}", path.display());
+    server.environment.push(("KAFKA_OPTS".into(), options));
+
+    server.start().await;
+
+    let response = Socket::connect(port).call(1, &handshake("PLAIN")).unwrap();
+    assert_eq!(response.error_code, 33);
+    assert_eq!(response.mechanisms, ["SCRAM-SHA-512"]);
+}
+
+#[tokio::test]
 async fn jaas_file_of_kafka_opts_is_read_by_section() {
     let (server, port) = with_sasl("PLAIN");
     let mut server = server.set("listener.name.client.plain.connections.max.reauth.ms", "3600000");

@@ -102,8 +102,16 @@ fn resolve(
     let enabled = configs.get_or_default("sasl.enabled.mechanisms");
     ensure!(list(&enabled.value).next().is_some(), "listener {name} uses SASL, but {} is empty", enabled.key);
 
+    // If no mechanism would remain, none is omitted, so that each reports what it lacks.
+    let may_omit = !list(&enabled.value).all(|mechanism| is_for_other_listeners(&configs, mechanism));
+
     let mut mechanisms = Vec::new();
     for mechanism in list(&enabled.value) {
+        if may_omit && is_for_other_listeners(&configs, mechanism) {
+            tracing::info!(listener = name, mechanism, "SASL mechanism is not offered: it has no JAAS entry");
+            continue;
+        }
+
         let configs = SaslConfigs { mechanism: Some(mechanism), ..configs };
         let result = enable(&configs, mechanism, differences).with_context(|| {
             format!("cannot enable SASL mechanism {mechanism} of {} on listener {name}", enabled.key)
@@ -119,6 +127,16 @@ fn resolve(
         receive_size_max: configs.parse(RECEIVE_SIZE)?,
         failure_delay: Duration::from_millis(configs.parse("connection.failed.authentication.delay.ms")?),
     }))
+}
+
+/// Returns `true` if nothing sets `mechanism` up for this listener. Kafka starts all the same, so many
+/// configurations enable the mechanisms of all listeners in one list, and give each listener its own section.
+fn is_for_other_listeners(configs: &SaslConfigs<'_>, mechanism: &str) -> bool {
+    // SCRAM has its users in the metadata, so it works without its module.
+    let needs_module = ScramMechanism::from_name(mechanism).is_none();
+    let handler_key = SaslConfigs { mechanism: Some(mechanism), ..*configs }.callback_handler_key();
+
+    needs_module && configs.config.get(&handler_key).is_none() && jaas::is_missing_in_file(configs, mechanism)
 }
 
 /// Loads the users or the keys of the mechanism `name`, and its limits.

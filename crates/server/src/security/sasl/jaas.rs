@@ -7,6 +7,7 @@ use ottla_security::jaas::{
     self, KERBEROS_MODULE, LoginModule, OAUTHBEARER_MODULE, PLAIN_MODULE, SCRAM_MODULE, section_property,
 };
 use ottla_security::jvm::{self, JAAS_FILE};
+use ottla_security::text_file;
 
 use super::{SaslConfigs, mechanism_key};
 
@@ -57,6 +58,19 @@ pub(super) fn check_configured(configs: &SaslConfigs<'_>, mechanism: &str) -> an
     section(configs, mechanism).map(drop)
 }
 
+/// Returns `true` if the mechanism depends on the listener's section of the JAAS file, and that has only the
+/// modules of other mechanisms.
+pub(super) fn is_missing_in_file(configs: &SaslConfigs<'_>, mechanism: &str) -> bool {
+    let key = mechanism_key(configs.listener, mechanism, "sasl.jaas.config");
+    if configs.config.get(&key).is_some() {
+        return false;
+    }
+
+    let Some((_, class)) = MODULES.iter().find(|(name, _)| *name == mechanism) else { return false };
+    section(configs, mechanism)
+        .is_ok_and(|section| section.modules.iter().all(|module| module.class != *class))
+}
+
 /// The login modules that apply to a listener's mechanism.
 struct Section {
     /// The key, or the section and the file, for error messages.
@@ -99,7 +113,7 @@ fn file_section(
     };
 
     let file = format!("the JAAS file {path} (-D{JAAS_FILE} in KAFKA_OPTS)");
-    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {file}"))?;
+    let text = text_file::read_jaas(path).with_context(|| format!("cannot read {file}"))?;
     let mut sections = jaas::parse_file(&text, properties).with_context(|| format!("cannot parse {file}"))?;
 
     // The listener's own section is preferred, then that of a listener whose section it shares, then the
