@@ -98,7 +98,7 @@ pub struct ConsumeOptions {
     /// Kafka's spelling of --read-committed
     #[arg(long, hide = true, conflicts_with = "read_committed", ignore_case = true)]
     #[arg(value_parser = ["read_committed", "read_uncommitted"])]
-    isolation_level: Option<String>,
+    pub isolation_level: Option<String>,
     /// Consume as a member of this consumer group, starting at its committed offsets, and commit. Without
     /// an offset it starts at --from, or the beginning. Runs until Ctrl-C, --count or --idle-timeout
     #[arg(long, short, value_name = "GROUP", conflicts_with_all = ["partition", "follow"])]

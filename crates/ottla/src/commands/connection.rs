@@ -25,6 +25,20 @@ use crate::cli::{ClusterOptions, ConnectionSettings};
 pub const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Maximum time to spend on checking whether a node that closes connections is waiting for its seeds.
 const JOIN_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The config that selects whether `ottla consume` prints the records of aborted transactions.
+const ISOLATION_LEVEL: &str = "isolation.level";
+
+/// Returns the `isolation.level` of `--command-config`, `-X` or the profile.
+pub fn isolation_level(options: &ClusterOptions) -> anyhow::Result<Option<String>> {
+    let (settings, _) = settings::resolve(options)?;
+    let level = Properties::of(&settings)?.choose(None, ISOLATION_LEVEL).map(|level| level.to_lowercase());
+
+    ensure!(
+        matches!(level.as_deref(), None | Some("read_committed" | "read_uncommitted")),
+        "{ISOLATION_LEVEL} must be read_committed or read_uncommitted"
+    );
+    Ok(level)
+}
 
 /// Connects to the cluster of `options`. The client waits up to `unknown_topic_wait` for an unknown topic to
 /// appear.
@@ -169,7 +183,7 @@ fn configure(
         checked => checked?,
     }
 
-    for key in properties.unused_keys() {
+    for key in properties.unused_keys().into_iter().filter(|key| *key != ISOLATION_LEVEL) {
         // A file is often shared with other programs, so its other keys are no error.
         let is_from_option = settings.properties.iter().any(|property| property.key == key);
         match file {

@@ -57,6 +57,8 @@ pub async fn run(mut options: ConsumeOptions) -> anyhow::Result<ExitCode> {
     let format = Format::of(&options)?;
     if options.share_group.is_some() {
         share::check_options(&options)?;
+    } else if options.isolation_level.is_none() {
+        options.isolation_level = super::connection::isolation_level(&options.cluster)?;
     }
 
     let client = super::connect(&options.cluster, super::BRIEF_WAIT).await?;

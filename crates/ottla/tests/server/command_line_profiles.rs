@@ -37,6 +37,8 @@ async fn profile_logs_in_to_its_own_cluster_only() {
     shell.prints(&format!("topic list -X bootstrap.servers={}", open.address()), "", "orders").await;
     shell.fails(&format!("--profile prod topic list -b {}", open.address()), "The profile `prod` is in use");
 
+    shell.with("OTTLA_BOOTSTRAP", open.address()).fails("--profile prod topic list", "Unset the variable");
+
     shell.prints("--profile dev topic list", "", "orders").await;
     shell.with("OTTLA_PROFILE", "dev").prints("topic list", "", "orders").await;
     shell.with("OTTLA_PROFILE", "dev").prints("topic list --json --profile prod", "", "[]").await;

@@ -2,11 +2,12 @@
 
 use std::process::Stdio;
 
+use ottla_client::{Producer, Record};
 use ottla_reports::format::now;
 use serde_json::json;
 
 use crate::admin::{Cluster, node};
-use crate::harness::eventually;
+use crate::harness::{TIMEOUT, eventually};
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -114,4 +115,22 @@ async fn console_consumer_repeats_a_failed_commit_without_new_records() {
     cluster.run("topic alter __consumer_offsets --delete max.message.bytes");
     wait_for_commit(end_offset).await;
     assert_eq!(consumer.stderr().matches("cannot commit").count(), 1);
+}
+
+#[tokio::test]
+async fn isolation_level_of_the_client_properties_hides_aborted_records() {
+    let cluster = Cluster::start([node()]).await;
+    cluster.create("t", "--partitions 1").await;
+
+    let producer = Producer::builder(cluster.admin.client());
+    let mut producer = producer.start_transactional("app", TIMEOUT).await.unwrap();
+    let mut transaction = producer.begin().await.unwrap();
+    transaction.send(Record::new("t").value("aborted")).await.unwrap().await.unwrap();
+    transaction.abort().await.unwrap();
+
+    let file = cluster.nodes[0].path("client.properties");
+    std::fs::write(&file, "isolation.level=read_committed").unwrap();
+    let consume = format!("consume t --command-config {}", file.display());
+    assert_eq!(cluster.run(&consume), "");
+    assert_eq!(cluster.run(&format!("{consume} --isolation-level read_uncommitted")), "aborted\n");
 }

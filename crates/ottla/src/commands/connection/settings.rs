@@ -39,9 +39,14 @@ pub fn resolve(options: &ClusterOptions) -> anyhow::Result<(ConnectionSettings, 
             if named.is_none() {
                 return Ok((own, None));
             }
-            if std::env::var("OTTLA_BOOTSTRAP").is_ok_and(|variable| variable == list) {
-                eprintln!("warning: OTTLA_BOOTSTRAP overrides the brokers of profile `{name}`");
-            }
+
+            // A variable is easily forgotten. The command would change another cluster than the named one,
+            // and send it the profile's password.
+            anyhow::ensure!(
+                !std::env::var("OTTLA_BOOTSTRAP").is_ok_and(|variable| variable == list),
+                "OTTLA_BOOTSTRAP names other brokers than the profile `{name}`\n  Unset the variable. To use \
+                 the profile with those brokers, then name them with -b."
+            );
         }
 
         // The given list replaces the profile's, but must not drop the TLS that an `SSL://` there requires.
