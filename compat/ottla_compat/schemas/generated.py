@@ -64,6 +64,12 @@ class Subject:
     def register(self, schema):
         self.id = self._post(f"{self._path}/versions", self._body | {"schema": schema})
 
+    def allow_any_schema(self):
+        """Turns off the rules for new schemas."""
+        path = "/config/" + urllib.parse.quote(self.name, safe="")
+        status, result = self.registry.call("PUT", path, {"validateNewSchemas": False})
+        assert status == 200, result
+
     def is_invalid(self, schema):
         """Tries to register a schema. Returns `True` if the registry refuses it as invalid."""
         _, result = self.registry.call("POST", f"{self._path}/versions", self._body | {"schema": schema})

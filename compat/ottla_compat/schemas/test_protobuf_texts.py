@@ -93,6 +93,10 @@ class Comparison:
                 written = indexes(schema, parsed["messages"])
 
             with self.failures.rule("the schema is registered", name):
+                # By default, a text is refused if Java would take one of its messages for another.
+                if compiled != written:
+                    subject.allow_any_schema()
+
                 subject.register(schema.text if form == "text" else descriptor)
                 self.check_text(subject, schema, written, facts, parsed["strings"])
                 self.check_serialized(subject, schema, compiled, facts)

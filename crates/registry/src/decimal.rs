@@ -2,6 +2,8 @@
 
 use std::cmp::Ordering;
 
+use num_bigint::BigUint;
+
 /// Number of digits of the largest `i128`.
 const I128_DIGIT_COUNT: usize = 39;
 
@@ -89,23 +91,20 @@ impl Decimal {
         self.signum() == 0 || self.exponent() >= 0
     }
 
-    /// Returns whether the number is `factor` times an integer, or `None` if `factor` is zero or its
-    /// significant digits exceed 64 bits.
+    /// Returns whether the number is `factor` times an integer, or `None` if `factor` is zero.
     pub fn is_multiple_of(&self, factor: &Self) -> Option<bool> {
-        let divisor: u64 = factor.significant_digits().parse().ok()?;
+        // Zero has no significant digits.
+        let divisor: BigUint = factor.significant_digits().parse().ok()?;
+        let Ok(dividend) = self.significant_digits().parse::<BigUint>() else { return Some(true) };
 
-        // If the factor ends at a higher power of ten than the number, only zero is a multiple. For example,
-        // no multiple of 0.1 ends like 0.25.
-        let Ok(zero_count) = usize::try_from(self.exponent() - factor.exponent()) else {
-            return Some(self.signum() == 0);
-        };
+        // The number must not end at a lower power of ten than the factor. For example, no multiple of 0.1
+        // ends like 0.25.
+        let Ok(zero_count) = u64::try_from(self.exponent() - factor.exponent()) else { return Some(false) };
 
         // This divides the significant digits, followed by `zero_count` zeros. Each zero adds only the prime
-        // factors 2 and 5, and the divisor has fewer than 64 of each. So more than 64 zeros change nothing.
-        let zeros = std::iter::repeat_n(0, zero_count.min(64));
-        let digits = self.significant_digits().bytes().map(|digit| u128::from(digit - b'0')).chain(zeros);
-        let remainder = digits.fold(0, |remainder, digit| (remainder * 10 + digit) % u128::from(divisor));
-        Some(remainder == 0)
+        // factors 2 and 5, and the divisor has fewer of each than it has bits. So more zeros change nothing.
+        let zeros = BigUint::from(10_u8).pow(zero_count.min(divisor.bits()) as u32);
+        Some(dividend * zeros % divisor == BigUint::ZERO)
     }
 
     /// Returns the power of ten of the last significant digit: 2 for 1200, and -2 for 0.05.

@@ -287,7 +287,7 @@ impl Parsed {
     /// Errors: the first field that does not fit, or a limit.
     pub fn validate(&self, indexes: &[usize], payload: &[u8]) -> Result<(), Fault> {
         match &self.0 {
-            Format::Avro(schema) => schema.decode(payload, None).map(drop),
+            Format::Avro(schema) => schema.validate(payload),
             Format::Protobuf(schema) => schema.validate(indexes, payload),
             Format::Json(schema) => schema.validate(payload),
         }
@@ -297,7 +297,7 @@ impl Parsed {
     /// well-formed.
     pub fn decode(&self, indexes: &[usize], payload: &[u8], style: JsonStyle) -> Result<String, Fault> {
         match &self.0 {
-            Format::Avro(schema) => schema.decode(payload, Some(style)),
+            Format::Avro(schema) => schema.decode(payload, style),
             Format::Protobuf(schema) => schema.decode(indexes, payload),
             Format::Json(_) => json::decode(payload),
         }
@@ -332,7 +332,7 @@ impl Parsed {
         out: &mut Vec<u8>,
     ) -> Result<(), Fault> {
         match &self.0 {
-            Format::Avro(schema) => schema.encode(&Document::parse(text)?, style, out),
+            Format::Avro(schema) => schema.encode(&Document::parse_avro_data(text)?, style, out),
             Format::Protobuf(schema) => schema.encode(message, &Document::parse(text)?, out),
             Format::Json(schema) => {
                 // Validation accepts Python's `NaN`, which most consumers cannot read. So the syntax is

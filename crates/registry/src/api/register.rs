@@ -363,15 +363,24 @@ impl<'a> Call<'a> {
         // A text that the subject already has is not judged again if only its attributes change.
         let is_text_stored = self.find_with(candidate, &own, &|_| true)?.is_some();
         if !is_text_stored {
-            self.check_new_text(candidate, config)?;
+            self.check_new_text(subject::split(subject).0, candidate, config)?;
         }
         Ok(None)
     }
 
-    fn check_new_text(&self, candidate: &Candidate, config: &Config) -> Result<(), ApiError> {
+    fn check_new_text(&self, context: &str, candidate: &Candidate, config: &Config) -> Result<(), ApiError> {
         let source = candidate.source()?;
         if config.validates_new_schemas {
             self.workers.check_new(source)?;
+
+            // Normalization turns entries that are written out into `map<>`, which moves the later messages.
+            if candidate.form == Form::Normalized && candidate.given.schema_type == SchemaType::Protobuf {
+                let given = &candidate.given;
+                let text = Arc::clone(&candidate.text);
+                let printed =
+                    Schema::new(given.schema_type, text, given.references.clone(), given.attributes());
+                self.workers.check_new(&self.state.source(context, &printed)?)?;
+            }
         }
 
         // Many Avro schemas in use have a default of the wrong type, because Confluent's registry refuses

@@ -101,6 +101,17 @@ impl Avro {
         branches.iter().filter(|branch| !matches!(self.nodes[**branch], Node::Null)).nth(1).is_some()
     }
 
+    /// Returns the index of the branch and the inner value, if `value` has the form `{"branch": inner}`.
+    fn named_branch<'v>(&self, branches: &[NodeId], value: &'v Document) -> Option<(usize, &'v Document)> {
+        let Document::Object(members) = value else { return None };
+        let [(name, inner)] = members.as_slice() else { return None };
+
+        let labels = || branches.iter().map(|branch| self.nodes[*branch].label());
+        let by_full_name = labels().position(|label| label == name);
+        let index = by_full_name.or_else(|| labels().position(|label| split_name(label).1 == name))?;
+        Some((index, inner))
+    }
+
     fn properties_of(&self, id: NodeId) -> &[Member] {
         self.properties.get(&id).map_or(&[], Vec::as_slice)
     }

@@ -10,6 +10,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::{DEPTH_MAX, Fault, PAYLOAD_SIZE_MAX};
+use crate::decimal::Decimal;
 
 /// A JSON value.
 #[derive(Clone)]
@@ -19,6 +20,9 @@ pub(super) enum Document {
     /// The number as it was written.
     Number(String),
     String(String),
+    /// A string that [reads as a number](reads_as_number), but was written only with `\u` escapes. That marks
+    /// it as the bytes of a decimal. Only [`Self::parse_avro_data`] returns it.
+    EscapedNumber(String),
     Array(Vec<Self>),
     /// The members in their written order. Their names differ.
     Object(Vec<Member>),
@@ -30,7 +34,12 @@ pub(super) type Member = (String, Document);
 impl Document {
     /// Errors: the text is not JSON, repeats a name within an object, or exceeds a limit.
     pub fn parse(text: &[u8]) -> Result<Self, Fault> {
-        Self::read(text, RepeatedNames::Reject, DEPTH_MAX)
+        Self::read(text, Mode::Strict, DEPTH_MAX)
+    }
+
+    /// Like [`Self::parse`], and distinguishes an [escaped number](Self::EscapedNumber) from other strings.
+    pub fn parse_avro_data(text: &[u8]) -> Result<Self, Fault> {
+        Self::read(text, Mode::AvroData, DEPTH_MAX)
     }
 
     /// Like [`Self::parse`], but a repeated name has its last value at its first position, as in Java.
@@ -40,17 +49,17 @@ impl Document {
 
     /// Like [`Self::parse_lenient`], with another limit for the nesting.
     pub fn parse_lenient_to_depth(text: &[u8], depth_max: usize) -> Result<Self, Fault> {
-        Self::read(text, RepeatedNames::KeepLast, depth_max)
+        Self::read(text, Mode::Lenient, depth_max)
     }
 
-    fn read(text: &[u8], repeated_names: RepeatedNames, depth_max: usize) -> Result<Self, Fault> {
+    fn read(text: &[u8], mode: Mode, depth_max: usize) -> Result<Self, Fault> {
         if text.len() > PAYLOAD_SIZE_MAX {
             return Err(Fault::limit(format!("it has more than {PAYLOAD_SIZE_MAX} bytes")));
         }
 
         let checked = serde_json::from_slice::<&RawValue>(text)
             .map_err(|error| Fault::new(format!("it is not JSON, in which a string has quotes: {error}")))?;
-        Reader { rest: checked.get(), repeated_names, depth_max }.value(0)
+        Reader { rest: checked.get(), mode, depth_max }.value(0)
     }
 
     /// Returns the content of a string.
@@ -82,7 +91,7 @@ impl Document {
             Self::Null => "null".to_owned(),
             Self::Bool(flag) => flag.to_string(),
             Self::Number(text) => text.clone(),
-            Self::String(text) => format!("{text:?}"),
+            Self::String(text) | Self::EscapedNumber(text) => format!("{text:?}"),
             Self::Array(_) => "an array".to_owned(),
             Self::Object(_) => "an object".to_owned(),
         };
@@ -94,6 +103,17 @@ impl Document {
 pub(super) fn parse_finite<T: FromStr + Into<f64> + Copy>(text: &str) -> Option<T> {
     let number: T = text.parse().ok()?;
     if number.into().is_finite() { Some(number) } else { None }
+}
+
+/// Returns `true` if a person would take `text` for a number, such as `20.00`, `20,00` or `1 000`.
+pub(super) fn reads_as_number(text: &str) -> bool {
+    Decimal::parse(&text.replace([' ', ','], "")).is_some()
+}
+
+/// Returns the JSON of an ASCII string, with a `\u` escape for each character.
+pub(super) fn escaped(text: &str) -> String {
+    let escapes: Vec<_> = text.bytes().map(|byte| format!("\\u{byte:04x}")).collect();
+    format!("\"{}\"", escapes.concat())
 }
 
 /// Compact JSON text that is being written.
@@ -119,6 +139,25 @@ impl JsonText {
             wide if wide.is_nan() => self.print("NaN"),
             _ => self.print(number),
         }
+    }
+
+    /// Returns the size of the text in bytes.
+    pub const fn size(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Returns the text from the byte `start` on.
+    pub fn since(&self, start: usize) -> &[u8] {
+        &self.0[start..]
+    }
+
+    /// Makes the value that begins at the byte `start` the member `name` of an object.
+    pub fn wrap(&mut self, start: usize, name: &str) {
+        let value = self.0.split_off(start);
+        self.push("{");
+        self.start_member(name);
+        self.0.extend(value);
+        self.push("}");
     }
 
     /// Appends a comma, unless an array or an object has just been opened.
@@ -150,11 +189,15 @@ impl JsonText {
     }
 }
 
-/// The treatment of a name that an object has several times.
-#[derive(Clone, Copy)]
-enum RepeatedNames {
-    Reject,
-    KeepLast,
+/// The way in which a text is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    /// See [`Document::parse`].
+    Strict,
+    /// See [`Document::parse_avro_data`].
+    AvroData,
+    /// See [`Document::parse_lenient`].
+    Lenient,
 }
 
 /// Keeps one member for each name: at the position of the first, with the value of the last.
@@ -168,7 +211,7 @@ fn keep_last_values(members: Vec<Member>) -> Vec<Member> {
 /// A reader of text whose syntax `serde_json` has checked.
 struct Reader<'a> {
     rest: &'a str,
-    repeated_names: RepeatedNames,
+    mode: Mode,
     depth_max: usize,
 }
 
@@ -185,7 +228,7 @@ impl Reader<'_> {
             return self.members(depth + 1).map(Document::Object);
         }
         if self.rest.starts_with('"') {
-            return self.string().map(Document::String);
+            return self.string_value();
         }
 
         // The syntax is valid, so anything else is a word or a number, which ends before the next
@@ -220,13 +263,27 @@ impl Reader<'_> {
 
         let mut names = BTreeSet::new();
         let repeated = members.iter().map(|(name, _)| name).find(|name| !names.insert(*name)).cloned();
-        match (repeated, self.repeated_names) {
+        match (repeated, self.mode) {
             (None, _) => Ok(members),
-            (Some(_), RepeatedNames::KeepLast) => Ok(keep_last_values(members)),
-            (Some(name), RepeatedNames::Reject) => {
+            (Some(_), Mode::Lenient) => Ok(keep_last_values(members)),
+            (Some(name), Mode::Strict | Mode::AvroData) => {
                 Err(Fault::new(format!("an object has two values for {name:?}")))
             }
         }
+    }
+
+    fn string_value(&mut self) -> Result<Document, Fault> {
+        let size_before = self.rest.len();
+        let text = self.string()?;
+
+        // No other spelling of an ASCII character is as long as its `\u` escape.
+        let escaped_size = r#""""#.len() + r"\u0000".len() * text.len();
+        let is_escaped = size_before - self.rest.len() == escaped_size;
+
+        if self.mode == Mode::AvroData && is_escaped && reads_as_number(&text) {
+            return Ok(Document::EscapedNumber(text));
+        }
+        Ok(Document::String(text))
     }
 
     /// Errors: the string has half of a surrogate pair, which the check of the syntax allows.

@@ -31,10 +31,6 @@ impl Fault {
     pub(super) fn within(self, name: impl fmt::Display) -> Self {
         Self { path: shortened(format!("/{name}{}", self.path)), ..self }
     }
-
-    pub(super) fn at(self, path: String) -> Self {
-        Self { path: shortened(path), ..self }
-    }
 }
 
 impl fmt::Display for Fault {

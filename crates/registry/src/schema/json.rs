@@ -2,30 +2,26 @@
 //! (docs/design/schemas.md#json-schema).
 //!
 //! ```text
-//! texts ── value ── resources ── compile ── graph ─┬─ enforced ── validators
+//! texts ── value ── resources ── compile ── graph ─┬─ validation
 //!                                                  └─ compatibility
 //! ```
 
 mod compatibility;
 mod compile;
-mod enforced;
+mod formats;
 mod graph;
 mod pattern;
-mod payload;
 mod resources;
 mod rows;
 mod site;
-mod validators;
+mod validation;
 mod value;
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::OnceCell;
 
-use self::enforced::Reading;
+use self::formats::Formats;
 use self::graph::Graph;
-use self::pattern::Dialect;
-use self::payload::Payload;
 use self::resources::Draft;
-use self::validators::Validators;
 use self::value::Json;
 use super::{Fault, Policy, Source};
 
@@ -35,9 +31,9 @@ pub(super) struct JsonSchema {
     pub title: Option<String>,
     source: Source,
     graph: Graph,
-    /// The result of [`Self::compile_mixed`], which is needed for a comparison or a rejected payload.
+    /// The result of [`Self::compile_mixed`], which is needed for a comparison or a payload.
     mixed_graph: OnceCell<Option<Graph>>,
-    validators: RefCell<Validators>,
+    formats: Formats,
 }
 
 impl JsonSchema {
@@ -52,7 +48,7 @@ impl JsonSchema {
             source: source.clone(),
             graph: compile::compile(&root, &parse_imports(source)?, draft)?,
             mixed_graph: OnceCell::new(),
-            validators: RefCell::default(),
+            formats: Formats::default(),
         })
     }
 
@@ -84,28 +80,10 @@ impl JsonSchema {
         Ok(problems.iter().map(Fault::to_string).collect())
     }
 
-    /// Errors: the payload is not JSON, or is invalid in each way in which serializers read the schema.
+    /// Errors: the payload is not JSON, does not match the schema, or cannot be checked.
     pub fn validate(&self, text: &[u8]) -> Result<(), Fault> {
-        let payload = Payload::parse(text)?;
-        let check =
-            |graph: &Graph, reading| self.validators.borrow_mut().validate(graph, reading, &payload.value);
-
-        // A payload is valid if any serializer accepts it. The first reading is Go's, and only its error is
-        // reported.
-        let plain = Reading { asserts_formats: false, dialect: Dialect::Go, loss: payload.loss };
-        let Err(fault) = check(&self.graph, plain) else { return Ok(()) };
-
-        // The dialects agree on printable ASCII, and Unicode's classes are costly to compile.
-        let [java, python] =
-            if payload.is_printable_ascii { [Dialect::Go; 2] } else { [Dialect::Java, Dialect::Python] };
-
-        // A format can make a payload valid, by telling the branches of a `oneOf` apart.
-        let as_in_java = Reading { asserts_formats: true, dialect: java, ..plain };
-        if check(&self.graph, as_in_java).is_ok() {
-            return Ok(());
-        }
-
-        check(self.python_graph(), Reading { dialect: python, ..plain }).or(Err(fault))
+        // By draft 7, a schema that names no draft would leave keywords such as `prefixItems` unchecked.
+        validation::validate(self.python_graph(), &self.formats, &Json::parse_payload(text)?)
     }
 
     /// Returns the schema as Python's serializer reads it.

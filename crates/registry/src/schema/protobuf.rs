@@ -123,9 +123,20 @@ impl Protobuf {
         text
     }
 
-    /// Errors: Wire or `protoc` could not read the text, because of a group.
+    /// Errors: Wire or `protoc` could not read the text, because of a group. Or clients would take one of its
+    /// messages for another.
     pub fn check_new(&self) -> Result<(), Fault> {
-        groups::check_portable(&self.definition.arranged(Form::Declared))
+        let printed = self.definition.arranged(Form::Declared);
+        groups::check_portable(&printed)?;
+
+        if printed.has_ambiguous_index() {
+            return Err(Fault::new(format!(
+                "Java counts the nested messages after a map or a group differently from Python, Go and .NET, \
+                 so consumers could read one as another: {ORDER_ADVICE}, or set validateNewSchemas to false in \
+                 the subject's config to register it regardless"
+            )));
+        }
+        Ok(())
     }
 
     /// Returns the descriptor in base64.

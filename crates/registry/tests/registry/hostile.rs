@@ -81,19 +81,6 @@ fn public_imports_with_exponentially_many_paths_are_refused() {
 }
 
 #[test]
-fn keywords_that_are_not_enforced_reject_no_valid_record() {
-    for (text, payload) in [
-        (r#"{"multipleOf":0.01}"#, "19.99"),
-        (r#"{"not":{"pattern":"^(?=a)"}}"#, r#""b""#),
-        (r#"{"oneOf":[{"pattern":"^(?=a)"},{"pattern":"^b"}]}"#, r#""b""#),
-        (r#"{"pattern":"^[\\w-.]+$"}"#, r#""a.b""#),
-    ] {
-        let schema = parse(SchemaType::Json, text).unwrap();
-        assert_eq!(schema.validate(&[], payload.as_bytes()), Ok(()), "{text}");
-    }
-}
-
-#[test]
 fn any_within_any_is_decoded_to_a_bounded_depth() {
     let schema =
         "syntax = 'proto3'; import 'google/protobuf/any.proto'; message A { google.protobuf.Any a = 1; }";

@@ -59,66 +59,139 @@ fn dynamic_reference_selects_the_outermost_anchor() {
 }
 
 #[test]
-fn payload_that_one_serializer_accepts_is_valid() {
+fn patterns_have_the_meaning_of_ecmascript() {
     check(
         r#"
-        {"type":"string","format":"date-time"} | "2026-01-01 10:00" | 1
-        {"oneOf":[{"format":"date"},{"format":"email"}]} | "2026-01-01" | "x"
-        {"oneOf":[{"type":"integer"},{"type":"number"}]} | 1.0 | 1
-        {"prefixItems":[{"const":1}],"items":false} | [1] | [1,1]
-        {NEW,"type":"object","dependencies":{"a":["b"]}} | {"a":1} | 1
-        {"pattern":"^\\w+$"} | "Zoë" | "Zoë!"
-        {"pattern":"^\\<\\p{Punct}\\>$"} | "<$>" | "<a>"
-        {"pattern":"^\\p{digit}$"} | "٣" | "é"
-        {"pattern":"^\\s$"} | "\u001c" | "\u001b"
-        {"type":"string","pattern":"(?x)^[ a]$"} | " " | 1
-        {"type":"string","pattern":"^a{1, 2}$"} | "a{1, 2}" | 1
-        {"items":{"type":"number","minimum":1,"maximum":2}} | [NaN,1] | [NaN,0]
-        {"minimum":0} | Infinity | -Infinity
+        {"pattern":"^(?!admin)[a-z]{3,12}$"} | "alice" | "administer"
+        {"pattern":"^(?!admin)[a-z]{3,12}$"} | "alice" | "alice; DROP"
+        {"pattern":"(?<!\\d)px"} | "apx" | "1px"
+        {"pattern":"^(?<first>.)(.)\\2\\k<first>$"} | "abba" | "abab"
+        {"pattern":"^[^[\\]]+$"} | "a" | "a["
+        {"pattern":"^[a&&b~~+--]+$"} | "a&b~,-" | "c"
+        {"pattern":"^[^]x[]?$"} | "\nx" | "x"
+        {"pattern":"^a{1, 2}b{,2}$"} | "a{1, 2}b{,2}" | "ab"
+        {"pattern":"^\\p{L}{1,500}@"} | "ë@" | "1@"
+        {"pattern":"^\\w+$"} | "Zoe" | "Zoë"
+        {"pattern":"^\\d\\s$"} | "3\u00a0" | "٣ "
+        {"pattern":"\\ba\\B."} | "ëab" | "aë"
+        {"pattern":"^[a-q]{17}$"} | "abcdefghijklmnopq" | "abcdefghijklmnopq\n"
+        {"pattern":"^.+$"} | "a" | "a\r"
+        {"pattern":"^[^\\0\\b]\\cA$"} | "b\u0001" | "\b\u0001"
+        {"pattern":"(?i)^\\<a\\p{Punct}\\>$"} | "<A$>" | "<aa>"
+        {"pattern":"(?x)^a b$"} | "ab" | "a b"
+    "#,
+    );
+}
+
+#[test]
+fn keywords_around_a_lookahead_are_enforced() {
+    check(
+        r#"
+        {"not":{"pattern":"^(?=a)"}} | "b" | "a"
+        {"oneOf":[{"pattern":"(?=a)"},{"pattern":"^b"}]} | "b" | "ba"
+        {"if":{"pattern":"(?=a)"},"then":{"const":"a"},"else":{"minLength":2}} | "bc" | "ab"
+        {"patternProperties":{"^(?=a)":{"const":1}},"additionalProperties":false} | {"a":1} | {"b":1}
+        {"patternProperties":{"^(?=a)":{"const":1}}} | {"a":1,"b":2} | {"a":2}
+        {NEW,"contains":{"pattern":"(?=a)"},"maxContains":1} | ["a","b"] | ["a","ba"]
+    "#,
+    );
+}
+
+#[test]
+fn numbers_are_compared_and_divided_exactly() {
+    check(
+        r#"
+        {"multipleOf":0.01} | 19.99 | 19.999
+        {"multipleOf":1000} | 1767225600000001000 | 1767225600000001001
+        {"multipleOf":123456789012345678901234567890} | 246913578024691357802469135780e9 | 1e40
+        {"multipleOf":0.125} | 1e2000000000 | Infinity
+        {"exclusiveMaximum":9223372036854775808} | 9223372036854775807 | 9223372036854775808
+        {"exclusiveMinimum":1} | 1.00000000000000000001 | 1.0
+        {"maximum":0.1} | 0.10 | 0.10000000000000000001
+        {"minimum":0,"maximum":1e999} | 1e400 | 1e1000
+        {"uniqueItems":true} | [0.1,0.10000000000000000001] | [0.10000000000000000001,1,1.0]
+        {"not":{"const":0.1}} | 0.10000000000000000001 | 0.10
+        {"type":"integer"} | 1.0 | 1.00000000000000000001
+        {"minimum":0} | Infinity | NaN
+        {"maximum":1} | -Infinity | NaN
         {"type":"number"} | NaN | 1NaN
         {"type":["number","string"],"enum":["NaN"]} | "NaN" | NaN
+    "#,
+    );
+}
+
+#[test]
+fn formats_and_meta_schemas_are_enforced() {
+    check(
+        r#"
+        {"format":"date-time"} | "2026-01-01T10:00:00Z" | "2026-01-01 10:00"
+        {NEW,"format":"email"} | "a@example.com" | "a"
+        {"format":"email"} | "a@example.com" | "@example.com"
+        {"format":"regex"} | "(?=a)" | "("
+        {"format":"uri-template"} | "/a{/b*}{?c,d:2}" | "/a{b"
+        {"type":"string","format":"unknown"} | "a" | 1
+        {"oneOf":[{"format":"date"},{"format":"email"}]} | "2026-01-01" | "x"
+        {"$ref":"http://json-schema.org/draft-07/schema#"} | {"minLength":1} | {"minLength":"a"}
+        {"$ref":"https://json-schema.org/draft/2020-12/schema"} | {"type":"string"} | {"type":"text"}
+        {"$ref":"http://json-schema.org/draft-04/schema#/definitions/positiveInteger"} | 1 | -1
+    "#,
+    );
+}
+
+#[test]
+fn schema_without_a_draft_has_the_keywords_of_all() {
+    check(
+        r##"
+        {"prefixItems":[{"const":1}]} | [1,2] | [2]
+        {"prefixItems":[{"const":1}],"items":false} | [1] | [1,1]
+        {"dependentRequired":{"a":["b"]},"dependencies":{"c":["b"]}} | {"a":1,"b":1} | {"a":1}
+        {"$ref":"#/definitions/a","maximum":1,"definitions":{"a":{"type":"integer"}}} | 1 | 2
+        {NEW,"type":"object","dependencies":{"a":["b"]}} | {"a":1} | 1
+    "##,
+    );
+}
+
+#[test]
+fn only_matching_schemas_evaluate_items_and_properties() {
+    check(
+        r#"
+        {"anyOf":[{"properties":{"a":{"const":1}}},{"properties":{"b":{}}}],"unevaluatedProperties":false} | {"a":1,"b":1} | {"a":2,"b":1}
+        {"if":{"properties":{"a":{"const":1}}},"unevaluatedProperties":false} | {"a":1} | {"a":2}
+        {"properties":{"a":{}},"allOf":[{"unevaluatedProperties":false}]} | {} | {"a":1}
+        {"allOf":[{"unevaluatedProperties":{"const":1}}],"unevaluatedProperties":false} | {"a":1} | {"a":2}
+        {"not":{"not":{"properties":{"a":{}}}},"unevaluatedProperties":false} | {} | {"a":1}
+        {"prefixItems":[{}],"contains":{"const":2},"unevaluatedItems":false} | [1,2] | [1,2,3]
+    "#,
+    );
+}
+
+#[test]
+fn every_name_and_value_of_an_object_is_checked() {
+    check(
+        r#"
+        {"properties":{"a":{"const":1}}} | {"a":1} | {"a":2,"a":1}
+        {"propertyNames":{"maxLength":1},"maxProperties":2} | {"a":1} | {"ab":1}
         {"maxLength":2} | "\ud83d\ude00\ud83d" | "ab\ud83d"
     "#,
     );
 }
 
 #[test]
-fn end_of_a_pattern_matches_before_a_final_line_break() {
-    check(
-        r#"
-        {"pattern":"^a$"} | "a\r\n" | "a\n\n"
-        {"pattern":"^\\w[$]\\$$"} | "ë$$\n" | "ë$$\r"
-        {"pattern":"^[a-q]{17}$"} | "abcdefghijklmnopq\n" | "abcdefghijklmnop\n"
-        {"pattern":"^[a-q]{17}$"} | "abcdefghijklmnopq\r\n" | "abcdefghijklmnopqq\n"
-        {"patternProperties":{"^a$":{}},"additionalProperties":false} | {"a\n":1} | {"b\n":1}
-        {"not":{"pattern":"^a$"}} | "a\n" | "a"
-    "#,
-    );
-}
-
-#[test]
-fn rounding_rejects_no_valid_number() {
-    check(
-        r#"
-        {"exclusiveMaximum":9223372036854775808} | 9223372036854775807 | 1e19
-        {"exclusiveMinimum":1} | 1.00000000000000000001 | 1.0
-        {"minimum":0,"maximum":1e999} | 1e400 | -1e400
-        {"items":{"multipleOf":1000}} | [1767225600000001000] | [1767225600000001000,1]
-        {"uniqueItems":true} | [0.1,0.10000000000000000001] | [9007199254740993,9007199254740993]
-        {"not":{"const":0.1}} | 0.10000000000000000001 | 0.10
-    "#,
-    );
-}
-
-#[test]
-fn unsupported_keyword_relaxes_only_the_schemas_around_it() {
-    check(
-        r#"
-        {"pattern":"(?=a)","not":{"const":"ab"}} | "a" | "ab"
-        {"if":{"pattern":"(?=a)"},"then":{"const":"a"},"else":{"const":"b"}} | "b" | "c"
-        {"patternProperties":{"(?=a)":{},"b":false},"additionalProperties":false} | {"a":1} | {"b":1}
-    "#,
-    );
+fn keyword_that_cannot_be_decided_rejects_the_record_even_within_a_negation() {
+    let backtracking = format!("\"{}b\"", "a".repeat(10_000));
+    for (keyword, payload, reason) in [
+        (r#"{"pattern":"("}"#, r#""a""#, "register a schema without the pattern"),
+        (r#"{"pattern":"^(?=(a+)+\\1$)"}"#, &backtracking, "the pattern"),
+        (r#"{"multipleOf":0}"#, "1", "`multipleOf` of zero"),
+        (r##"{"$ref":"#"}"##, "1", "form a cycle"),
+        (r#"{"$ref":"http://json-schema.org/draft-03/schema"}"#, "{}", "draft-03"),
+    ] {
+        for text in [format!(r#"{{"not":{keyword}}}"#), format!(r#"{{"oneOf":[{{}},{keyword}]}}"#)] {
+            let fault =
+                parse(SchemaType::Json, &text).unwrap().validate(&[], payload.as_bytes()).unwrap_err();
+            assert!(fault.to_string().contains(reason), "{text}: {fault}");
+        }
+    }
 }
 
 #[test]

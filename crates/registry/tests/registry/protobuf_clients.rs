@@ -23,6 +23,13 @@ fn body(text: &str) -> Value {
     json!({ "schemaType": "PROTOBUF", "schema": text })
 }
 
+/// Returns a registry that accepts texts in which clients count the messages differently.
+fn lenient_registry() -> Registry {
+    let mut registry = Registry::new();
+    registry.send("PUT /config", &json!({ "validateNewSchemas": false }));
+    registry
+}
+
 /// Returns the names of the `message` declarations, which Java counts.
 fn declarations(text: &str) -> String {
     let names = text.split("message ").skip(1).filter_map(|rest| rest.split(' ').next());
@@ -43,8 +50,30 @@ fn text_and_descriptor_keep_the_registered_positions() {
 }
 
 #[test]
-fn producers_that_count_differently_get_different_ids() {
+fn new_text_in_which_java_would_read_another_message_is_refused() {
     let mut registry = Registry::new();
+    for (path, text) in [
+        ("versions", events(MAP)),
+        ("versions?normalize=true", events(WRITTEN_OUT)),
+        ("versions", "message M { optional group G = 1 {} message A {} message B {} }".to_owned()),
+    ] {
+        let response = registry.decide(&format!("POST /subjects/s/{path}"), &body(&text)).response;
+        assert_eq!(response.status, 422, "{text}");
+        assert!(response.body.contains("declare nested messages before maps"), "{}", response.body);
+    }
+
+    assert_eq!(registry.register("ordered", &body(&events_with_map_last())), 1);
+    assert_eq!(registry.register("java", &body(&events(WRITTEN_OUT))), 2);
+    assert_eq!(registry.register("python", &body(&protobuf(&events(MAP)).serialized().unwrap())), 2);
+
+    // A stored version keeps its producers.
+    registry.adopt("adopted", 3, &body(&events(MAP)));
+    assert_eq!(registry.register("adopted", &body(&events(MAP))), 3);
+}
+
+#[test]
+fn producers_that_count_differently_get_different_ids() {
+    let mut registry = lenient_registry();
     let java = body(&events(WRITTEN_OUT));
     assert_eq!(registry.register("s", &java), 1);
     assert_eq!(registry.send("POST /subjects/s/versions?normalize=true", &java)["id"], 2);
@@ -57,7 +86,7 @@ fn producers_that_count_differently_get_different_ids() {
 
 #[test]
 fn lookup_accepts_other_positions_only_with_the_config_and_for_an_adopted_version() {
-    let mut registry = Registry::new();
+    let mut registry = lenient_registry();
     let java = body(&events(WRITTEN_OUT));
     assert_eq!(registry.register("own", &body(&events(MAP))), 1);
     registry.adopt("adopted", 2, &body(&events(MAP)));
@@ -115,7 +144,7 @@ fn refusal_of_a_class_with_other_indexes_has_advice_that_works() {
     };
 
     for text in [events(MAP), "message M { optional group G = 1 {} message A {} message B {} }".to_owned()] {
-        let mut registry = Registry::new();
+        let mut registry = lenient_registry();
         assert_eq!(registry.register("s", &body(&text)), 1);
         registry.send("PUT /mode/s", &json!({ "mode": "READONLY" }));
 
@@ -125,7 +154,7 @@ fn refusal_of_a_class_with_other_indexes_has_advice_that_works() {
         }
     }
 
-    let mut registry = Registry::new();
+    let mut registry = lenient_registry();
     assert_eq!(registry.register("s", &body(&events(MAP))), 1);
     assert_eq!(registry.register("s", &class_of(&events(MAP))), 2);
     assert_eq!(registry.send("POST /subjects/s", &class_of(&events(MAP)))["id"], 2);
@@ -138,7 +167,7 @@ fn refusal_of_a_class_with_other_indexes_has_advice_that_works() {
 
 #[test]
 fn other_place_of_a_map_adds_no_version_that_is_ambiguous_or_forbidden() {
-    let mut registry = Registry::new();
+    let mut registry = lenient_registry();
     assert_eq!(registry.register("agreed", &body(&events_with_map_last())), 1);
     assert_eq!(registry.register("agreed", &body(&events(MAP))), 1);
 
@@ -285,7 +314,7 @@ fn enums_may_have_values_with_the_same_name() {
 
 #[test]
 fn descriptor_has_the_order_of_the_registry_that_stored_the_text() {
-    let mut registry = Registry::new();
+    let mut registry = lenient_registry();
     assert_eq!(registry.register("own", &body(&events(MAP))), 1);
     registry.adopt("adopted", 2, &body(&events(MAP)));
 
@@ -298,7 +327,7 @@ fn descriptor_has_the_order_of_the_registry_that_stored_the_text() {
 
 #[test]
 fn class_gets_no_version_in_which_its_index_means_another_message() {
-    let mut registry = Registry::new();
+    let mut registry = lenient_registry();
     assert_eq!(registry.register("s", &body(&events(MAP))), 1);
     assert_eq!(registry.register("s", &body(&(events(MAP) + "message Added {}"))), 2);
 

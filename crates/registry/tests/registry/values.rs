@@ -67,22 +67,53 @@ fn avro_decimal_is_exact_or_refused() {
     assert_eq!(encode(&big, "1.50").unwrap(), [4, 0, 150, 4]);
 }
 
+const DECIMAL: &str = r#"{"type":"bytes","logicalType":"decimal","precision":18,"scale":2}"#;
+
+fn encode_as_avro(schema: &Parsed, text: &str) -> Result<Vec<u8>, String> {
+    let mut out = Vec::new();
+    schema.encode(text.as_bytes(), None, JsonStyle::Avro, &mut out).map_err(|fault| fault.to_string())?;
+    Ok(out)
+}
+
 #[test]
-fn quoted_decimal_in_avro_style_is_always_bytes() {
-    let schema = avro(r#"{"type":"bytes","logicalType":"decimal","precision":10,"scale":2}"#);
-    let stored = |text: &str| {
-        let mut out = Vec::new();
-        schema.encode(format!("{text:?}").as_bytes(), None, JsonStyle::Avro, &mut out).map(|()| out)
-    };
-
-    for text in ["20", "100", "9.5", "1.5"] {
-        assert_eq!(stored(text).unwrap(), text.as_bytes());
-        assert_eq!(schema.decode(&[], text.as_bytes(), JsonStyle::Avro).unwrap(), format!("{text:?}"));
+fn quoted_decimal_in_avro_style_is_refused() {
+    let fixed = r#"{"type":"fixed","name":"F","size":5,"logicalType":"decimal","precision":11,"scale":2}"#;
+    for (schema, text) in [
+        (DECIMAL, r#""20.00""#),
+        (DECIMAL, r#""2""#),
+        (DECIMAL, r#"" -1,000.5""#),
+        (DECIMAL, r#""1e\u002B5""#),
+        (r#"{"type":"bytes","logicalType":"big-decimal"}"#, r#""20""#),
+        (fixed, r#""20.00""#),
+        (&format!(r#"["null",{fixed}]"#), r#""20.00""#),
+        (&format!(r#"[{fixed},"bytes"]"#), r#""20.00""#),
+        (&format!(r#"[{{"type":"map","values":"string"}},{DECIMAL}]"#), r#"{"bytes":"20.00"}"#),
+    ] {
+        let error = encode_as_avro(&avro(schema), text).expect_err(text);
+        assert!(error.contains("without quotes") && error.contains(r"\u003"), "{schema} {text}: {error}");
     }
+}
 
-    // As bytes, these exceed the precision.
-    for text in ["12.50", "123456"] {
-        assert!(stored(text).unwrap_err().to_string().contains("without quotes"), "{text}");
+#[test]
+fn decimal_whose_bytes_are_digits_is_escaped_and_keeps_its_value_in_both_styles() {
+    let schema = avro(&format!(r#"["null",{DECIMAL}]"#));
+    let stored = encode_as_avro(&schema, "128.48").unwrap();
+    let shown = schema.decode(&[], &stored, JsonStyle::Avro).unwrap();
+
+    assert_eq!(shown, r#"{"bytes":"\u0032\u0030"}"#);
+    assert_eq!(encode_as_avro(&schema, &shown).unwrap(), stored);
+    assert_eq!(encode(&schema, &shown).unwrap(), stored);
+    check(&avro(r#"["int","string"]"#), r#""\u0032" => {"string":"2"}"#);
+}
+
+#[test]
+fn optional_map_whose_key_looks_like_its_branch_keeps_its_value_in_both_styles() {
+    let schema = avro(r#"["null",{"type":"map","values":{"type":"map","values":"int"}}]"#);
+    check(&schema, "{\"map\":{}} => {}\n{\"map\":{\"a\":1}} => {\"map\":{\"map\":{\"a\":1}}}");
+
+    for text in ["{}", r#"{"map":{"map":{}}}"#, r#"{"map":{},"b":{}}"#] {
+        check(&schema, text);
+        assert_eq!(encode_as_avro(&schema, text), encode(&schema, text));
     }
 }
 
@@ -119,12 +150,24 @@ fn avro_uuid_and_duration_have_the_specified_bytes() {
 }
 
 #[test]
-fn avro_string_that_is_no_uuid_is_valid_but_not_written() {
+fn avro_string_that_is_no_uuid_is_not_written() {
     let schema = logical("string", "uuid");
 
     check(&schema, r#""123E4567-e89b-12d3-a456-426614174000""#);
     check(&schema, r#""abc" => error: expected a UUID"#);
-    assert_eq!(schema.validate(&[], b"\x06abc"), Ok(()));
+}
+
+#[test]
+fn avro_value_that_its_logical_type_forbids_is_invalid_but_shown() {
+    for (schema, payload) in [
+        (logical("string", "uuid"), &b"\x06abc"[..]),
+        (logical("int", "time-millis"), b"\x01"),
+        (logical("bytes", "big-decimal"), b"12"),
+        (avro(DECIMAL), b"123456789"),
+    ] {
+        assert!(schema.validate(&[], payload).is_err(), "{payload:?}");
+        assert!(schema.decode(&[], payload, JsonStyle::Plain).is_ok(), "{payload:?}");
+    }
 }
 
 #[test]

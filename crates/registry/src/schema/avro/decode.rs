@@ -2,9 +2,9 @@
 
 use serde::Serialize;
 
-use super::logical::Logical;
-use super::{Avro, Node, NodeId};
-use crate::schema::document::JsonText;
+use super::logical::{BinaryType, Logical, TimeType};
+use super::{Avro, Node, NodeId, split_name};
+use crate::schema::document::{Document, JsonText, escaped, reads_as_number};
 use crate::schema::{Fault, JsonStyle, check_depth, read_zigzag, take};
 
 /// Maximum number of items in the arrays of a payload that take no bytes, such as nulls. Without it, ten
@@ -12,19 +12,16 @@ use crate::schema::{Fault, JsonStyle, check_depth, read_zigzag, take};
 const EMPTY_ITEM_COUNT_MAX: usize = 100_000;
 
 impl Avro {
-    /// Returns the payload as JSON. Without a style, it only checks the payload.
-    pub fn decode(&self, payload: &[u8], style: Option<JsonStyle>) -> Result<String, Fault> {
-        let mut decoder = Decoder::new(self, payload, style);
-
-        // Confluent's serializers write no length if the whole schema is of the type bytes.
-        if matches!(self.nodes[self.root], Node::Bytes) {
-            decoder.print_bytes(self.root, payload);
-            return decoder.out.finish();
-        }
-
-        decoder.value(self.root, 0)?;
-        decoder.check_end()?;
+    /// Returns the payload as JSON.
+    pub fn decode(&self, payload: &[u8], style: JsonStyle) -> Result<String, Fault> {
+        let mut decoder = Decoder::new(self, payload, Some(style));
+        decoder.root()?;
         decoder.out.finish()
+    }
+
+    /// Errors: the payload is malformed, or has a value that its logical type does not allow.
+    pub fn validate(&self, payload: &[u8]) -> Result<(), Fault> {
+        Decoder { checks_logical_types: true, ..Decoder::new(self, payload, None) }.root()
     }
 }
 
@@ -35,6 +32,8 @@ pub(super) struct Decoder<'a> {
     pub bytes: &'a [u8],
     /// The style of the output, or `None` if the payload is only read.
     style: Option<JsonStyle>,
+    /// `true` for a validation. A value that fails it is still shown, so that it does not hide its record.
+    checks_logical_types: bool,
     out: JsonText,
     /// Number of items so far that took no bytes. See [`EMPTY_ITEM_COUNT_MAX`].
     empty_item_count: usize,
@@ -42,7 +41,27 @@ pub(super) struct Decoder<'a> {
 
 impl<'a> Decoder<'a> {
     pub fn new(schema: &'a Avro, bytes: &'a [u8], style: Option<JsonStyle>) -> Self {
-        Self { schema, bytes, style, out: JsonText::default(), empty_item_count: 0 }
+        Self {
+            schema,
+            bytes,
+            style,
+            checks_logical_types: false,
+            out: JsonText::default(),
+            empty_item_count: 0,
+        }
+    }
+
+    /// Reads the whole payload.
+    fn root(&mut self) -> Result<(), Fault> {
+        let root = self.schema.root;
+
+        // Confluent's serializers write no length if the whole schema is of the type bytes.
+        if matches!(self.schema.nodes[root], Node::Bytes) {
+            return self.print_bytes(root, self.bytes);
+        }
+
+        self.value(root, 0)?;
+        self.check_end()
     }
 
     /// Errors: the payload has more bytes.
@@ -70,14 +89,14 @@ impl<'a> Decoder<'a> {
         match &self.schema.nodes[node] {
             Node::Null => self.push("null"),
             Node::Boolean => self.boolean().map(|flag| self.print(flag))?,
-            Node::Int => self.int().map(|number| self.print_integer(node, number.into()))?,
-            Node::Long => read_zigzag(&mut self.bytes).map(|number| self.print_integer(node, number))?,
+            Node::Int => self.int().and_then(|number| self.print_integer(node, number.into()))?,
+            Node::Long => read_zigzag(&mut self.bytes).and_then(|number| self.print_integer(node, number))?,
             Node::Float => self.array().map(|bytes| self.print_float(f32::from_le_bytes(bytes)))?,
             Node::Double => self.array().map(|bytes| self.print_float(f64::from_le_bytes(bytes)))?,
-            Node::String => self.string().map(|text| self.print(text))?,
-            Node::Bytes => self.sized().map(|bytes| self.print_bytes(node, bytes))?,
+            Node::String => self.string().and_then(|text| self.print_string(node, text))?,
+            Node::Bytes => self.sized().and_then(|bytes| self.print_bytes(node, bytes))?,
             Node::Fixed { size, .. } => {
-                take(&mut self.bytes, *size).map(|bytes| self.print_bytes(node, bytes))?
+                take(&mut self.bytes, *size).and_then(|bytes| self.print_bytes(node, bytes))?
             }
             Node::Enum { symbols, .. } => self.select(symbols, "symbol").map(|symbol| self.print(symbol))?,
 
@@ -89,19 +108,7 @@ impl<'a> Decoder<'a> {
                 this.member(key, *item, depth)
             })?,
 
-            Node::Union(branches) => {
-                let branch = *self.select(branches, "branch")?;
-
-                // A branch is named as `{"branch": value}`. Null is never named.
-                let is_named = self.style == Some(JsonStyle::Avro) || self.schema.is_ambiguous(branches);
-                if is_named && !matches!(self.schema.nodes[branch], Node::Null) {
-                    self.push("{");
-                    self.member(self.schema.nodes[branch].label(), branch, depth)?;
-                    self.push("}");
-                } else {
-                    self.value(branch, depth + 1)?;
-                }
-            }
+            Node::Union(branches) => self.union(branches, depth)?,
 
             Node::Record { fields, .. } => {
                 self.push("{");
@@ -113,6 +120,43 @@ impl<'a> Decoder<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Reads the value of a union. A branch is named as `{"branch": value}`. Null is never named.
+    fn union(&mut self, branches: &[NodeId], depth: usize) -> Result<(), Fault> {
+        let branch = *self.select(branches, "branch")?;
+        let node = &self.schema.nodes[branch];
+
+        let is_named = self.style == Some(JsonStyle::Avro) || self.schema.is_ambiguous(branches);
+        if is_named && !matches!(node, Node::Null) {
+            self.push("{");
+            self.member(node.label(), branch, depth)?;
+            self.push("}");
+            return Ok(());
+        }
+
+        let start = self.out.size();
+        self.value(branch, depth + 1)?;
+
+        // A value that looks like a named branch is named too. For example, the encoder would take the map
+        // `{"map":{}}` for an empty one.
+        if self.looks_named(branches, node.label(), self.out.since(start)) {
+            self.out.wrap(start, node.label());
+        }
+        Ok(())
+    }
+
+    /// Returns `true` if `json` has only one member, which is an object under the name of a branch. `label`
+    /// is the name of the one branch besides null.
+    fn looks_named(&self, branches: &[NodeId], label: &str, json: &[u8]) -> bool {
+        // Only a text that starts with such a member is parsed.
+        let Some(members) = json.strip_prefix(b"{\"") else { return false };
+        let starts_with =
+            |name: &str| members.strip_prefix(name.as_bytes()).is_some_and(|rest| rest.starts_with(b"\":{"));
+        if !starts_with(label) && !starts_with(split_name(label).1) {
+            return false;
+        }
+        Document::parse(json).is_ok_and(|value| self.schema.named_branch(branches, &value).is_some())
     }
 
     fn member(&mut self, name: &str, node: NodeId, depth: usize) -> Result<(), Fault> {
@@ -213,7 +257,13 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    fn print_integer(&mut self, node: NodeId, number: i64) {
+    fn print_integer(&mut self, node: NodeId, number: i64) -> Result<(), Fault> {
+        if let Some(Logical::Time(time_type @ TimeType::TimeOfDay(_))) = self.checked_type(node)
+            && time_type.format(number).is_none()
+        {
+            return Err(Fault::new(format!("{number} is not a time of day")));
+        }
+
         if let Some(Logical::Time(time_type)) = self.shown_type(node)
             && let Some(text) = time_type.format(number)
         {
@@ -221,17 +271,54 @@ impl<'a> Decoder<'a> {
         } else {
             self.print(number);
         }
+        Ok(())
+    }
+
+    fn print_string(&mut self, node: NodeId, text: &str) -> Result<(), Fault> {
+        if matches!(self.checked_type(node), Some(Logical::UuidText)) {
+            BinaryType::Uuid.parse(&Document::String(text.to_owned()))?;
+        }
+
+        self.print(text);
+        Ok(())
     }
 
     /// Prints bytes as their logical type if the style shows that, and otherwise with one character for each.
-    fn print_bytes(&mut self, node: NodeId, bytes: &[u8]) {
+    fn print_bytes(&mut self, node: NodeId, bytes: &[u8]) -> Result<(), Fault> {
+        let decimal = match self.schema.logical_types.get(&node) {
+            Some(Logical::Binary(binary_type)) if binary_type.is_decimal() => Some(*binary_type),
+            _ => None,
+        };
+        if self.checks_logical_types && decimal.is_some_and(|decimal| !decimal.is_valid_decimal(bytes)) {
+            return Err(Fault::new("the decimal is malformed, or has more digits than its precision"));
+        }
+        if self.style.is_none() {
+            return Ok(());
+        }
+
         if let Some(Logical::Binary(binary_type)) = self.shown_type(node)
             && let Some(json) = binary_type.format(bytes)
         {
             self.push(&json);
-        } else if self.style.is_some() {
-            self.print(bytes.iter().copied().map(char::from).collect::<String>());
+            return Ok(());
         }
+
+        // The one byte of 0.50 is the character `2`. With escapes, the encoder does not take it for two.
+        let text: String = bytes.iter().copied().map(char::from).collect();
+        if decimal.is_some() && reads_as_number(&text) {
+            self.push(&escaped(&text));
+        } else {
+            self.print(text);
+        }
+        Ok(())
+    }
+
+    /// Returns the logical type of `node`, if its values are checked.
+    fn checked_type(&self, node: NodeId) -> Option<Logical> {
+        if !self.checks_logical_types {
+            return None;
+        }
+        self.schema.logical_types.get(&node).copied()
     }
 
     /// Returns the logical type of `node`, if the style shows those.

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::logical::{BinaryType, Logical, integer};
-use super::{Avro, Field, Node, NodeId, split_name};
+use super::{Avro, Field, Node, NodeId};
 use crate::decimal::Decimal;
-use crate::schema::document::{Document, Member};
+use crate::schema::document::{Document, Member, escaped, reads_as_number};
 use crate::schema::{Fault, JsonStyle, check_depth, write_zigzag};
 
 /// The origin of a JSON value.
@@ -30,7 +30,7 @@ enum Rounding {
 
 impl Avro {
     pub fn encode(&self, value: &Document, style: JsonStyle, out: &mut Vec<u8>) -> Result<(), Fault> {
-        let mut encoder = Encoder { schema: self, out, rounding: None };
+        let mut encoder = Encoder { schema: self, out, rounding: None, has_quoted_decimal: false };
         let input = Input::Data(style);
 
         // Confluent's deserializers expect no length if the whole schema is of the type bytes.
@@ -48,7 +48,8 @@ impl Avro {
         for node in &self.nodes {
             let Node::Record { fields, .. } = node else { continue };
             for (field, default) in fields.iter().filter_map(|field| Some((field, field.default.as_ref()?))) {
-                let mut encoder = Encoder { schema: self, out: &mut Vec::new(), rounding: None };
+                let mut encoder =
+                    Encoder { schema: self, out: &mut Vec::new(), rounding: None, has_quoted_decimal: false };
                 let invalid = |fault| Fault::new(format!("invalid default: {fault}")).within(&field.name);
                 encoder.value(field.node, default, Input::CheckedDefault, 0).map_err(invalid)?;
             }
@@ -63,6 +64,9 @@ struct Encoder<'a> {
     /// The coarsest rounding so far within the branch that is being tried, or `None` if no union depends on
     /// it. See [`Self::union`].
     rounding: Option<Rounding>,
+    /// `true` once a string has been refused because it may be a decimal's digits or its bytes. A union must
+    /// then not try its other branches, which would store yet another value.
+    has_quoted_decimal: bool,
 }
 
 impl Encoder<'_> {
@@ -71,6 +75,13 @@ impl Encoder<'_> {
         check_depth(depth)?;
         let node = &self.schema.nodes[id];
         let mismatch = || value.mismatch(node.label());
+
+        // The escapes have a meaning only for bytes.
+        if let Document::EscapedNumber(text) = value
+            && !matches!(node, Node::Bytes | Node::Fixed { .. } | Node::Union(_))
+        {
+            return self.value(id, &Document::String(text.clone()), input, depth);
+        }
 
         match (node, value) {
             // Of these defaults, Java checks only the JSON type.
@@ -110,7 +121,10 @@ impl Encoder<'_> {
                 }
                 self.sized(text.as_bytes());
             }
-            (Node::Bytes, _) => self.sized(&self.bytes(id, value, input)?),
+            (Node::Bytes, _) => {
+                let bytes = self.bytes(id, value, input)?;
+                self.sized(&bytes);
+            }
             (Node::Fixed { size, .. }, _) => {
                 let bytes = self.bytes(id, value, input)?;
                 if bytes.len() != *size {
@@ -151,22 +165,31 @@ impl Encoder<'_> {
     }
 
     /// Returns the content of bytes or of a fixed.
-    fn bytes(&self, id: NodeId, value: &Document, input: Input) -> Result<Vec<u8>, Fault> {
+    fn bytes(&mut self, id: NodeId, value: &Document, input: Input) -> Result<Vec<u8>, Fault> {
         let Some(Logical::Binary(binary_type)) = self.schema.logical_types.get(&id).copied() else {
             return characters(value);
         };
-        let Document::String(text) = value else { return binary_type.parse(value) };
+        let text = match value {
+            Document::String(text) => text,
+            Document::EscapedNumber(_) => return characters(value),
+            _ => return binary_type.parse(value),
+        };
 
         // A string is either the logical type's text, or has one character for each byte. It can be both:
-        // "12" is twelve, or 0x3132. So the style decides, and never the content.
+        // "12" is twelve in the plain style, and 0x3132 in Avro's. People write and copy the plain form
+        // into requests of both styles, so Avro's refuses it.
         match input {
             Input::Data(JsonStyle::Plain) => binary_type.parse(value),
             Input::Data(JsonStyle::Avro) => match binary_type {
                 // The text of a UUID is too long to be its bytes.
                 BinaryType::Uuid if text.chars().count() != size_of::<u128>() => binary_type.parse(value),
-                _ if binary_type.is_decimal() => {
-                    check_decimal_bytes(binary_type, text)?;
-                    characters(value)
+                _ if binary_type.is_decimal() && reads_as_number(text) => {
+                    self.has_quoted_decimal = true;
+                    Err(Fault::new(format!(
+                        "Avro's JSON encoding takes the string {text:?} for the bytes of another decimal: write \
+                         the number without quotes, or if you mean those bytes, write {}",
+                        escaped(text)
+                    )))
                 }
                 _ => characters(value),
             },
@@ -228,15 +251,14 @@ impl Encoder<'_> {
         let mut named = None;
         if matches!(input, Input::Data(_)) {
             attempts.sort_by_key(|(index, _)| rank(&nodes[branches[*index]], value));
-            named = self.named_branch(branches, value);
+            named = self.schema.named_branch(branches, value);
         }
 
         // The plain style does not name the branch of an optional value, whose own key may look like a name.
-        // For example, `{"map": 1}` may be a map with one entry. So the key is taken for a name only if
-        // nothing else fits.
-        let is_named_first = input != Input::Data(JsonStyle::Plain) || self.schema.is_ambiguous(branches);
+        // For example, `{"map": 1}` may be a map with one entry. That reading is tried second, so that a text
+        // has the same value in both styles.
         if let Some(named) = named {
-            attempts.insert(if is_named_first { 0 } else { attempts.len() }, named);
+            attempts.insert(0, named);
         }
 
         // If the value names none of several branches, the one that rounds its numbers least wins. For
@@ -266,7 +288,7 @@ impl Encoder<'_> {
                         best = Some((rounding, self.out[start..].to_vec()));
                     }
                 }
-                (Err(fault), _) if fault.is_limit => return Err(fault),
+                (Err(fault), _) if fault.is_limit || self.has_quoted_decimal => return Err(fault),
                 (Err(fault), _) => {
                     // The error of one branch is reported only if it is clear that the value meant that
                     // branch.
@@ -290,17 +312,6 @@ impl Encoder<'_> {
         Err(closest.unwrap_or_else(|| value.mismatch(&expected())))
     }
 
-    /// Returns the index of the branch and the inner value, if `value` has the form `{"branch": inner}`.
-    fn named_branch<'v>(&self, branches: &[NodeId], value: &'v Document) -> Option<(usize, &'v Document)> {
-        let Document::Object(members) = value else { return None };
-        let [(name, inner)] = members.as_slice() else { return None };
-
-        let labels = || branches.iter().map(|branch| self.schema.nodes[*branch].label());
-        let by_full_name = labels().position(|label| label == name);
-        let index = by_full_name.or_else(|| labels().position(|label| split_name(label).1 == name))?;
-        Some((index, inner))
-    }
-
     fn sized(&mut self, bytes: &[u8]) {
         write_zigzag(bytes.len() as i64, self.out);
         self.out.extend_from_slice(bytes);
@@ -319,7 +330,7 @@ impl Encoder<'_> {
 /// `["double", "string"]`, "NaN" is a string.
 fn rank(branch: &Node, value: &Document) -> u8 {
     match (value, branch) {
-        (Document::String(_), Node::String | Node::Enum { .. }) => 0,
+        (Document::String(_) | Document::EscapedNumber(_), Node::String | Node::Enum { .. }) => 0,
         (Document::Number(text), Node::Int | Node::Long) if !text.contains(['.', 'e', 'E']) => 0,
         (Document::Number(_), Node::Bytes | Node::Fixed { .. }) => 1,
         (Document::Number(_), Node::Double) => 2,
@@ -330,7 +341,9 @@ fn rank(branch: &Node, value: &Document) -> u8 {
 
 /// Returns the bytes of a string with one character for each.
 fn characters(value: &Document) -> Result<Vec<u8>, Fault> {
-    let Document::String(text) = value else { return Err(value.mismatch("bytes")) };
+    let (Document::String(text) | Document::EscapedNumber(text)) = value else {
+        return Err(value.mismatch("bytes"));
+    };
 
     let bytes: Result<_, _> = text.chars().map(u8::try_from).collect();
     bytes.map_err(|_| Fault::new("bytes must be a string of the characters U+0000 to U+00FF"))
@@ -345,15 +358,4 @@ fn is_kept(text: &str, stored: f64) -> bool {
     let has_integer_form = !text.contains(['.', 'e', 'E']);
     let read = if has_integer_form { format!("{stored:.0}") } else { format!("{stored:e}") };
     Decimal::parse(&read).is_some_and(|read| read.compare(&written).is_eq())
-}
-
-/// Errors: `text` is a number in quotes, and its characters are not the bytes of any value of `decimal`.
-fn check_decimal_bytes(decimal: BinaryType, text: &str) -> Result<(), Fault> {
-    if Decimal::parse(text).is_none() || decimal.is_valid_decimal(text.as_bytes()) {
-        return Ok(());
-    }
-    Err(Fault::new(format!(
-        "write the decimal {text} without quotes: in Avro's JSON encoding a string is bytes, and these do not \
-         fit the type"
-    )))
 }

@@ -148,7 +148,7 @@ fn write_value(value: &Document, out: &mut String) {
         Document::Null => out.push_str("null"),
         Document::Bool(flag) => out.push_str(if *flag { "true" } else { "false" }),
         Document::Number(text) => write_number(text, out),
-        Document::String(text) => write_string(text, out),
+        Document::String(text) | Document::EscapedNumber(text) => write_string(text, out),
         Document::Array(items) => {
             out.push('[');
             for (index, item) in items.iter().enumerate() {

@@ -17,7 +17,7 @@ use super::value::Json;
 use crate::schema::fault::shortened;
 use crate::schema::{Fault, NESTING_MAX};
 
-/// Maximum number of schemas, including nested ones. The validator's compiler takes quadratic time.
+/// Maximum number of schemas, including nested ones.
 const NODE_COUNT_MAX: usize = 10_000;
 
 /// Returns the graph of `root`, which is a schema of `draft`.

@@ -42,7 +42,7 @@ pub(super) struct Node {
     /// The values that both `enum` and `const` allow.
     pub values: Option<BTreeSet<Json>>,
     pub has_default: bool,
-    /// A reference to a meta-schema. Their texts are not built in, so it is not enforced.
+    /// The URL of a meta-schema that the value must match, without its scheme.
     pub meta_schema: Option<String>,
 
     pub minimum: Option<Bound>,
@@ -76,33 +76,6 @@ pub(super) struct Node {
     pub unions: Vec<Union>,
     pub not: Option<NodeId>,
     pub conditional: Option<Conditional>,
-}
-
-impl Node {
-    /// Returns the nodes that the keywords refer to, once for each use.
-    pub fn children(&self) -> Vec<NodeId> {
-        let single = [
-            self.items,
-            self.unevaluated_items,
-            self.additional_properties,
-            self.property_names,
-            self.unevaluated_properties,
-            self.not,
-        ];
-        let mut children = Vec::from_iter(single.into_iter().flatten());
-
-        children.extend(&self.prefix_items);
-        children.extend(self.contains.map(|(schema, _)| schema));
-        children.extend(self.properties.values());
-        children.extend(self.pattern_properties.iter().map(|(_, schema)| schema));
-        children.extend(self.dependencies.iter().map(|(_, schema)| schema));
-        children.extend(&self.all_of);
-        children.extend(self.unions.iter().flat_map(|union| &union.branches));
-        if let Some(Conditional { condition, then, otherwise }) = self.conditional {
-            children.extend([condition, then, otherwise]);
-        }
-        children
-    }
 }
 
 /// An `anyOf` or a `oneOf`.

@@ -1,99 +1,62 @@
 //! The regular expressions of `pattern` and `patternProperties`.
 //!
-//! Each serializer uses the engine of its language. A pattern is unsupported if those parse it differently,
-//! or if `regex` cannot compile it, as with lookahead. It is compiled on first use, so registering costs
-//! nothing.
+//! A pattern has the meaning of ECMA-262, as JSON Schema specifies. It may also use what other languages add,
+//! such as `(?i)` and `\p{Punct}`. It is compiled on first use, so registering costs nothing.
 
 use std::cell::OnceCell;
 
-use regex::{Regex, RegexBuilder};
+use fancy_regex::{Expr, Regex, RegexBuilder};
 use regex_syntax::ast::{self, AssertionKind, Ast, ClassAsciiKind, RepetitionKind, RepetitionRange};
 
 use super::graph::Counts;
+use crate::schema::Fault;
 
-/// Maximum size in bytes of a compiled pattern. The validator refuses 10 MiB.
-const COMPILED_SIZE_MAX: usize = 8 << 20;
-/// Highest count of a repetition that is left as it is, because a failed pattern gives the clearer message.
-const SMALL_COUNT_MAX: u32 = 16;
-/// The escapes of classes, with their meaning for ASCII and for Unicode.
-const CLASSES: [(&str, [&str; 2]); 6] = [
-    (r"\d", ["[0-9]", r"\p{Nd}"]),
-    (r"\D", ["[^0-9]", r"\P{Nd}"]),
-    (r"\s", ["[[:space:]]", r"[[:space:]\p{Z}\x1C-\x1F\x85\uFEFF]"]),
-    (r"\S", ["[^[:space:]]", r"[^[:space:]\p{Z}\x85]"]),
-    (r"\w", ["[A-Za-z0-9_]", r"[\p{L}\p{N}_]"]),
-    (r"\W", ["[^A-Za-z0-9_]", r"[^\p{L}\p{N}_]"]),
+/// Maximum size in bytes of each compiled part of a pattern.
+const COMPILED_SIZE_MAX: usize = 32 << 20;
+/// The escapes of classes, with their meaning in ECMA-262. The engine would apply Unicode's.
+const CLASSES: [(&str, &str); 6] = [
+    (r"\d", "[0-9]"),
+    (r"\D", "[^0-9]"),
+    (r"\s", r"[\t-\r\p{Z}\uFEFF]"),
+    (r"\S", r"[^\t-\r\p{Z}\uFEFF]"),
+    (r"\w", "[A-Za-z0-9_]"),
+    (r"\W", "[^A-Za-z0-9_]"),
 ];
-/// The classes of POSIX whose names are also properties of Unicode.
-const UNICODE_NAMES: [&str; 7] = ["alpha", "cntrl", "digit", "lower", "punct", "space", "upper"];
+/// The meaning of `\b`, with `\w` for ASCII.
+const WORD_BOUNDARY: &str = "(?:(?<=[A-Za-z0-9_])(?![A-Za-z0-9_])|(?<![A-Za-z0-9_])(?=[A-Za-z0-9_]))";
 
 pub(super) struct Pattern {
     pub text: String,
-    regex: OnceCell<Option<Regex>>,
-    /// The result of [`Self::for_strings`] for each dialect.
-    string_forms: [OnceCell<Option<Vec<Alternative>>>; 3],
-    /// The result of [`Self::for_names`] for each dialect.
-    name_forms: [OnceCell<Option<String>>; 3],
+    compiled: OnceCell<Result<Compiled, Fault>>,
 }
 
-/// The engine that gives a pattern its meaning.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Dialect {
-    /// `\d`, `\s`, `\w` and `\b` refer to ASCII, and `$` matches only at the end.
-    Go,
-    /// The classes refer to ASCII, and `$` also matches before any final line break.
-    Java,
-    /// The classes refer to Unicode, and `$` also matches before a final `\n`. This holds for .NET too.
-    Python,
+struct Compiled {
+    regex: Regex,
+    /// The numbers of characters that a text must have besides. See [`split_off_count`].
+    lengths: Option<Counts>,
 }
-
-impl Dialect {
-    /// Returns the patterns of what may follow the position of `$`. The index of each is its length.
-    const fn endings(self) -> &'static [&'static str] {
-        match self {
-            Self::Go => &[""],
-            Self::Java => &["", r"[\n\r\x85\u2028\u2029]", r"\r\n"],
-            Self::Python => &["", r"\n"],
-        }
-    }
-}
-
-/// A pattern for the validator, and the lengths that a string must have besides.
-type Alternative = (String, Counts);
 
 impl Pattern {
     pub fn new(text: &str) -> Self {
-        Self {
-            text: text.to_owned(),
-            regex: OnceCell::new(),
-            string_forms: Default::default(),
-            name_forms: Default::default(),
+        Self { text: text.to_owned(), compiled: OnceCell::new() }
+    }
+
+    /// Returns `true` if the pattern occurs in `text`.
+    ///
+    /// Errors: the pattern is invalid or too large, or the search needs too much backtracking.
+    pub fn occurs_in(&self, text: &str) -> Result<bool, Fault> {
+        let compiled = self.compiled.get_or_init(|| compile(&self.text));
+        let Compiled { regex, lengths } = compiled.as_ref().map_err(Fault::clone)?;
+
+        if lengths.is_some_and(|Counts { min, max }| !(min..=max).contains(&text.chars().count())) {
+            return Ok(false);
         }
+        regex.is_match(text).map_err(|error| Fault::limit(format!("the pattern {:.200}: {error}", self.text)))
     }
 
-    /// Returns the alternatives of which a string must match one, or `None` if this pattern is unsupported.
-    pub fn for_strings(&self, dialect: Dialect) -> Option<&[Alternative]> {
-        let form = self.string_forms[dialect as usize].get_or_init(|| {
-            let translated = translate(&self.text, dialect)?;
-            let alternatives = split_off_count(&translated, dialect)
-                .unwrap_or_else(|| vec![(translated, Counts::default())]);
-
-            let is_supported = alternatives.iter().all(|(text, _)| compile(text).is_some());
-            if is_supported { Some(alternatives) } else { None }
-        });
-        form.as_deref()
-    }
-
-    /// Returns an equivalent key of `patternProperties`, or `None` if this pattern is unsupported.
-    pub fn for_names(&self, dialect: Dialect) -> Option<&str> {
-        let supported_form = || translate(&self.text, dialect).filter(|text| compile(text).is_some());
-        self.name_forms[dialect as usize].get_or_init(supported_form).as_deref()
-    }
-
-    /// Returns whether the pattern occurs in `name`, or `None` if it is unsupported.
+    /// Like [`Self::occurs_in`], with `None` for an error.
     pub fn matches(&self, name: &str) -> Option<bool> {
-        let regex = self.regex.get_or_init(|| compile(&translate(&self.text, Dialect::Go)?));
-        Some(regex.as_ref()?.is_match(name))
+        self.occurs_in(name).ok()
     }
 
     /// Returns `true` if no text matches both patterns, because they require different starts.
@@ -124,14 +87,28 @@ impl PartialEq for Pattern {
 
 impl Eq for Pattern {}
 
-fn compile(pattern: &str) -> Option<Regex> {
-    RegexBuilder::new(pattern).size_limit(COMPILED_SIZE_MAX).build().ok()
+/// Returns `true` if `text` has the syntax of a pattern. It compiles nothing.
+pub(super) fn is_well_formed(text: &str) -> bool {
+    Expr::parse_tree(&translate(text)).is_ok()
 }
 
-/// Returns a pattern in the syntax of `regex`, or `None` if the engines parse it differently.
-///
-/// Source: ECMA-262, annex B.1.2; `java.util.regex.Pattern`.
-fn translate(pattern: &str, dialect: Dialect) -> Option<String> {
+fn compile(pattern: &str) -> Result<Compiled, Fault> {
+    let translated = translate(pattern);
+    let split = split_off_count(&translated);
+    let text = split.as_ref().map_or(&translated, |(text, _)| text);
+
+    // With `crlf`, a dot matches neither `\n` nor `\r`.
+    let built = RegexBuilder::new(text).crlf(true).delegate_size_limit(COMPILED_SIZE_MAX).build();
+    let regex = built.map_err(|error| {
+        Fault::new(format!(
+            "it cannot be checked, so register a schema without the pattern {pattern:.200}: {error}"
+        ))
+    })?;
+    Ok(Compiled { regex, lengths: split.map(|(_, lengths)| lengths) })
+}
+
+/// Returns a pattern in the syntax of the engine. Source: ECMA-262, annex B.1.2.
+fn translate(pattern: &str) -> String {
     let is_class =
         |token: &str| CLASSES.iter().any(|(escape, _)| *escape == token) || token.starts_with(r"\p");
 
@@ -141,100 +118,76 @@ fn translate(pattern: &str, dialect: Dialect) -> Option<String> {
     let mut is_in_brackets = false;
 
     while !rest.is_empty() {
-        let token = first_token(rest);
+        let token = first_token(rest, is_in_brackets);
         rest = &rest[token.len()..];
 
         match token {
-            // Some engines have nested, empty or intersected sets, where others see literal characters.
-            "[" if is_in_brackets || rest.starts_with(']') || rest.starts_with("^]") => return None,
-            "&" | "-" | "~" if is_in_brackets && previous == token => return None,
+            "[]" => out += r"[^\s\S]",
+            "[^]" => out += r"[\s\S]",
+            // The engine has nested sets, and operators such as `&&` for them.
+            "[" | "&" | "~" if is_in_brackets => out += &format!(r"\{token}"),
             "[" | "]" => {
                 is_in_brackets = token == "[";
                 out += token;
             }
-            // With the flag `x`, only some engines ignore the spaces within brackets.
-            "(" if !is_in_brackets && sets_verbose_flag(rest) => return None,
-            "$" if !is_in_brackets => out += &end_anchor(dialect),
-            // These are literal in `[\w-.]` and `^{[a-z]+}$`.
-            "-" if is_class(previous) || is_class(first_token(rest)) => out += r"\-",
-            "{" if !is_in_brackets && is_disputed_count(rest) => return None,
-            "{" if !rest.starts_with(|first: char| first.is_ascii_digit()) => out += r"\{",
-            _ => out += &translate_escape(token, dialect).unwrap_or_else(|| token.to_owned()),
+            // These are literal in `[\w-.]`, `[+--]` and `^{[a-z]+}$`.
+            "-" if is_class(previous) || is_class(first_token(rest, is_in_brackets)) => out += r"\-",
+            "-" if previous == "-" || previous == "[" => out += r"\-",
+            "{" if !starts_with_count(rest) => out += r"\{",
+            r"\b" if is_in_brackets => out += r"\x08",
+            r"\b" => out += WORD_BOUNDARY,
+            r"\B" => out += &format!("(?!{WORD_BOUNDARY})"),
+            _ => out += &translate_escape(token).unwrap_or_else(|| token.to_owned()),
         }
         previous = token;
     }
-    Some(out)
+    out
 }
 
-/// Returns `true` if the text after a `{` is a count for some engines and literal for others, as in `a{,2}`
-/// and `a{1, 2}`.
-fn is_disputed_count(after_brace: &str) -> bool {
-    let after_digits = after_brace.trim_start_matches(|next: char| next.is_ascii_digit() || next == ',');
-    let has_space = after_digits.len() < after_brace.len() && after_digits.starts_with(char::is_whitespace);
-    after_brace.starts_with(',') || has_space
+/// Returns `true` if the text after a `{` completes a count, as in `a{2}`, `a{2,}` and `a{2,5}`.
+fn starts_with_count(after_brace: &str) -> bool {
+    let after_count = after_brace.trim_start_matches(|next: char| next.is_ascii_digit() || next == ',');
+    after_brace.starts_with(|first: char| first.is_ascii_digit()) && after_count.starts_with('}')
 }
 
-/// Returns `true` if the text after a `(` has flags that include `x`, as in `(?ix)` and `(?x:a)`.
-fn sets_verbose_flag(after_parenthesis: &str) -> bool {
-    let Some(flags) = after_parenthesis.strip_prefix('?') else { return false };
-    flags.chars().take_while(char::is_ascii_alphabetic).any(|flag| flag == 'x')
-}
-
-/// Returns the translation of `$`.
-fn end_anchor(dialect: Dialect) -> String {
-    match dialect {
-        Dialect::Go => "$".to_owned(),
-        Dialect::Java | Dialect::Python => format!("(?:(?:{})$)", dialect.endings().join("|")),
-    }
-}
-
-/// Returns the first character of a pattern, or its first escape, such as `\d` or `\p{L}`.
-fn first_token(pattern: &str) -> &str {
+/// Returns the first character of a pattern, its first escape, such as `\d` or `\p{L}`, or an empty set.
+fn first_token(pattern: &str, is_in_brackets: bool) -> &str {
     let size = match pattern.as_bytes() {
         [b'\\', b'p' | b'P' | b'u' | b'x', b'{', ..] => {
             pattern.find('}').map_or(pattern.len(), |end| end + 1)
         }
         [b'\\', b'c', ..] => 3,
         [b'\\', ..] => 2,
+        [b'[', b']', ..] if !is_in_brackets => 2,
+        [b'[', b'^', b']', ..] if !is_in_brackets => 3,
         _ => 1,
     };
     &pattern[..pattern.ceil_char_boundary(size)]
 }
 
-/// Returns the replacement of an escape that `regex` would read differently.
-fn translate_escape(token: &str, dialect: Dialect) -> Option<String> {
+/// Returns the replacement of an escape that the engine would read differently.
+fn translate_escape(token: &str) -> Option<String> {
     match token.as_bytes() {
         [b'\\', b'<' | b'>'] => Some(token[1..].to_owned()),
         [b'\\', b'c', letter] => Some(format!(r"\x{:02x}", letter % 32)),
-        [b'\\', b'a'] => Some(r"\x07".to_owned()),
-        [b'\\', b'b' | b'B'] if dialect != Dialect::Python => Some(format!("(?-u:{token})")),
-        [b'\\', b'v'] if dialect == Dialect::Java => Some(r"[\n-\r\x85\u2028\u2029]".to_owned()),
+        [b'\\', b'0'] => Some(r"\x00".to_owned()),
         // Java has the classes of POSIX under names such as `\p{Punct}`.
         [b'\\', letter @ (b'p' | b'P'), b'{', name @ .., b'}'] => {
             let name = String::from_utf8_lossy(name).to_ascii_lowercase();
-            if dialect == Dialect::Python && UNICODE_NAMES.contains(&name.as_str()) {
-                return None;
-            }
-
             let negation = if *letter == b'P' { "^" } else { "" };
             ClassAsciiKind::from_name(&name)?;
             Some(format!("[[:{negation}{name}:]]"))
         }
-        _ => CLASSES
-            .iter()
-            .find(|(escape, _)| *escape == token)
-            .map(|(_, forms)| forms[usize::from(dialect == Dialect::Python)].to_owned()),
+        _ => CLASSES.iter().find(|(escape, _)| *escape == token).map(|(_, class)| (*class).to_owned()),
     }
 }
 
 /// Splits a pattern that only repeats one class of characters, because a large count compiles to megabytes.
 /// For example, `^[a-z]{1,500}$` becomes `^[a-z]*$` and the lengths 1 to 500.
-fn split_off_count(pattern: &str, dialect: Dialect) -> Option<Vec<Alternative>> {
-    // The pattern must be `^`, one repetition with a count, and the dialect's translation of `$`.
-    let before_end = pattern.strip_suffix(end_anchor(dialect).as_str())?;
-    let tree = ast::parse::Parser::new().parse(before_end).ok()?;
+fn split_off_count(pattern: &str) -> Option<(String, Counts)> {
+    let tree = ast::parse::Parser::new().parse(pattern).ok()?;
     let Ast::Concat(concat) = &tree else { return None };
-    let [Ast::Assertion(start), Ast::Repetition(repetition)] = &*concat.asts else {
+    let [Ast::Assertion(start), Ast::Repetition(repetition), Ast::Assertion(end)] = &*concat.asts else {
         return None;
     };
 
@@ -245,21 +198,15 @@ fn split_off_count(pattern: &str, dialect: Dialect) -> Option<Vec<Alternative>> 
         _ => return None,
     };
 
-    let is_anchored = start.kind == AssertionKind::StartLine;
+    let is_anchored = start.kind == AssertionKind::StartLine && end.kind == AssertionKind::EndLine;
     let is_one_character = matches!(
         *repetition.ast,
         Ast::Dot(_) | Ast::ClassBracketed(_) | Ast::ClassPerl(_) | Ast::ClassUnicode(_)
     );
-    if !is_anchored || !is_one_character || count_max <= SMALL_COUNT_MAX {
+    if !is_anchored || !is_one_character {
         return None;
     }
 
-    // `$` may be followed by a line break, which adds to the string's length. So each ending of the dialect
-    // gets its own lengths.
     let before_count = &pattern[..repetition.op.span.start.offset];
-    let alternatives = dialect.endings().iter().enumerate().map(|(length, ending)| {
-        let lengths = Counts { min: count_min as usize + length, max: count_max as usize + length };
-        (format!("{before_count}*{ending}$"), lengths)
-    });
-    Some(alternatives.collect())
+    Some((format!("{before_count}*$"), Counts { min: count_min as usize, max: count_max as usize }))
 }

@@ -342,7 +342,7 @@ fn print(value: &Document, text: &mut JsonText) {
         Document::Null => text.push("null"),
         Document::Bool(flag) => text.print(flag),
         Document::Number(digits) => text.push(digits),
-        Document::String(string) => text.print(string),
+        Document::String(string) | Document::EscapedNumber(string) => text.print(string),
         Document::Array(items) => {
             text.push("[");
             for item in items {

@@ -12,6 +12,10 @@ use crate::decimal::Decimal;
 use crate::schema::Fault;
 use crate::schema::document::Document;
 
+/// The numbers that stand for Python's `NaN`, `Infinity` and `-Infinity` in a payload, with those names.
+const NON_FINITE: [(&str, &str); 3] =
+    [("1e-2147483647", "NaN"), ("1e2147483647", "Infinity"), ("-1e2147483647", "-Infinity")];
+
 /// The members of an object.
 pub(super) type Members = BTreeMap<String, Json>;
 
@@ -33,12 +37,24 @@ impl Json {
         Self::from_document(parse_document(text)?)
     }
 
+    /// Parses a payload that is to be validated, which may have Python's `NaN` and `Infinity`.
+    ///
+    /// Errors: as for [`Self::parse`], or an object repeats a name. Consumers differ in which value they
+    /// read.
+    pub fn parse_payload(text: &[u8]) -> Result<Self, Fault> {
+        let document = Document::parse(text).or_else(|fault| {
+            let Ok(text) = str::from_utf8(text) else { return Err(fault) };
+            Document::parse(&replace_lone_surrogates(replace_non_finite(text, stand_in).as_bytes()))
+        })?;
+        Self::from_document(document)
+    }
+
     fn from_document(document: Document) -> Result<Self, Fault> {
         Ok(match document {
             Document::Null => Self::Null,
             Document::Bool(flag) => Self::Bool(flag),
             Document::Number(text) => Self::Number(Number::new(text)?),
-            Document::String(text) => Self::String(text),
+            Document::String(text) | Document::EscapedNumber(text) => Self::String(text),
             Document::Array(items) => {
                 Self::Array(items.into_iter().map(Self::from_document).collect::<Result<_, _>>()?)
             }
@@ -67,6 +83,7 @@ impl Json {
         match self {
             Self::Array(_) => "an array".to_owned(),
             Self::Object(_) => "an object".to_owned(),
+            Self::Number(number) => number.to_string(),
             _ => self.to_string(),
         }
     }
@@ -81,7 +98,7 @@ impl fmt::Display for Json {
             Self::Null => f.write_str("null"),
             Self::Bool(flag) => write!(f, "{flag}"),
             Self::Number(number) if f.alternate() => f.write_str(&number.decimal().canonical_text()),
-            Self::Number(number) => write!(f, "{number}"),
+            Self::Number(number) => f.write_str(&number.0),
             Self::String(text) => write!(f, "{}", quoted(text)),
             Self::Array(items) => {
                 f.write_str("[")?;
@@ -119,18 +136,29 @@ impl Number {
         Self("1".to_owned())
     }
 
+    pub fn is_nan(&self) -> bool {
+        self.non_finite_name() == Some("NaN")
+    }
+
     pub fn is_integer(&self) -> bool {
-        self.decimal().is_integer()
+        self.non_finite_name().is_none() && self.decimal().is_integer()
     }
 
     /// See [`Decimal::is_multiple_of`].
     pub fn is_multiple_of(&self, factor: &Self) -> Option<bool> {
+        if self.non_finite_name().is_some() {
+            return Some(false);
+        }
         self.decimal().is_multiple_of(&factor.decimal())
     }
 
     /// Returns the nearest double, which may be infinite.
     pub fn to_f64(&self) -> f64 {
         self.0.parse().expect("Rust parses every number of JSON")
+    }
+
+    fn non_finite_name(&self) -> Option<&'static str> {
+        NON_FINITE.into_iter().find(|(stand_in, _)| *stand_in == self.0).map(|(_, name)| name)
     }
 
     fn decimal(&self) -> Decimal {
@@ -140,7 +168,7 @@ impl Number {
 
 impl fmt::Display for Number {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(self.non_finite_name().unwrap_or(&self.0))
     }
 }
 
@@ -169,8 +197,15 @@ pub(super) fn quote_non_finite(text: &str) -> Cow<'_, str> {
     replace_non_finite(text, |token| format!("\"{token}\""))
 }
 
+/// Returns the number for `NaN`, `Infinity` or `-Infinity`. It has spaces around it, so that a malformed text
+/// such as `1NaN` does not become a number.
+fn stand_in(token: &str) -> String {
+    let found = NON_FINITE.into_iter().find(|(_, name)| *name == token);
+    format!(" {} ", found.expect("the table has each token").0)
+}
+
 /// Replaces each `NaN`, `Infinity` and `-Infinity` that is not within a string.
-pub(super) fn replace_non_finite(text: &str, replacement: fn(&str) -> String) -> Cow<'_, str> {
+fn replace_non_finite(text: &str, replacement: fn(&str) -> String) -> Cow<'_, str> {
     static TOKEN: LazyLock<regex::Regex> = LazyLock::new(|| {
         regex::Regex::new(r#""(?:[^"\\]|\\.)*"|NaN|-?Infinity"#).expect("the pattern is valid")
     });
