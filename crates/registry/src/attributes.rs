@@ -41,9 +41,9 @@ pub(crate) fn rules(rule_set: &Value) -> impl Iterator<Item = &Value> {
     RULE_LISTS.into_iter().flat_map(move |list| items(&rule_set[list]))
 }
 
-/// Returns a rule with which a serializer changes the data that it writes.
-pub(crate) fn write_transform(rule_set: &Value) -> Option<&Value> {
-    transforms(&rule_set[DOMAIN_RULES]).next().or_else(|| payload_transform(rule_set))
+/// Returns a rule with which a serializer changes or checks the data that it writes.
+pub(crate) fn write_rule(rule_set: &Value) -> Option<&Value> {
+    write_rules(&rule_set[DOMAIN_RULES]).chain(write_rules(&rule_set[ENCODING_RULES])).next()
 }
 
 /// Returns a rule with which a serializer changes the encoded payload, for example by encrypting it.
@@ -223,8 +223,12 @@ fn sort_set(set: &mut Value) {
 
 /// Returns the rules of `list` that change data when it is written.
 fn transforms(list: &Value) -> impl Iterator<Item = &Value> {
-    items(list)
-        .filter(|rule| rule["kind"] != "CONDITION" && rule["mode"] != "READ" && rule["disabled"] != true)
+    write_rules(list).filter(|rule| rule["kind"] != "CONDITION")
+}
+
+/// Returns the rules of `list` that a serializer runs.
+fn write_rules(list: &Value) -> impl Iterator<Item = &Value> {
+    items(list).filter(|rule| rule["mode"] != "READ" && rule["disabled"] != true)
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {

@@ -316,7 +316,7 @@ impl Registry {
 
     /// Checks that records of `subject` can be written without a serializer, whichever version they have.
     ///
-    /// Errors: a rule of the latest version or of the config changes the data, or those cannot be read.
+    /// Errors: a rule of the latest version or of the config applies to writes, or those cannot be read.
     pub async fn check_writable(&self, subject: &str) -> Result<(), RegistryError> {
         let registry = self.with_own_reservation();
         let path = RequestPath::new(&["subjects", subject, "versions", "latest"]).with("cached", true);
@@ -329,7 +329,7 @@ impl Registry {
 
         let inherited = attributes::merge(&config["defaultRuleSet"], &latest.rule_set);
         let rule_set = attributes::merge(&inherited, &config["overrideRuleSet"]);
-        check_no_transform(&rule_set, subject)
+        check_no_write_rule(&rule_set, subject)
     }
 
     /// Returns the schema that a record of `subject` names.
@@ -405,9 +405,9 @@ impl Remote {
 impl Entry {
     /// Checks that a record can be written without a serializer.
     ///
-    /// Errors: a rule changes the data. For example, a field would be stored without its encryption.
+    /// Errors: a rule applies to writes. For example, a field would be stored without its encryption.
     pub fn check_writable(&self) -> Result<(), RegistryError> {
-        check_no_transform(&self.rule_set, &format!("the schema {}", self.id))
+        check_no_write_rule(&self.rule_set, &format!("the schema {}", self.id))
     }
 
     /// Errors: a rule changes the encoded payload.
@@ -435,11 +435,11 @@ pub fn config_path(subject: &str) -> RequestPath {
     if subject.is_empty() { RequestPath::new(&["config"]) } else { RequestPath::new(&["config", subject]) }
 }
 
-/// Errors: a rule changes the data that is written. The message names `owner` as the rule's origin.
-fn check_no_transform(rule_set: &Value, owner: &str) -> Result<(), RegistryError> {
-    let Some(rule) = attributes::write_transform(rule_set) else { return Ok(()) };
+/// Errors: a rule changes or checks the data that is written. The message names `owner` as the rule's origin.
+fn check_no_write_rule(rule_set: &Value, owner: &str) -> Result<(), RegistryError> {
+    let Some(rule) = attributes::write_rule(rule_set) else { return Ok(()) };
     Err(Code::Unprocessable.error(format!(
-        "the rule {} of {owner} changes the data, and Ottla runs no rules: produce with a serializer",
+        "the rule {} of {owner} changes the data or checks it, and Ottla runs no rules: produce with a serializer",
         rule["name"]
     )))
 }

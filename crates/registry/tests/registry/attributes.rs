@@ -60,7 +60,7 @@ fn version_minus_one_makes_an_earlier_schema_the_latest() {
 #[tokio::test]
 async fn transforms_prevent_encoding_and_those_of_payloads_also_validation() {
     for (list, kind, mode, is_writable, is_opaque) in [
-        ("domainRules", "CONDITION", "WRITE", true, false),
+        ("domainRules", "CONDITION", "WRITE", false, false),
         ("domainRules", "TRANSFORM", "READ", true, false),
         ("migrationRules", "TRANSFORM", "UPGRADE", true, false),
         ("domainRules", "TRANSFORM", "WRITE", false, false),
