@@ -197,6 +197,7 @@ fn run_api(input: &[u8]) -> bool {
         is_allowed: &|_, _, _| true,
         cluster_id: "c",
         recovery_count: 0,
+        start_on_copy: None,
         now: Timestamp(0),
         memory_max: 1 << 20,
         read_only_reason: &|| None,

@@ -176,8 +176,7 @@ def framed(schema_id, payload):
 
 
 def attack_with_schema(evil, topic, schema):
-    guest = User(evil.node, "guest")
-    results = [guest.http("registry", "/compatibility/subjects/shared/versions", schema)[0]]
+    results = [evil.http("registry", f"/compatibility/subjects/{topic}-value/versions", schema)[0]]
 
     if schema_id := evil.register(topic, schema):
         results.append(evil.http("registry", f"/schemas/ids/{schema_id}?format=serialized")[0])

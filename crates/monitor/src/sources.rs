@@ -13,7 +13,7 @@ use ottla_client::{Address, Client, ClientOptions};
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::{BrokerRegistration, MetadataImage};
 use ottla_protocol::clock::SharedClock;
-use ottla_protocol::time::Now;
+use ottla_protocol::time::{Now, Timestamp};
 use tokio::sync::{oneshot, watch};
 
 use crate::control_plane::ControlPlane;
@@ -37,6 +37,8 @@ pub struct Sources {
     pub cluster_id: String,
     /// The broker epoch of the previous process, according to the log directories.
     pub previous_broker_epoch: Option<i64>,
+    /// The time of the last start of this node on a copied directory, if there was one.
+    pub last_start_on_copy: Option<Timestamp>,
     /// The clocks, credentials and threads of the node.
     pub host: Arc<dyn Host>,
     /// The bound address of the inter-broker listener, or `None` if the node is only a controller.

@@ -5,6 +5,7 @@
 //! there first, the caller must read on and decide again. That alone keeps ids unique, however many nodes
 //! write.
 
+mod access;
 mod candidate;
 mod delete;
 mod error;
@@ -15,10 +16,11 @@ mod read;
 mod register;
 mod settings;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_metadata::authorizer::{AclOperation, CLUSTER_NAME, ResourceType};
+use ottla_metadata::authorizer::{AclOperation, ResourceType};
 use ottla_protocol::time::Timestamp;
 pub use ottla_reports::report::{RegistryQuery as Request, RegistryResponse as Response};
 use ottla_security::http::RequestPath;
@@ -26,6 +28,7 @@ use ottla_security::json;
 use serde_json::{Value, json};
 
 pub use self::error::{ApiError, Code};
+pub use self::lost_ids::StartOnCopy;
 pub(crate) use self::settings::{default_setting, is_importable};
 use crate::record::{RECORD_VALUE_COUNT_MAX, Record, Version};
 use crate::state::State;
@@ -53,6 +56,8 @@ pub struct Caller<'a> {
     pub cluster_id: &'a str,
     /// Number of times that the cluster was restored or recovered. Each may have lost schemas.
     pub recovery_count: i64,
+    /// The last start of this node on a copied directory, if there was one.
+    pub start_on_copy: Option<StartOnCopy>,
     /// The time of the node's wall clock.
     pub now: Timestamp,
     /// Maximum estimated size in bytes of the registry's state (`ottla.registry.memory.max.bytes`).
@@ -128,12 +133,14 @@ pub fn decide(state: &State, request: &Request, caller: &Caller<'_>, workers: &W
         records: Vec::new(),
         skips_ids: state.is_just_promoted(),
         is_fallback: Cell::new(false),
+        hidden_subjects: RefCell::default(),
     };
 
     let reply = target.check_parameters().and_then(|()| call.route(&request.method));
 
-    // The first write after a promotion or a recovery also stores the skip of ids, in the same batch.
-    if (call.skips_ids || call.is_just_recovered()) && !call.records.is_empty() {
+    // The first write after a promotion, a recovery or a start on a copy also stores the skip of ids, in the
+    // same batch.
+    if (call.skips_ids || call.has_gone_back()) && !call.records.is_empty() {
         call.skip_ids();
     }
 
@@ -146,48 +153,6 @@ pub fn decide(state: &State, request: &Request, caller: &Caller<'_>, workers: &W
         response: Response { status: 200, body },
         records: call.records,
         is_fallback: call.is_fallback.get(),
-    }
-}
-
-impl Caller<'_> {
-    /// Checks a read of a subject. Errors: the user may not describe its topic.
-    pub fn check_read(&self, subject: &str) -> Result<(), ApiError> {
-        self.check(AclOperation::Describe, subject)
-    }
-
-    /// Returns `true` if the ACLs of the subject's topic allow `operation`. A shared subject, such as
-    /// `com.example.Order`, has no topic. Everyone may see it, and its other operations follow the ACLs for a
-    /// topic of its own name.
-    fn may(&self, operation: AclOperation, subject: &str) -> bool {
-        match subject::topic_of(subject) {
-            None if operation == AclOperation::Describe => true,
-            topic => {
-                (self.is_allowed)(operation, ResourceType::Topic, topic.unwrap_or(subject::split(subject).1))
-            }
-        }
-    }
-
-    fn sees(&self, version: &Version) -> bool {
-        self.may(AclOperation::Describe, &version.subject)
-    }
-
-    fn check(&self, operation: AclOperation, subject: &str) -> Result<(), ApiError> {
-        let topic = subject::topic_of(subject).unwrap_or(subject::split(subject).1);
-        if self.may(operation, subject) {
-            Ok(())
-        } else {
-            Err(self.denial(operation, &format!("topic `{topic}`")))
-        }
-    }
-
-    fn check_cluster(&self, operation: AclOperation) -> Result<(), ApiError> {
-        let is_allowed = (self.is_allowed)(operation, ResourceType::Cluster, CLUSTER_NAME);
-        if is_allowed { Ok(()) } else { Err(self.denial(operation, "cluster")) }
-    }
-
-    fn denial(&self, operation: AclOperation, resource: &str) -> ApiError {
-        Code::Forbidden
-            .error(format!("User:{} needs the operation {operation:?} on the {resource}", self.user))
     }
 }
 
@@ -275,6 +240,8 @@ struct Call<'a> {
     skips_ids: bool,
     /// The value of [`Decision::is_fallback`]. It is a cell, because the handlers of reads take `&self`.
     is_fallback: Cell<bool>,
+    /// The shared subjects that the user has been found unable to read.
+    hidden_subjects: RefCell<BTreeSet<String>>,
 }
 
 impl<'a> Call<'a> {
@@ -361,10 +328,10 @@ impl<'a> Call<'a> {
     /// Returns the subject that a path names, after its alias. Errors: the user lacks `operation` on it.
     fn subject(&self, name: &str, operation: AclOperation) -> Result<String, ApiError> {
         let subject = subject::qualify(&self.target.context, name);
-        self.caller.check(operation, &subject)?;
+        self.check(operation, &subject)?;
 
         let Some(aliased) = self.state.alias(&subject) else { return Ok(subject) };
-        self.caller.check(operation, &aliased).map(|()| aliased)
+        self.check(operation, &aliased).map(|()| aliased)
     }
 
     /// Like [`Self::subject`], for a serializer's read. A subject without versions in the default context

@@ -190,6 +190,7 @@ pub(crate) enum Key {
     /// The [`Import`](crate::import::Import) of the mirror with this name. It is a NOOP record too.
     Import(Arc<str>),
     /// The number of recoveries of the cluster with this id whose lost ids are skipped. It is a NOOP record.
+    /// With a node's id in its name, it identifies that node's last start on a copy instead.
     Recoveries(Arc<str>),
     /// An *association*, which tells serializers the subject of a topic: the topic, and the whole key. Only
     /// other registries write it.

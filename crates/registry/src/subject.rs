@@ -2,6 +2,8 @@
 //!
 //! A subject outside the default context is named `:.CONTEXT:NAME`. Each context has its own ids.
 
+use std::borrow::Cow;
+
 /// The name of the default context.
 pub const DEFAULT_CONTEXT: &str = ".";
 /// The scope of the *global context*. It has no subjects, and its settings apply to all contexts.
@@ -42,9 +44,23 @@ pub fn topic_of(subject: &str) -> Option<&str> {
     if is_import_path { None } else { Some(topic) }
 }
 
+/// Returns the name of the topic whose ACLs apply to `subject`. For a shared subject, that is its own name.
+pub(crate) fn acl_topic(subject: &str) -> Cow<'_, str> {
+    if let Some(topic) = topic_of(subject) {
+        return topic.into();
+    }
+
+    // A retired subject has the rights of the one that its versions come from.
+    let name = split(subject).1;
+    match name.rsplit_once(RETIRED) {
+        Some((stem, extension @ ("" | ".proto"))) => format!("{stem}{extension}").into(),
+        _ => name.into(),
+    }
+}
+
 /// Returns the subject in which a mirror keeps the schemas that have no version of `subject` any more, so
 /// that their ids resolve. They are soft-deleted, and numbered by their ids. The name keeps its
-/// [topic](topic_of), so the same users may read both subjects.
+/// topic, so the same users may read both subjects.
 #[must_use]
 pub fn retired(subject: &str) -> String {
     match subject.strip_suffix(".proto") {

@@ -222,10 +222,21 @@ impl<'a> Checker<'a> {
         if self.rule.level == ValidationLevel::Payload && !version.schema.prevents_validation() {
             let mut outputs = workers.validate(&schema, message_indexes, payloads);
             for index in record_indexes {
-                outputs.next_output().map_err(|error| work_failure(index, error))?;
+                outputs.next_output().map_err(|error| work_failure(index, self.without_secrets(error)))?;
             }
         }
         Ok(())
+    }
+
+    /// Removes the fields and values that `error` quotes from the schema, unless its subject is the topic's.
+    /// With subjects that are named after records, a producer can name any id, also one that it may not read.
+    fn without_secrets(&self, error: WorkError) -> WorkError {
+        match error {
+            WorkError::Input(fault) if self.rule.strategy == SubjectStrategy::Record && !fault.is_limit => {
+                WorkError::Input(Fault::new("the topic does not own that schema, so the field is not named"))
+            }
+            error => error,
+        }
     }
 
     /// Errors: the schema is in no subject that the strategy derives from one of the record's possible names.

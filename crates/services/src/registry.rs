@@ -5,9 +5,10 @@
 //!                                          ▲                      │
 //! Produce ──► SharedRegistry::check ──► Snapshot ◄── reader ◄─────┘
 //! ```
-//! It reads nothing until its first use.
+//! It reads nothing until its first use, unless the node has started on a copied directory.
 
 mod audit;
+mod copied_directory;
 mod reader;
 mod writer;
 
@@ -34,7 +35,7 @@ use ottla_protocol::budget::{Reservation, Tenant};
 use ottla_protocol::record::RecordView;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use ottla_registry::Registry;
-use ottla_registry::api::{self, ApiError, Caller, Code, Decision, Needs, Request, Response};
+use ottla_registry::api::{self, ApiError, Caller, Code, Decision, Needs, Request, Response, StartOnCopy};
 use ottla_registry::record::Record;
 use ottla_registry::state::State;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -302,6 +303,7 @@ async fn run(Context { monitor, registry, connection_count_max, .. }: Context) {
         never = service.follow() => Ok(never),
         never = service.serve_refreshes() => Ok(never),
         never = service.serve_calls() => Ok(never),
+        never = service.skip_ids_of_copy() => Ok(never),
     };
     tracing::warn!(%error, "failed to serve the schema registry; retrying");
 }
@@ -365,7 +367,8 @@ impl Service {
     async fn respond(self: &Arc<Self>, call: Arc<(Request, Requester)>) -> Result<Response, ApiError> {
         let (request, requester) = &*call;
         if let Some(external) = &self.shared.external {
-            let check_read = |subject: &str| self.as_caller(requester, |caller| caller.check_read(subject));
+            let check_read =
+                |subject: &str| self.as_caller(requester, |caller| caller.check_describe(subject));
             let _turn = self.jobs.take(&requester.tenant).await;
             return api::external::read(external, request, &check_read).await;
         }
@@ -509,6 +512,9 @@ impl Service {
             is_allowed: &is_allowed,
             cluster_id: &sources.cluster_id,
             recovery_count: recovery_count(&image),
+            start_on_copy: sources
+                .last_start_on_copy
+                .map(|time| StartOnCopy { node_id: sources.config.node.id, time }),
             now: sources.host.now().wall,
             memory_max,
             read_only_reason: &|| self.check_cluster(&image).err(),

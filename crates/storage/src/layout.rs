@@ -38,6 +38,9 @@ pub const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 pub const INCARNATION: &str = ".ottla_incarnation";
 /// The suspension of deletions by time, in a node's metadata directory. Apache Kafka ignores the file.
 pub const SUSPECT_CLOCK: &str = ".ottla_suspect_clock";
+/// The time of the node's last start on a copied directory, in its metadata directory. Apache Kafka ignores
+/// the file.
+pub const START_ON_COPY: &str = ".ottla_start_on_copy";
 /// The end of the metadata that the node knows to be committed, in its metadata directory. Apache Kafka
 /// ignores this file and the next two.
 pub const COMMITTED_METADATA: &str = ".ottla_committed_metadata";

@@ -28,7 +28,7 @@ use ottla_metadata::features::MetadataVersion;
 use ottla_metadata::image::{MetadataImage, ScramImage};
 use ottla_protocol::messages::user_scram_credential_record::UserScramCredentialRecord;
 use ottla_protocol::random::Random;
-use ottla_protocol::time::Now;
+use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{BrokerId, Uuid};
 use ottla_replication::quorum::VoterEndpoint;
 use ottla_storage::io::Disk;
@@ -108,6 +108,8 @@ pub struct Booted {
     pub cluster_id: String,
     /// The origin of the metadata directory, which shows whether the node has started on a copy.
     pub origin: DirectoryOrigin,
+    /// The time of the last start on a copied directory, which may be this one.
+    pub last_start_on_copy: Option<Timestamp>,
     /// The broker epoch: the offset of this broker's registration record.
     pub broker_epoch: i64,
     /// The broker epoch of the previous process, or `None` if there was none, or if its data may be lost.
@@ -143,6 +145,7 @@ impl Node {
 
         let directories = open_directories(&disk, setup, &config, now, &mut random)?;
         let origin = directories.of_metadata().origin;
+        let last_start_on_copy = restored::last_start_on_copy(&*disk, &directories, now.wall)?;
         let mut control = QuorumController::open(&disk, setup, &config, &directories, now, &mut random)?;
 
         // The check is repeated, because the metadata log has added the dynamic configs.
@@ -249,6 +252,7 @@ impl Node {
             local_scram_credentials,
             cluster_id,
             origin,
+            last_start_on_copy,
             broker_epoch,
             previous_broker_epoch: previous_epoch,
             log_dirs: booted_dirs,

@@ -17,7 +17,7 @@ use ottla_storage::journal::{self, JournalContents};
 use ottla_storage::layout::{
     BOOTSTRAP_CHECKPOINT, CLEAN_SHUTDOWN, CLUSTER_METADATA_DIR, COMMITTED_METADATA, CorruptionMarker,
     DELETED_TOPICS, INCARNATION, META_PROPERTIES, RECOVERY_POINT_CHECKPOINT, REMOTE_LOG_INDEX_CACHE,
-    REMOTE_METADATA_SNAPSHOT_PREFIX, ReplicaDirName, SCRUB_PROGRESS_PREFIX, SUSPECT_CLOCK,
+    REMOTE_METADATA_SNAPSHOT_PREFIX, ReplicaDirName, SCRUB_PROGRESS_PREFIX, START_ON_COPY, SUSPECT_CLOCK,
 };
 use ottla_storage::log::{Log, OpenContext, ScanDepth};
 use ottla_storage::log_dir::MetaProperties;
@@ -175,8 +175,15 @@ pub(super) fn restore(
             entries.iter().filter(|entry| entry.kind == EntryKind::File).map(|entry| entry.name.as_str());
         let prefixes = [REMOTE_METADATA_SNAPSHOT_PREFIX, SCRUB_PROGRESS_PREFIX];
         let numbered = files.filter(|name| prefixes.iter().any(|prefix| name.starts_with(prefix)));
-        let own =
-            [INCARNATION, COMMITTED_METADATA, DELETED_TOPICS, SUSPECT_CLOCK, PENDING_MARKER, NODE_STATE_FILE];
+        let own = [
+            INCARNATION,
+            COMMITTED_METADATA,
+            DELETED_TOPICS,
+            SUSPECT_CLOCK,
+            START_ON_COPY,
+            PENDING_MARKER,
+            NODE_STATE_FILE,
+        ];
         for name in numbered.chain([META_PROPERTIES_COPY, BOOTSTRAP_CHECKPOINT]).chain(own) {
             disk.remove_file(&dir.join(name))?;
         }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_metadata::authorizer::AclOperation;
 use ottla_protocol::collect::CollectTree;
 use ottla_security::json;
 use serde::Deserialize;
@@ -186,7 +187,7 @@ impl<'a> Call<'a> {
         let mut references = body.references.clone().unwrap_or_default();
         for reference in &mut references {
             let name = subject::qualify(context, &reference.subject);
-            self.caller.check_read(&name)?;
+            self.check(AclOperation::Describe, &name)?;
             if reference.version == LATEST {
                 reference.version =
                     self.version(&name, "latest", false).map_or(LATEST, |latest| latest.number);

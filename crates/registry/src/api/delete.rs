@@ -116,7 +116,7 @@ impl Call<'_> {
             let mut referrers = self.state.referrers(version);
             if let Some(referrer) = referrers.find(|referrer| counts(referrer) && !is_included(referrer)) {
                 // The message must not name a subject that the user may not see.
-                let name = if self.caller.sees(referrer) {
+                let name = if self.sees(referrer) {
                     format!("version {} of {}", referrer.number, referrer.subject)
                 } else {
                     format!("the schema {}", referrer.id)

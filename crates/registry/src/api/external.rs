@@ -4,11 +4,18 @@
 //! user's text is never sent: a request is rebuilt from the parts that were authorized, and only for the
 //! routes and parameters listed here. The subjects that a response names are authorized too.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_protocol::collect::CollectTree;
 use ottla_security::http::RequestPath;
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use tokio::sync::OnceCell;
 
+use super::access::is_readable;
+use super::read::HIDDEN_SCHEMA_RESOURCE;
 use super::{ApiError, Code, Request, Response, Target};
+use crate::record::Reference;
 use crate::subject::{self, DEFAULT_CONTEXT};
 use crate::{Entry, Registry, ResponseBody};
 
@@ -28,7 +35,7 @@ const PASSED_PARAMETERS: [&str; 12] = [
     "value",
 ];
 
-/// [`Caller::check_read`](super::Caller::check_read) for the sender of a request.
+/// [`Caller::check_describe`](super::Caller::check_describe) for the sender of a request.
 pub type CheckRead<'a> = dyn Fn(&str) -> Result<(), ApiError> + Sync + 'a;
 
 /// Handles a request with the schemas of `registry`. Lists omit what the user may not see.
@@ -45,7 +52,7 @@ pub async fn read(
         return Err(Code::NotPermitted.error(message));
     }
 
-    let read = Read { registry, check_read, target: Target::parse(&request.path) };
+    let read = Read { registry, check_read, target: Target::parse(&request.path), referred: OnceCell::new() };
     read.target.check_parameters()?;
 
     // `resolved` would include the references, which the user may not be allowed to see.
@@ -62,6 +69,8 @@ struct Read<'a> {
     registry: &'a Registry,
     check_read: &'a CheckRead<'a>,
     target: Target,
+    /// The result of [`Self::referred_subjects`], once a shared subject has needed it.
+    referred: OnceCell<BTreeSet<String>>,
 }
 
 /// The fields that identify a version in a response.
@@ -70,6 +79,7 @@ struct VersionName {
     subject: String,
     id: Option<i32>,
     guid: Option<String>,
+    references: Option<Vec<Reference>>,
 }
 
 impl Read<'_> {
@@ -89,13 +99,13 @@ impl Read<'_> {
             }
 
             ["subjects", name, "metadata"] => {
-                self.version(&["subjects", &self.subject(name)?, "metadata"]).await
+                self.version(&["subjects", &self.subject(name).await?, "metadata"]).await
             }
             ["subjects", name, "versions"] => {
-                self.numbers(&["subjects", &self.subject(name)?, "versions"]).await
+                self.numbers(&["subjects", &self.subject(name).await?, "versions"]).await
             }
             ["subjects", name, "versions", version, ref rest @ ..] => {
-                let subject = self.subject(name)?;
+                let subject = self.subject(name).await?;
                 let version = if version == "latest" { version } else { number(version)? };
                 match rest {
                     [] => self.version(&["subjects", &subject, "versions", version]).await,
@@ -110,28 +120,58 @@ impl Read<'_> {
             }
 
             [kind @ ("config" | "mode")] if self.target.context == DEFAULT_CONTEXT => self.get(&[kind]).await,
-            [kind @ ("config" | "mode")] => self.get(&[kind, &self.subject("")?]).await,
-            [kind @ ("config" | "mode"), name] => self.get(&[kind, &self.subject(name)?]).await,
+            [kind @ ("config" | "mode")] => self.get(&[kind, &self.subject("").await?]).await,
+            [kind @ ("config" | "mode"), name] => self.get(&[kind, &self.subject(name).await?]).await,
             _ => Err(unknown_route()),
         }
     }
 
     /// Returns the qualified form of a subject. Errors: the user may not see it.
-    fn subject(&self, name: &str) -> Result<String, ApiError> {
+    async fn subject(&self, name: &str) -> Result<String, ApiError> {
         let subject = subject::qualify(&self.target.context, name);
-        (self.check_read)(&subject)?;
+        if !self.sees(&subject).await? {
+            (self.check_read)(&subject)?;
+        }
         Ok(subject)
     }
 
-    fn sees(&self, subject: &str) -> bool {
-        (self.check_read)(subject).is_ok()
+    async fn sees(&self, subject: &str) -> Result<bool, ApiError> {
+        if (self.check_read)(subject).is_ok() {
+            return Ok(true);
+        }
+        if subject::topic_of(subject).is_some() {
+            return Ok(false);
+        }
+        Ok(self.referred.get_or_try_init(|| self.referred_subjects()).await?.contains(subject))
+    }
+
+    /// Returns the subjects that have a referrer, and that the user may read. One list has all references,
+    /// whereas `referencedby` would take two requests for each.
+    async fn referred_subjects(&self) -> Result<BTreeSet<String>, ApiError> {
+        let all = RequestPath::new(&["schemas"]).with("deleted", true);
+        let versions: Vec<VersionName> = parse(&self.send(&all).await?)?;
+
+        let mut referrers = BTreeMap::<String, Vec<&str>>::new();
+        for version in &versions {
+            for reference in version.references.iter().flatten() {
+                let referred = subject::qualify(subject::split(&version.subject).0, &reference.subject);
+                referrers.entry(referred).or_default().push(&version.subject);
+            }
+        }
+
+        let has_right = |subject: &str| (self.check_read)(subject).is_ok();
+        let referrers_of = |subject: &str| referrers.get(subject).cloned().unwrap_or_default();
+        let mut hidden = BTreeSet::new();
+        let readable =
+            referrers.keys().filter(|subject| is_readable(subject, &has_right, &referrers_of, &mut hidden));
+        Ok(readable.cloned().collect_set())
     }
 
     /// Returns one version. Its subject differs from the requested one if that is an alias.
     async fn version(&self, segments: &[&str]) -> Result<String, ApiError> {
         let body = self.get(segments).await?;
         let version: VersionName = parse(&body)?;
-        if self.sees(&version.subject) { Ok(body) } else { Err(hidden_schema()) }
+        if self.sees(&version.subject).await? { Ok(body) } else { Err(hidden_schema()) }
     }
 
     /// Returns a schema if a subject that the user may see has it. This asks the registry for the versions
@@ -145,9 +185,12 @@ impl Read<'_> {
             return Err(no_schema(id));
         }
 
-        let visible =
-            versions.iter().find(|version| self.sees(&version.subject)).ok_or_else(hidden_schema)?;
-        self.schema_of(&visible.subject, id).await
+        for version in &versions {
+            if self.sees(&version.subject).await? {
+                return self.schema_of(&version.subject, id).await;
+            }
+        }
+        Err(hidden_schema())
     }
 
     /// Like [`Self::schema_by_id`]. No request returns the subjects of a GUID, so this searches the versions
@@ -158,11 +201,13 @@ impl Read<'_> {
 
         for path in own.into_iter().chain([all]) {
             let versions: Vec<VersionName> = parse(&self.send(&path).await?)?;
-            let found = versions
-                .iter()
-                .find(|version| version.guid.as_deref() == Some(guid) && self.sees(&version.subject));
-            if let Some(VersionName { subject, id: Some(id), .. }) = found {
-                return self.schema_of(subject, &id.to_string()).await;
+            for version in &versions {
+                if let Some(id) = version.id
+                    && version.guid.as_deref() == Some(guid)
+                    && self.sees(&version.subject).await?
+                {
+                    return self.schema_of(&version.subject, &id.to_string()).await;
+                }
             }
         }
         Err(no_schema(guid))
@@ -184,7 +229,7 @@ impl Read<'_> {
             let item = item.get();
             let subject: String =
                 if item.starts_with('"') { parse(item)? } else { parse::<VersionName>(item)?.subject };
-            if self.sees(&subject) {
+            if self.sees(&subject).await? {
                 visible.push(item);
             }
         }
@@ -262,7 +307,7 @@ fn no_schema(id: &str) -> ApiError {
 }
 
 fn hidden_schema() -> ApiError {
-    Code::Forbidden.error("The user needs the operation Describe on the topic of a subject with this schema")
+    Code::Forbidden.error(format!("The user needs the operation Describe on the {HIDDEN_SCHEMA_RESOURCE}"))
 }
 
 fn unknown_route() -> ApiError {

@@ -21,7 +21,7 @@ const CONTEXT_COUNT_MAX: usize = 1_000;
 
 impl Call<'_> {
     pub(super) fn list_settings(&self) -> Result<String, ApiError> {
-        let visible = self.state.all_settings().filter(|(_, scope, _)| self.caller.check_read(scope).is_ok());
+        let visible = self.state.all_settings().filter(|(_, scope, _)| self.may_read(scope));
         self.list(visible.map(|(kind, scope, value)| json!({ "kind": kind, "scope": scope, "value": value })))
     }
 

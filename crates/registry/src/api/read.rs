@@ -15,13 +15,16 @@ use crate::schema::{ImplicitPosition, SchemaType};
 use crate::state::referenced;
 use crate::subject::{self, DEFAULT_CONTEXT};
 
+/// The resource that a denial names for an id or a GUID, whose subject the user must not learn.
+pub(super) const HIDDEN_SCHEMA_RESOURCE: &str = "topic of a subject with this schema; for a subject that is named after a record, on a topic of that name";
+
 impl<'a> Call<'a> {
     /// Lists the default context, and each other context in which the user may see a version.
     pub(super) fn list_contexts(&self) -> Value {
         let used = self
             .state
             .all()
-            .filter(|version| version.context() != DEFAULT_CONTEXT && self.caller.sees(version))
+            .filter(|version| version.context() != DEFAULT_CONTEXT && self.sees(version))
             .map(Version::context)
             .collect_set();
 
@@ -73,7 +76,7 @@ impl<'a> Call<'a> {
         let versions: Box<dyn Iterator<Item = _>> = if self.target.is_set("latestOnly") {
             Box::new(self.latest_of_each(versions))
         } else {
-            Box::new(versions.filter(|version| self.caller.sees(version)))
+            Box::new(versions.filter(|version| self.sees(version)))
         };
 
         let rule_type = self.target.parameter("ruleType").unwrap_or_default();
@@ -126,7 +129,7 @@ impl<'a> Call<'a> {
             Some(self.state.with_schema(SchemaId::Guid(guid), subject))
         };
 
-        let visible = own.into_iter().flatten().chain(versions).find(|version| self.caller.sees(version));
+        let visible = own.into_iter().flatten().chain(versions).find(|version| self.sees(version));
         self.formatted(visible.ok_or_else(|| self.hidden_schema())?)
     }
 
@@ -179,10 +182,8 @@ impl<'a> Call<'a> {
 
     pub(super) fn referrers(&self, name: &str, version: &str) -> Result<Value, ApiError> {
         let version = self.version(&self.subject(name, Describe)?, version, true)?;
-        let referrers = self
-            .state
-            .referrers(version)
-            .filter(|referrer| !referrer.is_deleted && self.caller.sees(referrer));
+        let referrers =
+            self.state.referrers(version).filter(|referrer| !referrer.is_deleted && self.sees(referrer));
         Ok(self
             .target
             .page(referrers.map(|referrer| referrer.id).collect::<BTreeSet<_>>().into_iter())
@@ -254,7 +255,7 @@ impl<'a> Call<'a> {
         while let Some(referrer) = pending.pop() {
             for reference in &referrer.schema.references {
                 let (subject, number) = referenced(referrer.context(), reference);
-                self.caller.check_read(&subject)?;
+                self.check(Describe, &subject)?;
 
                 let found = self.state.version(&subject, number);
                 if visited.insert((subject, number)) {
@@ -267,10 +268,12 @@ impl<'a> Call<'a> {
 
     /// Returns the visible versions with an id. Each context has its own ids, so the parameter `subject`
     /// selects the context: the one in which that subject has the id, or else the subject's own context.
-    fn with_id(&self, text: &str) -> Result<impl Iterator<Item = &'a Version> + use<'a>, ApiError> {
+    fn with_id<'s>(
+        &'s self,
+        text: &str,
+    ) -> Result<impl Iterator<Item = &'a Version> + use<'a, 's>, ApiError> {
         let id = text.parse().map_err(|_| no_schema(text))?;
         let state = self.state;
-        let caller = self.caller;
 
         let named =
             subject::qualify(&self.target.context, self.target.parameter("subject").unwrap_or_default());
@@ -295,11 +298,11 @@ impl<'a> Call<'a> {
         }
 
         let first = found.or_else(|| state.with_id(context, id).next()).ok_or_else(|| no_schema(text))?;
-        Ok(state.with_id(first.context(), id).filter(|version| caller.sees(version)))
+        Ok(state.with_id(first.context(), id).filter(move |version| self.sees(version)))
     }
 
     fn hidden_schema(&self) -> ApiError {
-        self.caller.denial(Describe, "topic of a subject with this schema")
+        self.caller.denial(Describe, HIDDEN_SCHEMA_RESOURCE)
     }
 
     /// Returns the versions whose subjects start with `subjectPrefix`, in which `:*:` stands for any context.
@@ -333,7 +336,7 @@ impl<'a> Call<'a> {
             }
             Some(latest)
         });
-        latest.filter(|version| self.caller.sees(version))
+        latest.filter(|version| self.sees(version))
     }
 
     /// Returns the requested page of `items` as a JSON array. Errors: it exceeds [`LIST_SIZE_MAX`].

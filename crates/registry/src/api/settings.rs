@@ -203,7 +203,7 @@ fn effective(state: &State, kind: Setting, subject: &str) -> Value {
 
 impl Call<'_> {
     pub(super) fn get_setting(&self, kind: Setting, scope: &str) -> Result<Value, ApiError> {
-        self.caller.check(AclOperation::Describe, scope)?;
+        self.check(AclOperation::Describe, scope)?;
         if subject::is_global(scope)
             || self.target.is_set("defaultToGlobal")
             || self.state.setting(kind, scope).is_some()
@@ -266,6 +266,11 @@ impl Call<'_> {
 
             if ATTRIBUTE_KEYS.as_flattened().contains(&key.as_str()) {
                 attributes::check(value).map_err(|reason| Code::InvalidRuleSet.error(reason))?;
+            }
+
+            // Validation follows an alias for every producer, and its errors quote the schema.
+            if let ("alias", Some(alias)) = (key.as_str(), value.as_str()) {
+                self.check(AclOperation::Describe, &subject::qualify(subject::split(scope).0, alias))?;
             }
             stored[stored_key(key)] = value.clone();
         }

@@ -242,7 +242,7 @@ fn subjects_follow_the_acls_of_their_topic() {
     };
     assert_eq!(
         [registry.call("GET /subjects"), registry.call("GET /contexts")],
-        [json!(["com.Shared", "own-value"]), json!(["."])]
+        [json!(["own-value"]), json!(["."])]
     );
     assert_eq!(registry.call("GET /schemas/ids/1/versions"), json!([]));
     let referrer = json!({ "schema": "[\"R\"]", "references": [{ "name": "R", "subject": "secret-value", "version": 1 }] });

@@ -1,10 +1,12 @@
-//! Reads of an external registry, for a user who may not see the subject `secret-value`.
+//! Reads of an external registry, for a user who has no right on `secret-value`, `staff-value` or a shared
+//! subject.
 
 use std::sync::{Arc, Mutex};
 
 use ottla_registry::api::{Code, Request, Response, external};
 use serde_json::{Value, json};
 
+use super::access::with_shared_subjects;
 use super::{Registry, record};
 
 fn remote() -> Registry {
@@ -29,7 +31,9 @@ fn read(remote: &Registry, path: &str) -> (Response, Vec<String>) {
     });
 
     let check_read = |subject: &str| {
-        if subject.ends_with("secret-value") { Err(Code::Forbidden.error("denied")) } else { Ok(()) }
+        let is_denied =
+            ["secret-value", "staff-value", ".proto", "R"].iter().any(|end| subject.ends_with(end));
+        if is_denied { Err(Code::Forbidden.error("denied")) } else { Ok(()) }
     };
     let request = Request { method: "GET".to_owned(), path: path.to_owned(), body: String::new() };
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
@@ -97,4 +101,17 @@ fn only_known_routes_and_parameters_are_sent() {
 
     let (_, sent) = read(&remote, "/subjects/#;/versions/1?deleted=true#&x=y");
     assert_eq!(sent, ["/subjects/%23%3B/versions/1?deleted=true%23"]);
+}
+
+#[test]
+fn shared_subject_is_returned_only_if_a_visible_one_refers_to_it() {
+    let remote = with_shared_subjects();
+    let status = |path: &str| read(&remote, path).0.status;
+
+    assert_eq!(read(&remote, "/subjects").0.body, r#"["money.proto","orders-value","shop/line.proto"]"#);
+    assert_eq!(["/subjects/money.proto/versions/1", "/schemas/ids/2"].map(status), [200; 2]);
+    assert_eq!(
+        ["/subjects/salary.proto/versions/1", "/schemas/ids/4", "/schemas/ids/6"].map(status),
+        [403; 3]
+    );
 }

@@ -1,6 +1,8 @@
 //! The ids that a registry skips after a restore or a forced promotion.
 
 use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::BrokerId;
+use ottla_registry::api::StartOnCopy;
 use ottla_registry::import::ID_GAP;
 use serde_json::json;
 
@@ -59,4 +61,29 @@ fn forced_promotion_skips_ids_in_unseen_contexts_and_a_mirror_imports_that() {
     for registry in [promoted, copy] {
         assert_eq!(registry.after_compaction().register(":.unseen:a", &record("a")), 1 + ID_GAP);
     }
+}
+
+#[test]
+fn each_start_on_a_copy_skips_to_other_ids_once() {
+    let started = |backup: &Registry, time_ms| {
+        let start = StartOnCopy { node_id: BrokerId(1), time: Timestamp(time_ms) };
+        Registry { start_on_copy: Some(start), ..backup.after_compaction() }
+    };
+    let mut backup = Registry::new();
+    backup.register("a", &record("a"));
+
+    let mut first = started(&backup, 99);
+    assert_eq!(first.register("b", &record("b")), 102 + ID_GAP);
+    assert_eq!(first.after_compaction().register("c", &record("c")), 103 + ID_GAP);
+
+    // Another node assigns the id.
+    let mut eager = started(&backup, 99);
+    for _ in 0..2 {
+        eager.call("POST /ottla/skip-ids?onlyIfDue=true");
+    }
+    assert_eq!(Registry { start_on_copy: None, ..eager }.register("b", &record("b")), 102 + ID_GAP);
+
+    // The same backup again, and a backup of the node that has already skipped.
+    assert_eq!(started(&backup, 599).register("d", &record("d")), 602 + ID_GAP);
+    assert_eq!(started(&first, 599).register("d", &record("d")), 703 + 2 * ID_GAP);
 }

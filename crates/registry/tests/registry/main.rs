@@ -1,5 +1,6 @@
 //! Tests of the registry's state machine and formats.
 
+mod access;
 mod adopted;
 mod api;
 mod attributes;
@@ -30,7 +31,7 @@ use ottla_protocol::budget::Tenant;
 use ottla_protocol::record::RecordView;
 use ottla_protocol::record::records::Headers;
 use ottla_protocol::time::Timestamp;
-use ottla_registry::api::{Caller, Decision, Request, decide};
+use ottla_registry::api::{Caller, Decision, Request, StartOnCopy, decide};
 use ottla_registry::record::Record;
 use ottla_registry::schema::{Fault, Parsed, SchemaType, Source};
 use ottla_registry::state::State;
@@ -50,6 +51,7 @@ struct Registry {
     rights: Rights,
     cluster_id: &'static str,
     recovery_count: i64,
+    start_on_copy: Option<StartOnCopy>,
     now: Timestamp,
     memory_max: usize,
     read_only_reason: Option<&'static str>,
@@ -64,6 +66,7 @@ impl Registry {
             rights: |_, _, _| true,
             cluster_id: "c",
             recovery_count: 0,
+            start_on_copy: None,
             now: Timestamp(0),
             memory_max: 1 << 30,
             read_only_reason: None,
@@ -78,6 +81,7 @@ impl Registry {
             is_allowed: &self.rights,
             cluster_id: self.cluster_id,
             recovery_count: self.recovery_count,
+            start_on_copy: self.start_on_copy,
             now: self.now,
             memory_max: self.memory_max,
             read_only_reason: &|| self.read_only_reason.map(str::to_owned),
@@ -133,7 +137,11 @@ impl Registry {
     }
 
     fn accepts_with_headers(&self, topic: &str, value: &[u8], headers: &Headers) -> bool {
-        let rule = FieldRule { level: ValidationLevel::Payload, strategy: SubjectStrategy::Topic };
+        matches!(self.verdict(topic, value, headers, SubjectStrategy::Topic), Verdict::Valid)
+    }
+
+    fn verdict(&self, topic: &str, value: &[u8], headers: &Headers, strategy: SubjectStrategy) -> Verdict {
+        let rule = FieldRule { level: ValidationLevel::Payload, strategy };
         let rules = SchemaRules { topic: topic.into(), key: rule, value: rule };
         let record = RecordView {
             size_bytes: 0,
@@ -146,9 +154,7 @@ impl Registry {
         };
 
         let workers = || Workers::new(&POOL, Tenant::Unknown);
-        let verdict =
-            ottla_registry::validation::check(&self.state, &rules, &mut std::iter::once(record), &workers);
-        matches!(verdict, Verdict::Valid)
+        ottla_registry::validation::check(&self.state, &rules, &mut std::iter::once(record), &workers)
     }
 
     /// Returns a client that reads the present state.

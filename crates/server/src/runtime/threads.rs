@@ -201,6 +201,7 @@ impl Threads {
             config_resolver: ConfigResolver::new(Arc::clone(&static_config), config.node.id),
             cluster_id: booted.cluster_id.clone(),
             previous_broker_epoch: booted.previous_broker_epoch,
+            last_start_on_copy: booted.last_start_on_copy,
             host: Arc::new(MonitorHost {
                 clock,
                 security: Arc::clone(&security),

@@ -1,10 +1,42 @@
-//! The incarnation file of a log directory that may have been restored from a backup.
+//! The consequences of a start on a log directory that may have been restored from a backup.
 
 use std::path::Path;
 
-use ottla_storage::io::{Disk, FileOrigin};
-use ottla_storage::layout::INCARNATION;
+use ottla_protocol::time::Timestamp;
+use ottla_storage::StorageError;
+use ottla_storage::io::{Disk, FileOrigin, read_file, replace_file};
+use ottla_storage::layout::{INCARNATION, START_ON_COPY};
 use ottla_storage::origin::{CHANGING_FILES, DirectoryOrigin};
+
+use super::directories::Directories;
+
+/// Maximum size in bytes of the file [`START_ON_COPY`].
+const FILE_SIZE_MAX: u64 = 4 << 10;
+
+/// Returns the time of the node's last start on a copied directory, which may be this start.
+///
+/// The time is stored, because this start erases the signs of a copy. The schema registry skips ids only with
+/// its next write, which may follow any number of restarts.
+pub(super) fn last_start_on_copy(
+    disk: &dyn Disk,
+    directories: &Directories,
+    now: Timestamp,
+) -> Result<Option<Timestamp>, StorageError> {
+    let path = directories.of_metadata().dir.path().join(START_ON_COPY);
+    let is_copy = directories.online.iter().any(|directory| directory.incarnation_origin.is_copy());
+
+    if !is_copy {
+        let Some(content) = read_file(disk, &path, FILE_SIZE_MAX)? else { return Ok(None) };
+
+        // A corrupt file is replaced, as if this were the start on a copy.
+        if let Ok(time_ms) = String::from_utf8_lossy(&content).trim().parse() {
+            return Ok(Some(Timestamp(time_ms)));
+        }
+    }
+
+    replace_file(disk, &path, format!("{}\n", now.0).as_bytes())?;
+    Ok(Some(now))
+}
 
 /// Returns the part of `origin` that concerns the incarnation file in `path`. Call it before the node writes
 /// there, which erases the signs of a restore.
