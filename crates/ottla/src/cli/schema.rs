@@ -103,7 +103,14 @@ Examples:
 Examples:
   ottla schema check orders-value order.avsc
   ottla schema check orders-value order.avsc --registry https://ci:secret@registry.example.com")]
-    Check(SchemaFile),
+    Check {
+        /// The schema.
+        #[command(flatten)]
+        file: SchemaFile,
+        /// Accept a subject that has no version yet. Without this, a misspelled name fails
+        #[arg(long)]
+        new: bool,
+    },
     /// Show or set the compatibility level of a subject, or the default of all.
     #[command(after_help = "\
 Examples:
@@ -116,6 +123,9 @@ Examples:
         /// the latest must read its data. `full` is both, and `-transitive` means all versions
         #[arg(long, value_name = "LEVEL", ignore_case = true, value_parser = levels())]
         set: Option<String>,
+        /// Set the level of a subject that has no version yet. Without this, a misspelled name fails
+        #[arg(long, requires_all = ["set", "subject"])]
+        new: bool,
     },
     /// Delete a subject, or one version.
     ///

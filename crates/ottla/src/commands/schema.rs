@@ -41,9 +41,10 @@ pub async fn run(args: SchemaArgs) -> anyhow::Result<ExitCode> {
             command.show(subject.as_deref().unwrap_or_default(), version, *id).await.map(success)
         }
         SchemaCommand::Register(file) => command.register(file).await,
-        SchemaCommand::Check(file) => command.check(file).await,
-        SchemaCommand::Compatibility { subject, set } => {
-            command.compatibility(subject.as_deref().unwrap_or_default(), set.as_deref()).await.map(success)
+        SchemaCommand::Check { file, new } => command.check(file, NewSubject::from_flag(*new)).await,
+        SchemaCommand::Compatibility { subject, set, new } => {
+            let subject = subject.as_deref().unwrap_or_default();
+            command.compatibility(subject, set.as_deref(), NewSubject::from_flag(*new)).await.map(success)
         }
         SchemaCommand::Delete { subject, version, permanent, confirmation } => {
             command.delete(subject, *version, *permanent, *confirmation).await.map(success)
@@ -73,13 +74,7 @@ pub(super) fn workers() -> Workers {
 pub(super) async fn find(registry: &Registry, subject: &str, version: &str) -> anyhow::Result<Entry> {
     match registry.version(subject, version).await {
         Err(error) if has_code(&error, Code::SubjectNotFound) => {
-            let known: Vec<String> = registry.get(&RequestPath::new(&["subjects"])).await.unwrap_or_default();
-
-            // The user may have named the topic instead of its subject.
-            let of_topic = Some(format!("{subject}-value")).filter(|name| known.contains(name));
-            let hint = of_topic
-                .map(|name| format!("Did you mean `{name}`?"))
-                .or_else(|| lookup::suggestion(subject, known));
+            let hint = suggestion(registry, subject).await;
             let hint = hint.unwrap_or_else(|| format!("`ottla schema register {subject} FILE` creates it."));
             bail!("subject `{subject}` does not exist\n  {hint}")
         }
@@ -88,6 +83,18 @@ pub(super) async fn find(registry: &Registry, subject: &str, version: &str) -> a
         }
         result => Ok(result?),
     }
+}
+
+/// Returns a sentence that suggests an existing subject instead of `subject`, if one is similar.
+async fn suggestion(registry: &Registry, subject: &str) -> Option<String> {
+    let known: Vec<String> = registry.get(&RequestPath::new(&["subjects"])).await.unwrap_or_default();
+
+    // The user may have named the topic instead of its subject.
+    let of_topic = format!("{subject}-value");
+    if known.contains(&of_topic) {
+        return Some(format!("Did you mean `{of_topic}`?"));
+    }
+    lookup::suggestion(subject, known)
 }
 
 fn external(options: &RegistryOptions) -> anyhow::Result<Option<Registry>> {
@@ -100,6 +107,19 @@ fn external(options: &RegistryOptions) -> anyhow::Result<Option<Registry>> {
 
 fn has_code(error: &RegistryError, code: Code) -> bool {
     error.code == code as u32
+}
+
+/// The treatment of a subject without versions (`--new`).
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NewSubject {
+    Accept,
+    Refuse,
+}
+
+impl NewSubject {
+    const fn from_flag(is_given: bool) -> Self {
+        if is_given { Self::Accept } else { Self::Refuse }
+    }
 }
 
 struct Command {
@@ -217,8 +237,27 @@ impl Command {
         Ok(ExitCode::SUCCESS)
     }
 
-    async fn check(&self, file: &SchemaFile) -> anyhow::Result<ExitCode> {
-        self.report(file, &self.body(file).await?).await
+    async fn check(&self, file: &SchemaFile, new_subject: NewSubject) -> anyhow::Result<ExitCode> {
+        let body = self.body(file).await?;
+        self.check_exists(&file.subject, new_subject).await?;
+        self.report(file, &body).await
+    }
+
+    /// Errors: `subject` has no version, and `new_subject` refuses that. The registry accepts any schema and
+    /// any level for a misspelled name.
+    async fn check_exists(&self, subject: &str, new_subject: NewSubject) -> anyhow::Result<()> {
+        if new_subject == NewSubject::Accept {
+            return Ok(());
+        }
+
+        match self.registry.get::<Vec<i32>>(&RequestPath::new(&["subjects", subject, "versions"])).await {
+            Err(error) if has_code(&error, Code::SubjectNotFound) => {
+                let similar = suggestion(&self.registry, subject).await.map(|hint| hint + " ");
+                let similar = similar.unwrap_or_default();
+                bail!("subject `{subject}` does not exist\n  {similar}If it is a new subject, add --new.")
+            }
+            result => Ok(result.map(drop)?),
+        }
     }
 
     /// Prints whether `body` is compatible, and returns the exit code for that.
@@ -252,8 +291,18 @@ impl Command {
         Ok(if is_compatible { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
-    async fn compatibility(&self, subject: &str, new: Option<&str>) -> anyhow::Result<()> {
-        if let Some(level) = new {
+    async fn compatibility(
+        &self,
+        subject: &str,
+        new_level: Option<&str>,
+        new_subject: NewSubject,
+    ) -> anyhow::Result<()> {
+        if let Some(level) = new_level {
+            // The default of a context has no versions of its own.
+            if !ottla_registry::subject::split(subject).1.is_empty() {
+                self.check_exists(subject, new_subject).await?;
+            }
+
             let body = json!({ "compatibility": level.to_uppercase().replace('-', "_") });
             self.registry.call::<Value>("PUT", &config_path(subject), &body).await?;
         }

@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::admin::{Cluster, column, node};
-use crate::harness::{Server, TIMEOUT, eventually};
+use crate::harness::{Server, TIMEOUT, copy_dir, eventually};
 use crate::http_client::{Http, Response};
 use crate::secure_mode::{admin, secure_node};
 
@@ -293,7 +293,7 @@ async fn post_v3(rest: &Http, topic: &str, record: &Value) -> Response {
 }
 
 #[tokio::test]
-async fn http_producer_reads_a_quoted_decimal_as_bytes_only_if_the_request_names_avro() {
+async fn http_producer_refuses_a_quoted_decimal_if_the_request_names_avro() {
     let cluster = Cluster::start([with_listeners(node())]).await;
     cluster.create("orders", "--partitions 1").await;
     let schema = r#"{"type":"bytes","logicalType":"decimal","precision":10,"scale":2}"#;
@@ -301,9 +301,60 @@ async fn http_producer_reads_a_quoted_decimal_as_bytes_only_if_the_request_names
     let rest = listener(&cluster.nodes[0], "rest");
 
     post_v3(&rest, "orders", &json!({ "value": { "data": "1.5" } })).await;
-    post_v3(&rest, "orders", &json!({ "value": { "type": "AVRO", "data": "1.5" } })).await;
-    post(&rest, "/topics/orders", "avro", &json!({ "records": [{ "value": "1.5" }] })).await;
-    assert_eq!(cluster.run("consume orders"), "\"1.50\"\n\"32230.93\"\n\"32230.93\"\n");
+    for refused in [
+        post_v3(&rest, "orders", &json!({ "value": { "type": "AVRO", "data": "1.5" } })).await,
+        post(&rest, "/topics/orders", "avro", &json!({ "records": [{ "value": "1.5" }] })).await,
+    ] {
+        assert_eq!(refused.status, 422);
+        assert!(refused.body.contains("without quotes"), "{refused:?}");
+    }
+
+    let rest = rest.with("Content-Type", "application/vnd.kafka.avro.v2+json");
+    let escaped = r#"{"records":[{"value":"\u0032"}]}"#;
+    assert_eq!(rest.try_send("POST", "/topics/orders", escaped).await.unwrap().status, 200);
+    assert_eq!(cluster.run("consume orders"), "\"1.50\"\n\"0.50\"\n");
+}
+
+#[tokio::test]
+async fn misspelled_subject_fails_a_check_and_gets_no_level() {
+    let cluster = Cluster::start([with_listeners(node())]).await;
+    cluster.shell.run(REGISTER, ORDER).unwrap();
+
+    for line in ["schema check order-value - --type avro", "schema compatibility order-value --set full"] {
+        let error = cluster.shell.run(line, ORDER).unwrap_err();
+        assert!(error.contains("`orders-value`") && error.contains("--new"), "{error}");
+        cluster.shell.run(&format!("{line} --new"), ORDER).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn node_on_a_backup_reuses_no_id_even_after_another_restart() {
+    let mut cluster = Cluster::start([with_listeners(node())]).await;
+    let node = &mut cluster.nodes[0];
+    let register = async |node: &Server, name: &str| {
+        let schema = json!({ "schema": ORDER.replace("Order", name) });
+        let path = format!("/subjects/{name}/versions");
+        listener(node, "registry").send("POST", &path, schema).await.json()["id"].as_i64().unwrap()
+    };
+
+    // The backup does not have the topic of the registry yet.
+    node.stop(Signal::TERM).await;
+    copy_dir(&node.path("data"), &node.path("backup"));
+    node.start().await;
+    assert_eq!(register(node, "Refund").await, 1);
+
+    node.stop(Signal::TERM).await;
+    std::fs::remove_dir_all(node.path("data")).unwrap();
+    copy_dir(&node.path("backup"), &node.path("data"));
+    node.start().await;
+    node.stop(Signal::TERM).await;
+    node.start().await;
+    let skipped = register(node, "Charge").await;
+    assert!(skipped > 1_000_000, "{skipped}");
+
+    node.stop(Signal::TERM).await;
+    node.start().await;
+    assert_eq!(register(node, "Fee").await, skipped + 1);
 }
 
 #[tokio::test]
