@@ -60,6 +60,11 @@ pub fn shorten(text: &str, size_max: usize) -> Box<str> {
 pub trait PartitionSet: Debug + Send + Sync {
     /// Calls `visit` with each partition whose topic is in `image`. The indexes are not validated.
     fn for_each(&self, image: &MetadataImage, visit: &mut dyn FnMut(&Arc<TopicImage>, i32));
+
+    /// Returns `true` if a client has chosen the set freely, and it has a partition that is not in `image`.
+    fn has_unknown_partition(&self, _image: &MetadataImage) -> bool {
+        false
+    }
 }
 
 /// One member, with its assignment.

@@ -75,7 +75,12 @@ pub(super) fn merge(shards: Vec<ShardGroups>, previous: &[Group], image: &Metada
             let before = previous.binary_search_by(|group| group.id.cmp(&snapshot.id));
             let before = before.ok().and_then(|index| previous.get(index));
             let partitions = partitions_of(&snapshot, image, &mut budget);
-            groups.push(Group::new(snapshot, shard, partitions, before));
+            let has_unknown_partition = snapshot
+                .members
+                .iter()
+                .filter_map(|member| member.assignment.as_ref())
+                .any(|assignment| assignment.has_unknown_partition(image));
+            groups.push(Group { has_unknown_partition, ..Group::new(snapshot, shard, partitions, before) });
         }
     }
 

@@ -29,6 +29,8 @@ pub(super) struct Group {
     pub offset_count: usize,
     /// The partitions, by topic name and index.
     pub partitions: Vec<Partition>,
+    /// `true` if the leader of a classic group has assigned a partition that does not exist.
+    pub has_unknown_partition: bool,
     pub rebalances: Option<Arc<RebalanceHistory>>,
     /// Number of consecutive samples in which the group had members, and was not stable.
     pub rebalancing_samples: u32,
@@ -113,12 +115,22 @@ impl Group {
             members: snapshot.members.into_iter().map(|member| member.label).collect(),
             offset_count: snapshot.offsets.len(),
             partitions,
+            has_unknown_partition: false,
             rebalances: snapshot.rebalances,
             rebalancing_samples: before.map_or(0, |group| group.rebalancing_samples),
             trend: before.map(|group| group.trend).unwrap_or_default(),
             history: before.map(|group| group.history.clone()).unwrap_or_default(),
             at: 0,
         }
+    }
+
+    /// Returns `true` if a viewer that sees `visible_count` of the partitions may see the values of the whole
+    /// group, such as its history.
+    ///
+    /// A partition that does not exist counts as hidden. Otherwise a user could assign any name in a group of
+    /// its own, and learn from these values whether that topic exists.
+    pub fn is_wholly_visible(&self, visible_count: usize) -> bool {
+        visible_count == self.partitions.len() && !self.has_unknown_partition
     }
 
     /// Returns a copy for a sample in which the group could not be read.

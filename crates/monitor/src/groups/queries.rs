@@ -86,7 +86,7 @@ impl Groups {
         }
 
         // The history is that of the whole group, so it would reveal the lag of a hidden topic.
-        let is_complete = partition_count == group.partitions.len();
+        let is_complete = group.is_wholly_visible(partition_count);
         let events = group.rebalances.iter().flat_map(|history| history.events.iter().rev());
         Some(GroupReport {
             summary,
@@ -145,7 +145,7 @@ fn of_topic<'a>(group: &'a Group, topic: &str) -> &'a [Partition] {
 /// Summarizes some partitions of a group. The rates exist only for all of them.
 fn summary(group: &Group, partitions: &[&Partition]) -> GroupSummary {
     let total = TotalLag::of(partitions.iter().copied(), group.at);
-    let has_rates = partitions.len() == group.partitions.len() && total.records.is_some();
+    let has_rates = group.is_wholly_visible(partitions.len()) && total.records.is_some();
     let rates = if has_rates { group.trend.rates(1) } else { None };
     let topics = partitions.chunk_by(|a, b| a.topic.id == b.topic.id).filter_map(<[_]>::first);
     GroupSummary {

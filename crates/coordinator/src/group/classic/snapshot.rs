@@ -26,6 +26,17 @@ impl PartitionSet for EncodedAssignment {
             }
         }
     }
+
+    fn has_unknown_partition(&self, image: &MetadataImage) -> bool {
+        let Some(assignment) = read_assignment(&self.0) else { return false };
+        assignment.assigned_partitions.iter().any(|assigned| {
+            let topic = image.topics.by_name(&assigned.topic);
+            assigned
+                .partitions
+                .iter()
+                .any(|index| topic.is_none_or(|topic| topic.partition(*index).is_none()))
+        })
+    }
 }
 
 impl Observable for ClassicGroup {

@@ -142,7 +142,7 @@ pub(super) fn slow(view: &GroupView<'_>) -> Option<Finding> {
     let first = group.trend.falling_behind_since()?;
     let rates = group.trend.rates(3)?;
     let lag = TotalLag::of(&group.partitions, group.at).records?;
-    if view.partitions.len() < group.partitions.len() || rates.produced <= rates.consumed {
+    if !group.is_wholly_visible(view.partitions.len()) || rates.produced <= rates.consumed {
         return None;
     }
 

@@ -97,6 +97,21 @@ async fn lag_of_group_that_was_hours_behind_at_startup_is_the_age_of_its_first_u
 }
 
 #[tokio::test]
+async fn assigned_partition_that_does_not_exist_hides_the_history_as_a_hidden_one_does() {
+    let (_server, fixture) = Fixture::start(node(), 1).await;
+    fixture.produce("orders", 0, 10).await;
+    for (group, topic) in [("honest", "orders"), ("probing", "guessed")] {
+        fixture.commit(group, "orders", &[(0, 1)]).await;
+        fixture.report(group, |report| !report.history.is_empty()).await;
+        let member_id = fixture.join_classic(group, "app").await;
+        fixture.assign_classic(group, &member_id, topic).await;
+
+        let report = fixture.report(group, |report| report.summary.state == "Stable").await;
+        assert_eq!(report.history.is_empty(), topic == "guessed");
+    }
+}
+
+#[tokio::test]
 async fn markers_and_aborted_records_at_the_end_of_a_log_are_not_lag() {
     let (_server, fixture) = Fixture::start(node(), 1).await;
     let mut producer =

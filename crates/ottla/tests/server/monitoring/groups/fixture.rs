@@ -13,6 +13,7 @@ use ottla_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIde
 use ottla_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
+use ottla_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
 use ottla_reports::Cluster;
 use ottla_reports::report::{Finding, FindingsQuery, GroupQuery, GroupReport, Subject};
 
@@ -170,6 +171,26 @@ impl Fixture {
         request.member_id = self.send(group, client_id, &request).await.member_id;
         assert_eq!(self.send(group, client_id, &request).await.error_code, 0);
         request.member_id
+    }
+
+    /// Lets the only member of a new classic group assign partition 0 of `topic` to itself.
+    pub async fn assign_classic(&self, group: &str, member_id: &str, topic: &str) {
+        // The version, one topic with one partition, and no user data.
+        let name = [&(topic.len() as i16).to_be_bytes(), topic.as_bytes()].concat();
+        let encoded = [&[0, 0, 0, 0, 0, 1][..], &name, &[0, 0, 0, 1, 0, 0, 0, 0], &[0xff; 4]].concat();
+        let request = SyncGroupRequest {
+            group_id: group.into(),
+            generation_id: 1,
+            member_id: member_id.into(),
+            protocol_type: Some("consumer".into()),
+            protocol_name: Some("range".into()),
+            assignments: vec![SyncGroupRequestAssignment {
+                member_id: member_id.into(),
+                assignment: encoded.into(),
+            }],
+            ..Default::default()
+        };
+        assert_eq!(self.send(group, "any", &request).await.error_code, 0);
     }
 
     pub async fn leave_classic(&self, group: &str, member_id: &str, reason: &str) {
