@@ -107,7 +107,7 @@ def test_failed_scram_login(connection, user):
     check_fails(connection, sasl.login(connection, SCRAM_256, user, "wrong"), INVALID + SCRAM_256)
 
 
-def test_scram_credential_changes_affect_only_new_logins(server, connection):
+def test_changed_scram_credential_keeps_its_sessions_only_in_kafka(server, connection):
     def error(secret):
         with server.connect("clear") as new:
             return sasl.login(new, SCRAM_256, "a=b,c", secret)["ErrorCode"]
@@ -118,7 +118,7 @@ def test_scram_credential_changes_affect_only_new_logins(server, connection):
     assert (error("first"), error("second")) == (58, 0)
     server.set_scram_password(SCRAM_256, "a=b,c", None)
     assert error("second") == 58
-    assert principal(connection) == "a=b,c"
+    assert principal(connection) == ("a=b,c" if server.kind == "kafka" else "closed")
 
 
 def test_sasl_requests_after_login_change_nothing(server):

@@ -87,13 +87,13 @@ def test_renewal_is_capped_by_maximum_lifetime(server):
     assert (response["ErrorCode"], response["ExpiryTimestampMs"]) == (0, token["MaxTimestampMs"])
 
 
-def test_removed_token_keeps_only_its_sessions(server):
+def test_removed_token_keeps_its_sessions_only_in_kafka(server):
     token = create(server, "alice")
     with server.connect("clear") as old, server.connect("clear") as new:
         login(old, token)
         assert call(server, "alice", "ExpireDelegationToken", token, ExpiryTimePeriodMs=-1)["ErrorCode"] == 0
         assert login(new, token)["ErrorCode"] == 58
-        assert principal(old) == "alice"
+        assert principal(old) == ("alice" if server.kind == "kafka" else "closed")
     assert call(server, "alice", "RenewDelegationToken", token)["ErrorCode"] == 62
 
 

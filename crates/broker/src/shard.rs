@@ -905,6 +905,9 @@ impl Shard {
         if changes.acls && self.cx.authorizer.is_enabled() {
             delayed::end_revoked_fetches(&mut self.apis(), now);
         }
+        if changes.scram || changes.delegation_tokens {
+            api::authentication::close_revoked(&mut self.apis(), now);
+        }
 
         self.remote.on_metadata(&mut self.cx, &mut self.replicas, Some(changes), now);
         self.share.on_metadata(&self.cx, changes, now);

@@ -16,8 +16,10 @@ use ottla_protocol::random::SecretRandom;
 use ottla_protocol::scram::ScramMechanism;
 use ottla_protocol::time::{Now, Timestamp};
 
+use self::credential::StoredCredential;
 use super::Principal;
 
+mod credential;
 mod direct;
 mod gssapi;
 mod oauthbearer;
@@ -49,6 +51,10 @@ pub struct SaslListener {
     pub receive_size_max: usize,
     /// `connection.failed.authentication.delay.ms`.
     pub failure_delay: Duration,
+    /// The SCRAM user as which this node logs in to the same listener of other nodes. A change of its
+    /// password ends no connection: the nodes learn the new one only at their restart, and the cluster would
+    /// stop until then.
+    pub node_user: Option<String>,
 }
 
 /// A mechanism with its limits on one listener.
@@ -161,6 +167,8 @@ struct Success {
     token: Option<Vec<u8>>,
     /// The end of the credential's validity, if it has one.
     expires_at: Option<Timestamp>,
+    /// `None` unless the mechanism is SCRAM.
+    credential: Option<StoredCredential>,
 }
 
 /// A failed login.

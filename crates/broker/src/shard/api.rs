@@ -196,6 +196,7 @@ pub(crate) fn on_half_closed(apis: &mut Apis<'_>, connection: ConnectionId, now:
 /// Drops the requests and sessions of a closed connection.
 pub(crate) fn on_disconnected(apis: &mut Apis<'_>, connection: ConnectionId, now: Now) {
     apis.state.purgatory.forget(connection);
+    apis.state.logins.disconnected(connection);
     apis.state.amendments.disconnected(connection);
     apis.state.request_memory.disconnected(connection);
     apis.state.metered.disconnected(connection);

@@ -24,7 +24,7 @@ pub const RECEIVE_SIZE_MAX: usize = 512 << 10;
 /// Returns a listener with PLAIN, both SCRAM mechanisms and OAUTHBEARER.
 ///
 /// PLAIN has the users `alice` and `bob`, with the passwords `alice-secret` and `bob-secret`. A valid bearer
-/// token has the form `<subject>.<expiry in milliseconds>`.
+/// token has the form `<subject>.<expiry in milliseconds>`. The nodes log in as the SCRAM user `node`.
 pub fn listener(session_lifetime_max: Option<Duration>) -> Arc<SaslListener> {
     let mechanisms = [
         Mechanism::Plain([("alice", "alice-secret"), ("bob", "bob-secret")].into_iter().collect()),
@@ -38,7 +38,12 @@ pub fn listener(session_lifetime_max: Option<Duration>) -> Arc<SaslListener> {
         frame_size_max: SMALL_FRAME_SIZE_MAX,
     };
     let mechanisms = mechanisms.map(enable).into();
-    Arc::new(SaslListener { mechanisms, receive_size_max: RECEIVE_SIZE_MAX, failure_delay: FAILURE_DELAY })
+    Arc::new(SaslListener {
+        mechanisms,
+        receive_size_max: RECEIVE_SIZE_MAX,
+        failure_delay: FAILURE_DELAY,
+        node_user: Some("node".to_owned()),
+    })
 }
 
 struct TextTokens;

@@ -86,7 +86,7 @@ pub(super) async fn page(session: Session, params: ListParams) -> Result<Markup,
         (alter.done("Changed the password of {name}.").render(html! {
             (field("Name", "", html! { input name="name" readonly tabindex="-1"; }))
             (password("New password"))
-            p.muted.small { "Open connections stay logged in." }
+            p.muted.small { "Connections that use the previous password are closed." }
         }))
     }))
 }
@@ -186,7 +186,7 @@ fn columns() -> Table<'static, User> {
 }
 
 fn rows(params: &ListParams, users: &[User]) -> Markup {
-    const CONSEQUENCE: &str = "The user can no longer log in. Its open connections stay logged in, and its \
+    const CONSEQUENCE: &str = "The user can no longer log in. Its connections and tokens end, and its \
                                ACLs and quotas remain, so a new user with this name would have them.";
     let rows = html! {
         @for user in users {

@@ -5,7 +5,7 @@
 //!
 //! Source: KIP-48, KIP-373; Kafka `DelegationTokenControlManager`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -202,6 +202,15 @@ impl Controller {
             self.tokens.schedule_sweep(now.mono);
         }
         Outcome::in_order(records, ())
+    }
+
+    /// Returns the records that remove the tokens of `principals`. That includes those that they have
+    /// requested for other owners, because a requester knows the token's HMAC.
+    pub(super) fn remove_tokens_of(&self, principals: &BTreeSet<String>) -> Vec<MetadataRecord> {
+        let tokens = self.latest.delegation_tokens.by_id.iter();
+        let removed = tokens
+            .filter(|(_, token)| principals.contains(&token.owner) || principals.contains(&token.requester));
+        removed.map(|(id, _)| removal(id)).collect()
     }
 
     fn new_token(

@@ -3,7 +3,7 @@
 //!
 //! Source: KIP-554; Kafka `ScramControlManager`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -24,10 +24,11 @@ use crate::image::ScramMechanism;
 
 /// Valid iteration counts for the password hash.
 const ITERATIONS: RangeInclusive<i32> = 4096..=16384;
+const MECHANISMS: [ScramMechanism; 2] = [ScramMechanism::SHA_256, ScramMechanism::SHA_512];
 
 impl Controller {
     /// Handles an AlterUserScramCredentials request. A user may appear only once, and each user succeeds or
-    /// fails independently.
+    /// fails independently. A user that loses its last credential also loses its delegation tokens.
     ///
     /// `credential` derives the stored credential from a salted password.
     #[must_use]
@@ -71,7 +72,34 @@ impl Controller {
             let (error_code, error_message) = code_and_message(&result);
             results.push(AlterUserScramCredentialsResult { user: user.clone(), error_code, error_message });
         }
-        Outcome::atomic(records, AlterUserScramCredentialsResponse { throttle_time_ms: 0, results })
+        let response = AlterUserScramCredentialsResponse { throttle_time_ms: 0, results };
+
+        let mut removals = self.remove_tokens_of(&self.deleted_principals(&records));
+        if removals.is_empty() {
+            return Outcome::atomic(records, response);
+        }
+
+        // The tokens may not fit in one batch. They go first, so that a failover leaves no token without its
+        // user, and the request can be repeated.
+        removals.extend(records);
+        Outcome::in_order(removals, response)
+    }
+
+    /// Returns the principals whose only credential one of `records` removes.
+    fn deleted_principals(&self, records: &[MetadataRecord]) -> BTreeSet<String> {
+        let mut principals = BTreeSet::new();
+        for record in records {
+            let MetadataRecord::RemoveUserScramCredential(removal) = record else { continue };
+            let user = Arc::<str>::from(removal.name.as_str());
+            let has_other = MECHANISMS.into_iter().any(|mechanism| {
+                mechanism.0 != removal.mechanism
+                    && self.latest.scram.credentials.contains_key(&(mechanism, Arc::clone(&user)))
+            });
+            if !has_other {
+                principals.insert(format!("User:{user}"));
+            }
+        }
+        principals
     }
 
     fn delete_credential(&self, deletion: &ScramCredentialDeletion) -> Result<MetadataRecord, ApiError> {
@@ -96,7 +124,7 @@ impl Controller {
         if user.is_empty() {
             return Err(ApiError::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, "Username must not be empty"));
         }
-        if ![ScramMechanism::SHA_256, ScramMechanism::SHA_512].contains(&ScramMechanism(mechanism)) {
+        if !MECHANISMS.contains(&ScramMechanism(mechanism)) {
             return Err(ApiError::new(ErrorCode::UNSUPPORTED_SASL_MECHANISM, "Unknown SCRAM mechanism"));
         }
         Ok(())

@@ -38,7 +38,7 @@ Examples:
   ottla user create billing --generate-password
   ottla user create legacy --mechanism SCRAM-SHA-256 --password-file password.txt")]
     Create(PasswordOptions),
-    /// Change the password of a user. Open connections stay logged in.
+    /// Change the password of a user for all its mechanisms, and close its connections.
     #[command(after_help = "\
 Examples:
   ottla user alter alice
@@ -65,7 +65,8 @@ Examples:
 Examples:
   ottla user list")]
     List,
-    /// Delete the credentials of users. Their ACLs, quotas and open connections are kept.
+    /// Delete the credentials and delegation tokens of users, and close their connections. Their ACLs and
+    /// quotas are kept.
     #[command(after_help = "\
 Examples:
   ottla user delete alice")]
@@ -91,7 +92,8 @@ pub struct PasswordOptions {
     /// Generate a random password, and print it
     #[arg(long, conflicts_with = "password_file")]
     pub generate_password: bool,
-    /// SCRAM-SHA-256 or SCRAM-SHA-512; repeatable [default: those that the user has, or both]
+    /// SCRAM-SHA-256 or SCRAM-SHA-512; repeatable; an existing user also keeps its own [default for a new
+    /// user: both]
     #[arg(long, short, value_name = "NAME", value_parser = mechanism)]
     pub mechanism: Vec<ScramMechanism>,
     /// Number of iterations of the password's hash

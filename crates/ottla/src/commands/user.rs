@@ -61,17 +61,11 @@ impl Users {
                 let existing = mechanisms_of(&options.user);
                 ensure!(!existing.is_empty(), "{}\n  `ottla user create` creates a user.", unknown(user));
                 let verb = options.mode.select("Changed the password of", "Would change the password of");
-                self.set_password(&options, &existing, verb).await?;
 
-                // With `--mechanism`, the user's other mechanisms keep the old password, which is easily
-                // overlooked.
-                let is_kept = |mechanism: &&ScramMechanism| {
-                    !options.mechanism.is_empty() && !options.mechanism.contains(mechanism)
-                };
-                for kept in existing.iter().filter(is_kept) {
-                    eprintln!("warning: the previous password stays valid with {}", kept.name());
-                }
-                Ok(())
+                // A mechanism that is left out would keep the previous password valid.
+                let added = options.mechanism.iter().filter(|mechanism| !existing.contains(mechanism));
+                let mechanisms = existing.iter().chain(added).copied().collect();
+                self.set_password(&options, mechanisms, verb).await
             }
             UserCommand::Config(options) => {
                 let mechanisms = mechanisms_of(&options.user);
@@ -96,8 +90,10 @@ impl Users {
 
                 confirmation.confirm(&format!("Delete the passwords of {}?", users.join(", ")))?;
                 if !mode.is_dry_run {
-                    for credential in credentials.iter().filter(|credential| users.contains(&credential.user))
-                    {
+                    let mut deleted: Vec<_> =
+                        credentials.iter().filter(|credential| users.contains(&credential.user)).collect();
+                    deleted.sort_by_key(|credential| self.is_own_mechanism(credential.mechanism));
+                    for credential in deleted {
                         self.admin.delete_scram_credential(&credential.user, credential.mechanism).await?;
                     }
                 }
@@ -124,7 +120,18 @@ impl Users {
     async fn create(&self, options: &PasswordOptions) -> anyhow::Result<()> {
         ensure!(!options.user.starts_with("User:"), "give the name without `User:`");
         let verb = options.mode.select("Created", "Would create");
-        self.set_password(options, &[ScramMechanism::Sha256, ScramMechanism::Sha512], verb).await
+        let mut mechanisms = options.mechanism.clone();
+        if mechanisms.is_empty() {
+            mechanisms = vec![ScramMechanism::Sha256, ScramMechanism::Sha512];
+        }
+        self.set_password(options, mechanisms, verb).await
+    }
+
+    /// Returns `true` if this command has logged in with `mechanism`. If it has logged in as the user that it
+    /// changes, the change of that credential ends its connections, so that change must be the last.
+    fn is_own_mechanism(&self, mechanism: ScramMechanism) -> bool {
+        let sasl = &self.admin.client().options().connection.sasl;
+        sasl.as_ref().is_some_and(|sasl| sasl.mechanism() == mechanism.name())
     }
 
     /// Warns if ACLs name a deleted user, because a new user with that name would have those rights.
@@ -136,15 +143,14 @@ impl Users {
         }
     }
 
-    /// Sets the password for the mechanisms of `options`, or else for `defaults`.
+    /// Sets the password of `options` for `mechanisms`.
     async fn set_password(
         &self,
         options: &PasswordOptions,
-        defaults: &[ScramMechanism],
+        mechanisms: Vec<ScramMechanism>,
         verb: &str,
     ) -> anyhow::Result<()> {
         let user = &options.user;
-        let mechanisms = if options.mechanism.is_empty() { defaults } else { &options.mechanism };
 
         let mut generated = None;
         if !options.mode.is_dry_run {
@@ -157,7 +163,9 @@ impl Users {
             };
 
             // Brokers reject a request that changes one user twice, so each mechanism has its own request.
-            for &mechanism in mechanisms {
+            let mut ordered = mechanisms.clone();
+            ordered.sort_by_key(|mechanism| self.is_own_mechanism(*mechanism));
+            for mechanism in ordered {
                 let credential =
                     ScramCredential { user: user.clone(), mechanism, iterations: options.iterations };
                 self.admin.set_scram_credential(&credential, &password).await?;

@@ -112,6 +112,38 @@ async fn delegation_token_logs_in_until_it_is_expired() {
     eventually("the token is rejected", async || log_in().await.err().filter(|it| !it.is_retriable())).await;
 }
 
+#[tokio::test]
+async fn deleted_user_loses_its_connections_and_its_tokens() {
+    let mut node = plain_node("secret")
+        .set("delegation.token.secret.key", "key")
+        .set("listener.name.plaintext.sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256")
+        .set("listener.name.plaintext.scram-sha-256.sasl.jaas.config", &format!("{SCRAM_MODULE} required;"));
+    node.start().await;
+    let admin = connect(&node, Sasl::plain("node", "secret")).await.unwrap().admin();
+    let mechanism = ScramMechanism::Sha256;
+    let credential = ottla_client::ScramCredential { user: "alice".into(), mechanism, iterations: 4096 };
+    admin.set_scram_credential(&credential, "leaked").await.unwrap();
+    let password = Sasl::scram(mechanism, "alice", "leaked");
+    let alice = eventually("alice logs in", async || connect(&node, password.clone()).await.ok()).await;
+    let token = alice.admin().create_delegation_token(&NewDelegationToken::default()).await.unwrap();
+
+    // Consecutive connections belong to different shards.
+    let address = node.address().parse().unwrap();
+    let mut connections = Vec::new();
+    for sasl in [password.clone(), password, token.sasl(mechanism), token.sasl(mechanism)] {
+        let options = ConnectionOptions { sasl: Some(sasl), ..ConnectionOptions::default() };
+        let open = async || Connection::connect(&address, options.clone()).await.ok();
+        connections.push(eventually("the login succeeds", open).await);
+    }
+
+    admin.delete_scram_credential("alice", mechanism).await.unwrap();
+    for connection in &connections {
+        let fails = async || connection.send(&DescribeClusterRequest::default()).await.err();
+        eventually("the connection is closed", fails).await;
+    }
+    assert_eq!(admin.describe_delegation_tokens().await.unwrap(), []);
+}
+
 /// Responds to one token request with `token`, and returns the request.
 fn serve_token(listener: &TcpListener, token: &str) -> String {
     let mut stream = BufReader::new(listener.accept().unwrap().0);

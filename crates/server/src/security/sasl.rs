@@ -58,7 +58,10 @@ impl NodeSasl {
         for listener in config.node.listeners.iter().filter(|listener| uses_sasl(listener.security_protocol))
         {
             match resolve(static_config, jvm, &listener.name, errors, &mut loaded.differences) {
-                Ok(resolved) => drop(loaded.listeners.insert(listener.name.clone(), resolved)),
+                Ok(mut resolved) => {
+                    resolved.node_user = outbound::scram_user(static_config, config, jvm, &listener.name);
+                    loaded.listeners.insert(listener.name.clone(), Arc::new(resolved));
+                }
                 Err(error) => errors.push(error),
             }
         }
@@ -97,7 +100,7 @@ fn resolve(
     name: &str,
     errors: &mut Vec<anyhow::Error>,
     differences: &mut Vec<(String, String)>,
-) -> anyhow::Result<Arc<SaslListener>> {
+) -> anyhow::Result<SaslListener> {
     let configs = SaslConfigs { config, jvm, listener: name, mechanism: None };
     let enabled = configs.get_or_default("sasl.enabled.mechanisms");
     ensure!(list(&enabled.value).next().is_some(), "listener {name} uses SASL, but {} is empty", enabled.key);
@@ -122,11 +125,12 @@ fn resolve(
         }
     }
 
-    Ok(Arc::new(SaslListener {
+    Ok(SaslListener {
         mechanisms,
         receive_size_max: configs.parse(RECEIVE_SIZE)?,
         failure_delay: Duration::from_millis(configs.parse("connection.failed.authentication.delay.ms")?),
-    }))
+        node_user: None,
+    })
 }
 
 /// Returns `true` if nothing sets `mechanism` up for this listener. Kafka starts all the same, so many

@@ -37,9 +37,12 @@ pub(super) fn step(mut context: Box<dyn GssapiContext>, token: &[u8]) -> Step {
     let token = token.to_vec();
     Step::verify(move || match context.step(&token) {
         Ok(GssapiStep::Challenge(challenge)) => Step::Challenge(challenge, Exchange::Gssapi(context)),
-        Ok(GssapiStep::Complete(name)) => {
-            Step::Success(Success { principal: Principal::User(name.into()), token: None, expires_at: None })
-        }
+        Ok(GssapiStep::Complete(name)) => Step::Success(Success {
+            principal: Principal::User(name.into()),
+            token: None,
+            expires_at: None,
+            credential: None,
+        }),
         Err(error) if error.is_retriable => Step::Failure(Failure::without_response(&error.reason)),
         Err(error) => Step::Failure(Failure::general(&error.reason)),
     })

@@ -69,7 +69,12 @@ fn accept(Jwt { subject, expires_at }: &Jwt, authorization_id: Option<String>) -
     }
 
     let principal = Principal::User(subject.as_str().into());
-    Step::Success(Success { principal, token: Some(Vec::new()), expires_at: Some(*expires_at) })
+    Step::Success(Success {
+        principal,
+        token: Some(Vec::new()),
+        expires_at: Some(*expires_at),
+        credential: None,
+    })
 }
 
 /// Returns the error challenge. The login fails at the client's next message, also if that is another token.

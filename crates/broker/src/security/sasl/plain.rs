@@ -65,7 +65,7 @@ impl PlainUsers {
         }
 
         let principal = Principal::User(name.as_str().into());
-        Ok(Success { principal, token: Some(Vec::new()), expires_at: None })
+        Ok(Success { principal, token: Some(Vec::new()), expires_at: None, credential: None })
     }
 }
 

@@ -13,7 +13,8 @@ use ottla_protocol::time::Timestamp;
 use subtle::ConstantTimeEq;
 
 use super::{
-    Exchange, Failure, LoginContext, Step, Success, decode_sasl_name, is_extension, split_gs2_header,
+    Exchange, Failure, LoginContext, Step, StoredCredential, Success, decode_sasl_name, is_extension,
+    split_gs2_header,
 };
 use crate::security::{Principal, delegation_token};
 
@@ -35,6 +36,7 @@ struct Account {
     principal: Principal,
     secret: Secret,
     expires_at: Option<Timestamp>,
+    credential: StoredCredential,
 }
 
 enum Secret {
@@ -150,16 +152,25 @@ impl Challenged {
 
         // The server proves in turn that it has the credential.
         let verifier = format!("v={}", BASE64.encode(mechanism.hmac(&server_key, transcript.as_bytes())));
-        let Account { principal, expires_at, .. } = account;
-        Ok(Success { principal, token: Some(verifier.into_bytes()), expires_at })
+        let Account { principal, expires_at, credential, .. } = account;
+        Ok(Success {
+            principal,
+            token: Some(verifier.into_bytes()),
+            expires_at,
+            credential: Some(credential),
+        })
     }
 }
 
 fn user_account(mechanism: ScramMechanism, name: &str, cx: &LoginContext<'_>) -> Result<Account, Failure> {
     let key = (image::ScramMechanism(mechanism.wire_id()), Arc::<str>::from(name));
     let credential = cx.scram.credentials.get(&key).ok_or_else(|| Failure::general("unknown user"))?;
-    let secret = Secret::Stored(Arc::clone(credential));
-    Ok(Account { principal: Principal::User(key.1), secret, expires_at: None })
+    Ok(Account {
+        principal: Principal::User(Arc::clone(&key.1)),
+        secret: Secret::Stored(Arc::clone(credential)),
+        expires_at: None,
+        credential: StoredCredential::Password { key, credential: Arc::clone(credential) },
+    })
 }
 
 fn token_account(id: &str, cx: &mut LoginContext<'_>) -> Result<Account, Failure> {
@@ -171,6 +182,10 @@ fn token_account(id: &str, cx: &mut LoginContext<'_>) -> Result<Account, Failure
         principal: Principal::Token(owner.into()),
         secret: Secret::Token { password, salt: cx.secrets.bytes() },
         expires_at: Some(Timestamp(token.expiration_timestamp)),
+        credential: StoredCredential::DelegationToken {
+            id: id.into(),
+            expiration_timestamp: token.expiration_timestamp,
+        },
     })
 }
 

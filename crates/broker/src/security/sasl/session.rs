@@ -14,6 +14,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use ottla_metadata::image::{DelegationTokensImage, ScramImage};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::frame::{self, RequestHead};
@@ -27,7 +28,8 @@ use ottla_protocol::wire::Reader;
 
 use super::{
     EnabledMechanism, Exchange, Failure, FailureMessage, LoginAttempt, LoginContext, Mechanism,
-    SMALL_FRAME_SIZE_MAX, SaslListener, Step, Success, Verification, Verified, gssapi, oauthbearer, scram,
+    SMALL_FRAME_SIZE_MAX, SaslListener, Step, StoredCredential, Success, Verification, Verified, gssapi,
+    oauthbearer, scram,
 };
 use crate::request::response::{FrameWriter, ResponseSink};
 use crate::security::Principal;
@@ -98,6 +100,10 @@ enum State {
 struct Login {
     principal: Principal,
     expires_at: Option<Monotonic>,
+    /// The credential whose revocation ends the login. `None` if nothing does, or once the login has ended.
+    credential: Option<StoredCredential>,
+    /// `true` until the first request after the login.
+    is_new: bool,
 }
 
 /// The form of the response to a token.
@@ -175,7 +181,7 @@ impl Session {
     pub fn receive(&mut self, frame: &[u8], cx: &mut LoginContext<'_>) -> Action {
         // Every path that does not set another state leaves the connection unusable.
         match std::mem::replace(&mut self.state, State::Failed) {
-            State::Authenticated => self.on_request(frame, cx.now.mono),
+            State::Authenticated => self.on_request(frame, cx),
             State::Start { api_versions_left } => match frame::decode_request_head(frame) {
                 Ok(head) if head.api_key == ApiKey::SaslHandshake => self.on_handshake(&head, frame),
                 Ok(head) if head.api_key == ApiKey::ApiVersions && api_versions_left > 0 => {
@@ -211,10 +217,34 @@ impl Session {
         self.login.as_ref()?.expires_at
     }
 
+    /// Ends the login if its credential is revoked, and then returns `true`.
+    pub fn end_if_revoked(
+        &mut self,
+        scram: &ScramImage,
+        tokens: &DelegationTokensImage,
+        now: Monotonic,
+    ) -> bool {
+        let Some(login) = &mut self.login else { return false };
+        let is_revoked =
+            login.credential.take_if(|credential| credential.is_revoked(scram, tokens)).is_some();
+        if is_revoked {
+            login.expires_at = Some(now);
+        }
+        is_revoked
+    }
+
     /// Handles a frame of a client that has logged in: it starts a re-authentication, or is served while the
     /// session lasts.
-    fn on_request(&mut self, frame: &[u8], now: Monotonic) -> Action {
-        let Some(Login { principal, expires_at }) = &self.login else { return Action::Expired };
+    fn on_request(&mut self, frame: &[u8], cx: &LoginContext<'_>) -> Action {
+        let now = cx.now.mono;
+
+        // An exchange reads its credential at the first message. A revocation between that and the last
+        // message has found no login to end.
+        if self.login.as_mut().is_some_and(|login| std::mem::take(&mut login.is_new)) {
+            self.end_if_revoked(cx.scram, cx.tokens, now);
+        }
+
+        let Some(Login { principal, expires_at, .. }) = &self.login else { return Action::Expired };
 
         // Only a session that expires can be renewed. The renewal comes before the check of the expiry, so a
         // client that has been idle beyond it can still log in again.
@@ -348,7 +378,7 @@ impl Session {
 
     /// Completes a login, unless it is a re-authentication as another user.
     fn succeed(&mut self, success: Success, framing: Framing, now: Now) -> Action {
-        let Success { principal, token, expires_at } = success;
+        let Success { principal, token, expires_at, mut credential } = success;
         if let Some(before) = self.login.as_ref().map(|login| login.principal.name())
             && before != principal.name()
         {
@@ -358,12 +388,18 @@ impl Session {
             return self.fail(Failure::with_text("re-authentication as another user", text), framing);
         }
 
+        if matches!(&principal, Principal::User(name) if self.listener.node_user.as_deref() == Some(&**name))
+        {
+            credential = None;
+        }
+
         // The session ends with the credential, or after `connections.max.reauth.ms`, whichever comes first.
         // Without either, the response has a lifetime of 0, which stands for no limit.
         let remaining_ms = expires_at.map(|end| u64::try_from(end.0.saturating_sub(now.wall.0)).unwrap_or(0));
         let limits = [remaining_ms.map(Duration::from_millis), self.mechanism().session_lifetime_max];
         let lifetime = limits.into_iter().flatten().min();
-        self.login = Some(Login { principal, expires_at: lifetime.map(|lifetime| now.mono + lifetime) });
+        let expires_at = lifetime.map(|lifetime| now.mono + lifetime);
+        self.login = Some(Login { principal, expires_at, credential, is_new: true });
         self.state = State::Authenticated;
         Action::Respond(framing.token(token, lifetime.unwrap_or_default()))
     }

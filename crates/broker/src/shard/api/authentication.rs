@@ -1,14 +1,16 @@
 //! The authenticate stage: runs the SASL [`Session`](crate::security::sasl::session::Session) of a
 //! connection, with the timers and jobs that it needs.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::frame;
 use ottla_protocol::time::{Monotonic, Now};
 
-use super::delayed::DelayedOperation;
+use super::delayed::{self, DelayedOperation};
 use super::{Apis, api_versions, decode};
 use crate::audit_queue::AuditedLogin;
 use crate::budget::fair_queue::FairQueue;
@@ -29,19 +31,34 @@ use crate::shard::rpc::ShardEffect;
 /// Maximum size in bytes of a request that is decoded for its error response during a login. Such a response
 /// can be hundreds of times larger than the request.
 const REJECTED_REQUEST_SIZE_MAX: usize = 1024;
+/// Maximum time for which a connection with a revoked credential stays open for the responses to its started
+/// requests. One of those may be the request with which the user has changed its own password.
+const REVOKED_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The logins of a shard that wait for a job.
+/// The SASL sessions of a shard, and the logins that wait for a job.
 ///
 /// A shard runs one verification at a time, so that a flood of logins delays only other logins: it occupies
 /// neither the shard's thread nor the queue of the general pool.
 #[derive(Default)]
 pub(crate) struct Logins {
+    sessions: BTreeMap<ConnectionId, SharedSession>,
     /// The logins that wait for their job. The client addresses take turns, so that a flood from one address
     /// delays the others little.
     queue: FairQueue<IpAddr, DelayedOperationId>,
     /// `true` while a verification job runs.
     is_verifying: bool,
     failure_log: LogThrottle,
+}
+
+impl Logins {
+    /// Returns the end of a connection's SASL session, if it has one.
+    pub fn expires_at(&self, connection: ConnectionId) -> Option<Monotonic> {
+        self.sessions.get(&connection)?.lock().expires_at()
+    }
+
+    pub fn disconnected(&mut self, connection: ConnectionId) {
+        self.sessions.remove(&connection);
+    }
 }
 
 /// A step of a login that waits in the purgatory.
@@ -52,6 +69,8 @@ pub(crate) enum DelayedLogin {
     Verification(LoginRequest, Option<Verification>),
     /// A failed login, until its delay has passed.
     Failure(RequestId, ResponseSink),
+    /// A connection whose credential is revoked, until [`REVOKED_CLOSE_TIMEOUT`].
+    Revoked(ConnectionId),
 }
 
 /// A frame of a login that has no response yet.
@@ -103,6 +122,7 @@ pub(crate) fn require_login(
     let id = connection.id();
     let session = SharedSession::new(listener);
     connection.sasl = Some(session.clone());
+    apis.state.logins.sessions.insert(id, session.clone());
     park(apis, id, DelayedLogin::Deadline(id, session), now.mono + LOGIN_TIMEOUT);
 }
 
@@ -168,6 +188,30 @@ pub(super) fn authenticate(
     Some(Dispatch::Deferred)
 }
 
+/// Closes the connections whose SCRAM credential or delegation token the current image has revoked. Their
+/// long polls end at once, and no further request is served.
+pub(crate) fn close_revoked(apis: &mut Apis<'_>, now: Now) {
+    let image = &apis.cx.image;
+    let mut revoked = Vec::new();
+    for (connection, session) in &apis.state.logins.sessions {
+        if session.lock().end_if_revoked(&image.scram, &image.delegation_tokens, now.mono) {
+            revoked.push(*connection);
+        }
+    }
+    if !revoked.is_empty() {
+        tracing::info!(
+            count = revoked.len(),
+            "credentials were removed or replaced; closing their connections"
+        );
+    }
+
+    for connection in revoked {
+        delayed::limit_long_polls(apis, connection, now.mono, now);
+        apis.cx.rpc.push(ShardEffect::CloseAfterResponses(connection));
+        park(apis, connection, DelayedLogin::Revoked(connection), now.mono + REVOKED_CLOSE_TIMEOUT);
+    }
+}
+
 /// Continues the login whose job has ended, and starts the next job.
 pub(crate) fn on_verified(apis: &mut Apis<'_>, waiter: DelayedOperationId, verified: Verified, now: Now) {
     apis.state.logins.is_verifying = false;
@@ -190,6 +234,7 @@ pub(super) fn expire(cx: &mut ShardContext, delayed: DelayedLogin) {
             cx.rpc.close(connection);
         }
         DelayedLogin::Verification(request, _) => cx.rpc.close(request.id.connection),
+        DelayedLogin::Revoked(connection) => cx.rpc.close(connection),
         DelayedLogin::Failure(request, response) => {
             cx.rpc.push(ShardEffect::Respond { request, response });
             cx.rpc.push(ShardEffect::CloseAfterResponses(request.connection));

@@ -10,7 +10,7 @@
 use ottla_protocol::api::{ApiKey, Listener};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::frame::{self, RequestHeadError};
-use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::time::Now;
 use ottla_protocol::wire::DecodeError;
 
 use super::authorization::resources::{self, Guarded};
@@ -67,8 +67,6 @@ pub(super) struct AuthorizedRequest {
     pub authorization: Authorization,
     /// `true` if another node has sent it. It then has no quota, and the cluster's share of the budgets.
     pub is_from_node: bool,
-    /// The end of the connection's SASL session.
-    expires_at: Option<Monotonic>,
     /// The size of the frame in bytes, if the request is held because its client is over a quota. The quotas
     /// are charged with it when the request resumes.
     pub uncharged_size: Option<usize>,
@@ -218,7 +216,6 @@ fn run_stages(
         fan_out: route.fan_out,
         authorization,
         is_from_node,
-        expires_at: connection.sasl.as_ref().and_then(|session| session.lock().expires_at()),
         uncharged_size: held_until.map(|_| frame.len()),
     };
 
@@ -248,7 +245,7 @@ fn handle(
         usage::count_for_shard(apis, &request, body.bytes);
     }
 
-    let AuthorizedRequest { origin, handler, fan_out, authorization, expires_at, .. } = request;
+    let AuthorizedRequest { origin, handler, fan_out, authorization, .. } = request;
     if let Authorization::Denied(error) = authorization {
         return Ok(error_response::respond(sink, &origin.context, body.bytes, error));
     }
@@ -281,8 +278,8 @@ fn handle(
 
             // The client chooses how long its fetch waits. Without a limit, the fetch could return records
             // after the connection's SASL session has expired.
-            if let Some(deadline) = expires_at
-                && route(api_key).quota == Quota::Fetch
+            if route(api_key).quota == Quota::Fetch
+                && let Some(deadline) = apis.state.logins.expires_at(connection)
             {
                 delayed::limit_long_polls(apis, connection, deadline, now);
             }
@@ -400,7 +397,6 @@ fn handle_authorized(apis: &mut Apis<'_>, origin: RequestOrigin, fan_out: FanOut
             fan_out,
             authorization: Authorization::Allowed,
             is_from_node: true,
-            expires_at: None,
             uncharged_size: None,
         };
         handle(apis, request, &mut RequestBody::new(body), &mut sink, now).ok()

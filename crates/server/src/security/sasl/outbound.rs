@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, ensure};
 use ottla_client::Sasl;
 use ottla_metadata::config::{BrokerConfig, StaticConfig};
+use ottla_protocol::scram::ScramMechanism;
 
 use super::{SaslConfigs, jaas, list};
 
@@ -20,14 +21,9 @@ pub(crate) fn resolve(
     errors: &mut Vec<anyhow::Error>,
 ) -> BTreeMap<String, Sasl> {
     let node = &config.node;
-    let outbound = [
-        (node.roles.broker.then_some(&node.inter_broker_listener), "sasl.mechanism.inter.broker.protocol"),
-        (node.controller_listener_names.first(), "sasl.mechanism.controller.protocol"),
-    ];
 
     let mut logins = BTreeMap::new();
-    for (listener, key) in outbound {
-        let Some(listener) = listener.filter(|name| uses_sasl(name)) else { continue };
+    for (listener, key) in mechanism_keys(config).filter(|(listener, _)| uses_sasl(listener)) {
         let configs = SaslConfigs { config: static_config, jvm, listener, mechanism: None };
         let mechanism = configs.get_or_default(key).value;
         let is_bound = node.listeners.iter().any(|bound| bound.name == *listener);
@@ -41,6 +37,32 @@ pub(crate) fn resolve(
         }
     }
     logins
+}
+
+/// Returns the SCRAM user as which this node logs in to `listener` of other nodes, if it does.
+pub(super) fn scram_user(
+    static_config: &StaticConfig,
+    config: &BrokerConfig,
+    jvm: &BTreeMap<String, String>,
+    listener: &str,
+) -> Option<String> {
+    let (_, key) = mechanism_keys(config).find(|(name, _)| *name == listener)?;
+    let configs = SaslConfigs { config: static_config, jvm, listener, mechanism: None };
+    let mechanism = ScramMechanism::from_name(&configs.get_or_default(key).value)?;
+
+    // `resolve` reports a missing entry.
+    let entry = jaas::entry(&configs, mechanism.name()).ok()?;
+    entry.module.option("username").map(str::to_owned)
+}
+
+/// Returns each listener through which this node connects to others, with the key that names its mechanism.
+fn mechanism_keys(config: &BrokerConfig) -> impl Iterator<Item = (&String, &'static str)> {
+    let node = &config.node;
+    let keys = [
+        (node.roles.broker.then_some(&node.inter_broker_listener), "sasl.mechanism.inter.broker.protocol"),
+        (node.controller_listener_names.first(), "sasl.mechanism.controller.protocol"),
+    ];
+    keys.into_iter().filter_map(|(listener, key)| Some((listener?, key)))
 }
 
 /// Returns the login with `mechanism`. `is_bound` is `true` if this node has the listener itself, which must

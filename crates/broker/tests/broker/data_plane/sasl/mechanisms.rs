@@ -1,10 +1,17 @@
 //! PLAIN, SCRAM with users and delegation tokens, and OAUTHBEARER.
 
+use std::time::Duration;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ottla_broker::security::Principal;
+use ottla_broker::testkit::START;
+use ottla_broker::testkit::requests::fetch;
 use ottla_broker::testkit::sasl::{authenticate, bearer, scram_final, scram_user};
+use ottla_metadata::record::MetadataRecord;
 use ottla_protocol::messages::delegation_token_record::DelegationTokenRecord;
+use ottla_protocol::messages::remove_delegation_token_record::RemoveDelegationTokenRecord;
+use ottla_protocol::messages::remove_user_scram_credential_record::RemoveUserScramCredentialRecord;
 use ottla_protocol::scram::ScramMechanism::{self, Sha256, Sha512};
 
 use super::{Client, TOKEN_SECRET, general_failure, user};
@@ -111,16 +118,76 @@ fn scram_rejects_wrong_proofs_replays_and_other_nonces() {
     }
 }
 
-#[test]
-fn changed_scram_password_applies_to_new_logins_only() {
-    let mut client = scram_client();
-    let first = "n,,n=a=2Cb=3Dc,r=abc";
-    let (last, _) = begin_scram(&mut client, Sha256, first, "pencil");
+/// Returns a client that has logged in with SCRAM-SHA-256 as `name`, whose password is `pencil`.
+fn logged_in_as(name: &str) -> Client {
+    let mut client = Client::new(None);
+    client.host.publish(&[scram_user(Sha256, name, "pencil"), scram_user(Sha512, name, "pencil")]);
+    let (last, _) = begin_scram(&mut client, Sha256, &format!("n,,n={name},r=abc"), "pencil");
     client.accepted(&last);
-    client.host.publish(&[scram_user(Sha256, "a,b=c", "pen")]);
-    assert_eq!(client.principal(), user("a,b=c"));
-    let (last, _) = begin_scram(&mut client, Sha256, first, "pencil");
-    client.rejected(&last);
+    assert_eq!(client.principal(), user(name));
+    client
+}
+
+fn removal(mechanism: ScramMechanism, name: &str) -> MetadataRecord {
+    RemoveUserScramCredentialRecord { name: name.into(), mechanism: mechanism.wire_id() }.into()
+}
+
+#[test]
+fn removed_or_replaced_password_ends_its_connection_and_long_poll() {
+    for change in [removal(Sha256, "carol"), scram_user(Sha256, "carol", "pen")] {
+        let mut client = logged_in_as("carol");
+        let poll = client.host.send(12, &fetch(0, i32::MAX, 1)).pending();
+        client.host.publish(&[change]);
+        client.host.advance(Duration::from_millis(1));
+        assert!(client.host.take_frame(poll).is_some());
+        assert!(client.is_closed());
+        assert_eq!(client.principal(), None);
+    }
+}
+
+#[test]
+fn connection_survives_changes_of_other_credentials_and_that_of_the_nodes() {
+    for (name, change) in [
+        ("carol", removal(Sha512, "carol")),
+        ("carol", scram_user(Sha256, "dave", "pen")),
+        ("node", scram_user(Sha256, "node", "pen")),
+    ] {
+        let mut client = logged_in_as(name);
+        client.host.publish(&[change]);
+        assert!(!client.is_closed());
+        assert_eq!(client.principal(), user(name));
+    }
+}
+
+#[test]
+fn password_that_is_removed_during_the_exchange_gets_no_request_served() {
+    let mut client = scram_client();
+    let (last, _) = begin_scram(&mut client, Sha256, "n,,n=a=2Cb=3Dc,r=abc", "pencil");
+    client.host.publish(&[removal(Sha256, "a,b=c")]);
+    client.accepted(&last);
+    assert_eq!(client.principal(), None);
+}
+
+#[test]
+fn removed_or_shortened_delegation_token_ends_its_connection() {
+    let token = |lifetime_ms: i64| -> MetadataRecord {
+        let expiration_timestamp = START.wall.0 + lifetime_ms;
+        let owner = "User:alice".to_owned();
+        DelegationTokenRecord { owner, token_id: "id".into(), expiration_timestamp, ..Default::default() }
+            .into()
+    };
+    let removed: MetadataRecord = RemoveDelegationTokenRecord { token_id: "id".into() }.into();
+
+    for (change, is_ended) in [(removed, true), (token(0), true), (token(900_000), false)] {
+        let mut client = Client::new(None);
+        client.host.publish(&[token(600_000)]);
+        let password = BASE64.encode(Sha512.hmac(TOKEN_SECRET.as_bytes(), b"id"));
+        let (last, _) = begin_scram(&mut client, Sha256, "n,,n=id,r=abc,tokenauth=true", &password);
+        client.accepted(&last);
+        client.host.publish(&[change]);
+        assert_eq!(client.is_closed(), is_ended);
+        assert_eq!(client.principal().is_none(), is_ended);
+    }
 }
 
 #[test]
