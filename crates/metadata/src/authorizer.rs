@@ -235,6 +235,35 @@ pub fn decide_any<'a>(
     granted.find_map(|section| index.find_uncovered(section, &denied)).map_or(Rule::DefaultDeny, Rule::Allow)
 }
 
+/// Returns `true` if the ACLs allow the operation on all resources of a type, whatever their names. The rules
+/// for reserved resources are not applied.
+#[must_use]
+pub fn allows_every(
+    config: &AuthorizerConfig,
+    acls: &AclsImage,
+    requester: Requester<'_>,
+    operation: AclOperation,
+    resource_type: ResourceType,
+) -> bool {
+    let index = acls.index();
+    let has_acls = |section| index.find_uncovered(section, &[]).is_some();
+    let mut denied = index.grantees(resource_type, requester).flat_map(|grantee| denials(grantee, operation));
+
+    // No ACL has the empty name, so only a wildcard matches it.
+    match decide(config, acls, requester, operation, resource_type, "") {
+        Rule::SuperUser => true,
+        Rule::Allow(_) => !denied.any(has_acls),
+        Rule::DefaultAllow => !has_acls(Section::every_acl(resource_type as i8)),
+        Rule::Deny(_) | Rule::DefaultDeny | Rule::Reserved => false,
+    }
+}
+
+/// Returns `true` if `host`, as the host of an ACL, matches any address. A host name matches none.
+#[must_use]
+pub fn is_matchable_host(host: &str) -> bool {
+    host::Host::parse(host).is_some()
+}
+
 fn denials(grantee: Grantee<'_>, operation: AclOperation) -> impl Iterator<Item = Section<'_>> {
     [operation as i8, ALL_OPERATIONS].into_iter().map(move |code| grantee.denials(code))
 }

@@ -247,7 +247,7 @@ fn to_principal(text: &str) -> Result<String, HttpError> {
     }
 }
 
-/// Returns `host` as Java writes it, because brokers compare hosts as text. For example, `::1` becomes
+/// Returns `host` as Java writes it, because Apache Kafka compares hosts as text. For example, `::1` becomes
 /// `0:0:0:0:0:0:0:1`.
 fn to_host(host: &str) -> Result<String, HttpError> {
     match host.parse::<IpAddr>().map(|address| address.to_canonical()) {

@@ -19,29 +19,19 @@ impl Host {
     /// The wildcard, which sorts before every block.
     pub const ANY: Self = Self { width: 0, length: 0, network: 0 };
 
-    /// Returns `None` for a text that no client matches. Kafka compares an address as text, so a host name or
-    /// an abbreviated IPv6 address such as `::1` never matches.
+    /// Returns `None` for a text that no client matches, such as a host name. An address may have any
+    /// notation, whereas Kafka 4.4 compares it as text.
     pub fn parse(text: &str) -> Option<Self> {
+        let text = text.trim();
         if text == "*" {
             return Some(Self::ANY);
         }
 
         let Some((address, length)) = text.split_once('/') else {
-            let text = without_zone(text);
-            let address = text.parse::<IpAddr>().ok().filter(|address| java_text(*address) == text)?;
+            let address = parse_address(text)?.to_canonical();
             return Self::block(address, width(address));
         };
-
-        let address = if address.contains(':') {
-            let bare = address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(address);
-            IpAddr::V6(without_zone(bare).parse::<Ipv6Addr>().ok()?)
-        } else {
-            // Unlike `Ipv4Addr`, Kafka accepts leading zeros here.
-            let octets: Vec<u8> =
-                address.split('.').map(|octet| octet.parse().ok()).collect::<Option<_>>()?;
-            IpAddr::V4(Ipv4Addr::from(<[u8; 4]>::try_from(octets).ok()?))
-        };
-        Self::block(address, length.parse().ok()?)
+        Self::block(parse_address(address)?, length.parse().ok()?)
     }
 
     /// Returns every host that contains `address`, in ascending order.
@@ -66,18 +56,16 @@ fn width(address: IpAddr) -> u8 {
     if address.is_ipv4() { 32 } else { 128 }
 }
 
-/// Removes the zone of a link-local IPv6 address, which the address of a request does not have.
-fn without_zone(text: &str) -> &str {
-    match text.split_once('%') {
-        Some((address, _zone)) if text.contains(':') => address,
-        _ => text,
+/// Parses an IPv4 address, or an IPv6 address with optional brackets. Its zone is ignored, because the
+/// address of a request has none.
+fn parse_address(text: &str) -> Option<IpAddr> {
+    let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+    if bare.contains(':') {
+        let without_zone = bare.split_once('%').map_or(bare, |(address, _zone)| address);
+        return without_zone.parse::<Ipv6Addr>().ok().map(IpAddr::V6);
     }
-}
 
-/// Formats an address like Java's `InetAddress.getHostAddress`.
-fn java_text(address: IpAddr) -> String {
-    match address.to_canonical() {
-        IpAddr::V4(address) => address.to_string(),
-        IpAddr::V6(address) => address.segments().map(|segment| format!("{segment:x}")).join(":"),
-    }
+    // Unlike `Ipv4Addr`, Kafka accepts leading zeros in a CIDR block.
+    let octets: Vec<u8> = bare.split('.').map(|octet| octet.parse().ok()).collect::<Option<_>>()?;
+    Some(IpAddr::V4(Ipv4Addr::from(<[u8; 4]>::try_from(octets).ok()?)))
 }

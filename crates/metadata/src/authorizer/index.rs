@@ -23,7 +23,7 @@ use crate::image::StandardAcl;
 /// The code of the operation ALL.
 pub(super) const ALL_OPERATIONS: i8 = 2;
 /// The code of the permission type DENY.
-pub(super) const DENY: i8 = 2;
+pub(crate) const DENY: i8 = 2;
 /// The code of the permission type ALLOW.
 pub(super) const ALLOW: i8 = 3;
 /// The code of the pattern type PREFIXED.

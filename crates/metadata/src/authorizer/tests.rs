@@ -41,6 +41,30 @@ fn is_allowed(acls: &[&str], operation: AclOperation, name: &str) -> bool {
 }
 
 #[test]
+fn deny_matches_its_address_in_every_notation() {
+    for (host, matched) in HOSTS {
+        let acls = image(&["ALLOW User:a * READ t", &format!("DENY User:a {host} READ t")]);
+        let is_denied = |index: &usize| {
+            !decide(&AuthorizerConfig::default(), &acls, user_a(ADDRESSES[*index]), Read, Topic, "t")
+                .is_allowed()
+        };
+        assert_eq!((0..ADDRESSES.len()).filter(is_denied).collect::<Vec<_>>(), matched, "{host}");
+    }
+}
+
+#[test]
+fn every_resource_is_allowed_only_by_a_wildcard_without_a_denial() {
+    let check = |acls: &[&str]| {
+        allows_every(&AuthorizerConfig::default(), &image(acls), user_a("10.0.0.1"), Describe, Topic)
+    };
+    assert!(check(&["ALLOW User:a * DESCRIBE *"]));
+    assert!(check(&["ALLOW User:* * READ *", "DENY User:b * ALL secret", "DENY User:a * READ secret"]));
+    assert!(!check(&[]));
+    assert!(!check(&["ALLOW User:a * DESCRIBE shop...", "ALLOW User:a * DESCRIBE *..."]));
+    assert!(!check(&["ALLOW User:a * DESCRIBE *", "DENY User:* 10.0.0.1 ALL secret"]));
+}
+
+#[test]
 fn deny_wins_whatever_its_pattern() {
     assert!(is_allowed(&["ALLOW User:a * READ foobar"], Read, "foobar"));
     for deny in ["User:a * READ f...", "User:* * ALL *", "User:a 10.0.0.0/8 READ foobar..."] {
@@ -135,7 +159,7 @@ fn wildcard_changes_the_progress_of_redrives_only_for_a_user_who_may_configure_t
 }
 
 /// Hosts of ACLs, each with the entries of [`ADDRESSES`] that it matches.
-const HOSTS: [(&str, &[usize]); 12] = [
+const HOSTS: [(&str, &[usize]); 19] = [
     ("*", &[0, 1, 2, 3]),
     ("10.0.0.1", &[0, 1]),
     ("10.0.0.2", &[]),
@@ -144,7 +168,14 @@ const HOSTS: [(&str, &[usize]); 12] = [
     ("10.9.0.0/16", &[2]),
     ("0.0.0.0/0", &[0, 1, 2]),
     ("0:0:0:0:0:0:0:1", &[3]),
-    ("::1", &[]),
+    ("::1", &[3]),
+    ("[::1]", &[3]),
+    ("0000:0000:0000:0000:0000:0000:0000:0001%lo", &[3]),
+    ("::ffff:10.0.0.1", &[0, 1]),
+    ("::FFFF:A00:1", &[0, 1]),
+    ("010.000.000.001", &[0, 1]),
+    ("::2", &[]),
+    ("10.0.0.*", &[]),
     ("[::]/127", &[3]),
     ("::/0", &[3]),
     ("localhost", &[]),

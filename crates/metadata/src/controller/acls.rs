@@ -7,6 +7,7 @@ mod host;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use ottla_protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResponse};
@@ -24,6 +25,8 @@ use ottla_protocol::types::Uuid;
 
 use super::{Controller, Outcome, RECORDS_PER_REQUEST_MAX, RequestContext, check_record_count};
 use crate::api_error::ApiError;
+use crate::authorizer::index::DENY;
+use crate::authorizer::is_matchable_host;
 use crate::config::StaticConfig;
 use crate::features::MetadataVersion;
 use crate::image::{AclsImage, StandardAcl};
@@ -95,10 +98,22 @@ impl Controller {
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR.into());
         }
 
+        // Only a new ACL is judged. A tool may repeat a stored one, and a restore brings back those of its
+        // backup.
+        let stored = self.latest.acls.by_id().values().map(|acl| &**acl);
+        let stored_void_denials = stored.filter(|acl| is_void_denial(acl)).collect_set();
+        let is_refused = |acl: &StandardAcl| {
+            is_void_denial(acl) && !stored_void_denials.contains(acl) && !self.is_restore_enabled()
+        };
+
         let mut missing = BTreeSet::new();
         let mut results = Vec::new();
         for creation in &request.creations {
             results.push(match validate_creation(creation, self.metadata_version()) {
+                Ok(acl) if is_refused(&acl) => creation_error(&ApiError::invalid_request(
+                    "The host of a DENY must be *, an IP address or a CIDR block. Any other, such as a \
+                     host name, would deny nothing.",
+                )),
                 Ok(acl) => {
                     missing.insert(acl);
                     AclCreationResult::default()
@@ -221,6 +236,11 @@ fn check_authorizer(config: &StaticConfig) -> Result<(), ApiError> {
         Some(name) if !name.is_empty() => Ok(()),
         _ => Err(ApiError::new(ErrorCode::SECURITY_DISABLED, "No Authorizer is configured.")),
     }
+}
+
+/// Returns `true` for a DENY whose host matches no client.
+fn is_void_denial(acl: &StandardAcl) -> bool {
+    acl.permission_type == DENY && !is_matchable_host(&acl.host)
 }
 
 /// Returns `true` if a field has a value that is valid only in a filter: `ANY` or `MATCH`.

@@ -64,7 +64,7 @@ impl Controller {
         next.max(now.0.saturating_mul(PRODUCER_ID_BLOCK_SIZE.into()))
     }
 
-    fn is_restore_enabled(&self) -> bool {
+    pub(super) fn is_restore_enabled(&self) -> bool {
         self.config.static_config.get(RESTORE_ENABLE).is_some_and(is_true)
     }
 }

@@ -155,3 +155,32 @@ fn cidr_host_requires_metadata_version_4_4_iv1() {
         assert_eq!(scenario.image().acls.by_id().len(), codes.iter().filter(|code| **code == 0).count());
     }
 }
+
+#[test]
+fn new_denial_needs_a_host_that_can_match() {
+    const DENY: i8 = 2;
+    const ALLOW: i8 = 3;
+    let error_code = |scenario: &mut Scenario, host: &str, permission_type| {
+        let creation = AclCreation {
+            resource_type: 2,
+            resource_name: "orders".into(),
+            resource_pattern_type: LITERAL,
+            principal: "User:*".into(),
+            host: host.into(),
+            operation: 3,
+            permission_type,
+        };
+        let request = CreateAclsRequest { creations: vec![creation] };
+        scenario.run(|controller, context| controller.create_acls(&request, context)).results[0].error_code
+    };
+
+    let mut scenario = with_authorizer();
+    for (host, expected) in [("*", 0), ("::1", 0), ("[::1]", 0), ("localhost", 42), ("10.0.0.*", 42)] {
+        assert_eq!(error_code(&mut scenario, host, DENY), expected, "{host}");
+    }
+    assert_eq!(error_code(&mut scenario, "localhost", ALLOW), 0);
+
+    let config = format!("{AUTHORIZER}\nottla.remote.storage.restore.enable=true");
+    let mut restored = Scenario::with_config(&[1], MetadataVersion::DEFAULT, &config);
+    assert_eq!(error_code(&mut restored, "localhost", DENY), 0);
+}

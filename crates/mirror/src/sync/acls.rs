@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ottla_metadata::authorizer::is_reserved_topic;
+use ottla_metadata::authorizer::{is_matchable_host, is_reserved_topic};
 use ottla_metadata::config::is_service_id;
 use ottla_metadata::config::mirrors::{CREATED_ACLS, group_id};
 use ottla_metadata::inventory::StateKind;
@@ -84,6 +84,8 @@ pub(super) async fn synchronize(
             theirs
                 .iter()
                 .filter(|acl| applies(acl, resource) && !would_gain(acl, resource, &registry_group))
+                // The controller refuses a new DENY that matches no client.
+                .filter(|acl| acl.permission_type != DENY || is_matchable_host(&acl.host))
                 .map(|acl| Acl {
                     resource_name: resource.1.clone(),
                     resource_pattern_type: LITERAL,
