@@ -67,6 +67,7 @@ class Scenario:
         self.checks.expect("the cluster id is unchanged", traffic.describe(self.external)[0] == self.id)
         if is_full:
             self.change_password()
+            self.remove_user()
 
     def install(self):
         release = self.release
@@ -250,3 +251,9 @@ class Scenario:
         )
         release.wait_for_rollout("the release is healthy")
         self.checks.expect("that upgrade restarts no pod", release.uids() == uids)
+
+    def remove_user(self):
+        release = self.release
+        release.upgrade({"auth": {"users": [], "acls": []}})
+        release.wait("a removed user is deleted", lambda: "shop" not in release.ottla("user list"))
+        release.wait("its ACLs are gone too", lambda: "shop" not in release.ottla("acl list"))

@@ -44,7 +44,9 @@ mod values;
 
 use clap::{Args, Parser, Subcommand};
 
-pub use self::acl::{AccessOptions, AclArgs, AclCommand, AclOptions, ResourceOptions, SuggestOptions};
+pub use self::acl::{
+    AccessOptions, AclArgs, AclCommand, AclOptions, ApplyOptions, ResourceOptions, SuggestOptions,
+};
 pub use self::audit::{AuditOptions, UndoOptions};
 pub use self::broker::{BrokerAlterOptions, BrokerArgs, BrokerCommand, BrokerDescribeOptions};
 pub use self::change::{Confirmation, Mode};

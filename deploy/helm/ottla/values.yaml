@@ -79,8 +79,8 @@ auth:
   secretName: ""
   # Further super users, such as "User:CN=operator".
   superUsers: []
-  # A job sets these passwords and adds these ACLs after each install and upgrade. It never removes any: use
-  # `ottla user delete` and `ottla acl remove`.
+  # A job sets these passwords and adds these ACLs after each install and upgrade. It deletes the users and
+  # ACLs that you remove from these lists, and leaves all others alone.
   users: []
   #  - name: billing
   #    secretName: billing-login
@@ -134,7 +134,7 @@ networkPolicy:
   enabled: false
   # The peers that may use the client port. An empty list allows all.
   clients: []
-  # The peers that may use the console, which shows records, and the metrics. An empty list means `clients`.
+  # The peers that may use the console and the metrics, which name all topics. An empty list means `clients`.
   http: []
 
 podDisruptionBudget:

@@ -82,6 +82,10 @@ Examples:
         #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
         unused: Option<Duration>,
     },
+    /// Add an owner's ACLs, and remove the ACLs and users that it has listed before, and no longer lists. The
+    /// job of the Helm chart runs this.
+    #[command(hide = true)]
+    Apply(ApplyOptions),
     /// Print the `ottla acl add` commands that allow the observed requests. Changes nothing.
     #[command(after_help = "\
 Clients must log in, but the cluster needs no authorizer yet. Restart each application once beforehand, \
@@ -114,6 +118,20 @@ Examples:
         #[arg(long, value_name = "IP")]
         host: Option<IpAddr>,
     },
+}
+
+/// Options of `ottla acl apply`.
+#[derive(Debug, Args)]
+pub struct ApplyOptions {
+    /// Name under which the cluster remembers the lists
+    #[arg(long, value_name = "NAME")]
+    pub owner: String,
+    /// The arguments of one `ottla acl add`, as a JSON array of strings; repeatable
+    #[arg(long = "acl", value_name = "JSON")]
+    pub acls: Vec<String>,
+    /// A SCRAM user, which `ottla user alter --create` creates afterwards; repeatable
+    #[arg(long = "user", value_name = "USER")]
+    pub users: Vec<String>,
 }
 
 /// Options of `ottla acl suggest`.

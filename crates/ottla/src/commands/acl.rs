@@ -1,5 +1,6 @@
 //! `ottla acl`: adds, removes, lists, explains and suggests ACLs.
 
+mod apply;
 mod explain;
 mod observed;
 mod quoting;
@@ -50,7 +51,7 @@ impl Acls {
     async fn run(&self, command: AclCommand) -> anyhow::Result<ExitCode> {
         match command {
             AclCommand::Add { acls, mode } => {
-                let acls = to_acls(&acls)?;
+                let acls = to_new_acls(&acls)?;
                 if mode.is_dry_run {
                     // CreateAcls has no dry run. This request fails as well if the cluster has no authorizer.
                     self.find(&[AclFilter::from(acls[0].clone())]).await?;
@@ -67,7 +68,10 @@ impl Acls {
                     let of = |principal| AclFilter { principal: Some(principal), ..AclFilter::default() };
                     acls.principals.into_iter().map(of).collect()
                 } else {
-                    to_acls(&acls)?.into_iter().map(AclFilter::from).collect()
+                    // Another tool may have stored a host as it is given here, and not as Java writes it.
+                    let mut hosts = acls.host.clone();
+                    hosts.extend(acls.host.iter().filter_map(|host| to_host(host).ok()));
+                    to_acls(&acls, hosts)?.into_iter().map(AclFilter::from).collect()
                 };
 
                 if all && confirmation.is_needed() {
@@ -110,6 +114,7 @@ impl Acls {
                 self.print("", &listed)?;
             }
 
+            AclCommand::Apply(options) => self.apply(&options).await?,
             AclCommand::Suggest(options) => return self.suggest(&options).await,
 
             AclCommand::Explain { principal, access, resources, host } => {
@@ -242,12 +247,19 @@ fn selected_operations(access: &AccessOptions, kind: ResourceType) -> anyhow::Re
     Ok(selected)
 }
 
-/// Returns one ACL for each combination of the resources, operations, principals and hosts in `options`.
-fn to_acls(options: &AclOptions) -> anyhow::Result<Vec<Acl>> {
+/// Returns the ACLs that `ottla acl add` creates for `options`.
+fn to_new_acls(options: &AclOptions) -> anyhow::Result<Vec<Acl>> {
+    to_acls(options, options.host.iter().map(|host| to_host(host)).collect::<anyhow::Result<_>>()?)
+}
+
+/// Returns one ACL for each combination of `hosts` with the resources, operations and principals in
+/// `options`. Without hosts, the ACLs apply to all.
+fn to_acls(options: &AclOptions, mut hosts: Vec<String>) -> anyhow::Result<Vec<Acl>> {
     let resources = to_resources(&options.resources);
     ensure!(!resources.is_empty(), "no resource is selected: use --topic, --group or --cluster, for example");
 
-    let mut hosts = options.host.iter().map(|host| to_host(host)).collect::<anyhow::Result<Vec<_>>>()?;
+    hosts.sort();
+    hosts.dedup();
     if hosts.is_empty() {
         hosts.push("*".to_owned());
     }
@@ -279,7 +291,7 @@ fn to_acls(options: &AclOptions) -> anyhow::Result<Vec<Acl>> {
     Ok(acls)
 }
 
-/// Returns `host` as Java writes it, because brokers compare hosts as text.
+/// Returns `host` as Java writes it, because Apache Kafka compares hosts as text.
 ///
 /// Errors: `host` is a name, which would never match.
 fn to_host(host: &str) -> anyhow::Result<String> {

@@ -81,6 +81,57 @@ async fn secure_node_denies_by_default_and_stays_secure_without_flag() {
 }
 
 #[tokio::test]
+async fn user_changes_its_own_password_for_all_mechanisms() {
+    let (mut node, _) = secure_node();
+    node.start().await;
+    let admin = admin(&node);
+    admin.run("user create ops", "old\n").unwrap();
+    admin.run("acl add ops -o all --cluster", "").unwrap();
+    let ops = |password: &str| admin.with("OTTLA_SASL_USER", "ops").with("OTTLA_SASL_PASSWORD", password);
+    ops("old").prints("user list --sasl-mechanism SCRAM-SHA-256", "", "ops").await;
+
+    ops("old").run("user alter ops -m SCRAM-SHA-256 --sasl-mechanism SCRAM-SHA-256", "new\n").unwrap();
+    for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {
+        ops("new").prints(&format!("user list --sasl-mechanism {mechanism}"), "", "ops").await;
+    }
+}
+
+#[tokio::test]
+async fn apply_revokes_only_what_its_owner_has_listed_before() {
+    let (mut node, _) = secure_node();
+    node.start().await;
+    let admin = admin(&node);
+    let reads = |user: &str| format!(r#"--acl=["--operation=read","--topic=orders","--","{user}"]"#);
+    let apply = |owner: &str, users: &[&str]| {
+        let items = users.iter().map(|user| format!(" --user={user} {}", reads(user))).collect::<String>();
+        admin.run(&format!("acl apply --owner={owner}{items}"), "").unwrap();
+    };
+
+    apply("chart", &["kept", "removed"]);
+    apply("other", &["foreign"]);
+    admin.run("acl add manual removed -o write --topic orders", "").unwrap();
+    for user in ["kept", "removed", "foreign", "manual"] {
+        admin.run(&format!("user create {user}"), "secret\n").unwrap();
+    }
+    admin.prints("user list", "", "manual").await;
+    apply("chart", &["kept"]);
+
+    let column = |line: &str, describe: fn(&serde_json::Value) -> String| {
+        let rows: Vec<serde_json::Value> = serde_json::from_str(&admin.run(line, "").unwrap()).unwrap();
+        rows.iter().map(describe).collect::<std::collections::BTreeSet<_>>().into_iter().collect::<Vec<_>>()
+    };
+    let is_done =
+        async || (!admin.run("acl list Owner:chart", "").unwrap().contains("removed")).then_some(());
+    eventually("the markers are removed", is_done).await;
+    let users = column("user list --json", |row| row["user"].as_str().unwrap().to_owned());
+    assert_eq!(users, ["admin", "foreign", "kept", "manual"]);
+    let acls = column("acl list --topic orders --json", |row| {
+        format!("{} {}", row["principal"].as_str().unwrap(), row["operation"].as_str().unwrap())
+    });
+    assert_eq!(acls, ["User:foreign READ", "User:kept READ", "User:manual WRITE", "User:removed WRITE"]);
+}
+
+#[tokio::test]
 async fn commands_manage_users_acls_and_quotas() {
     let (mut node, _) = secure_node();
     node.start().await;

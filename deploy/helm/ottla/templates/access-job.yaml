@@ -1,4 +1,4 @@
-{{- /* The job that creates the users and the ACLs. Each command is a container, and they run in order. */ -}}
+{{- /* The job that applies the users and the ACLs. Each command is a container, and they run in order. */ -}}
 {{- $users := .Values.auth.users }}
 {{- $acls := .Values.auth.acls }}
 {{- $secret := include "ottla.authSecret" . }}
@@ -7,19 +7,17 @@
 {{- end }}
 {{- if include "ottla.hasMetricsUser" . }}
   {{- $users = append $users (dict "name" "metrics" "secretName" $secret "secretKey" "metrics-password") }}
-  {{- $acl := dict "principals" (list "metrics") "operations" (list "describe") "cluster" true }}
+  {{- $acl := dict "principals" (list "metrics") "operations" (list "describe") "cluster" true
+    "topics" (list "*") "groups" (list "*") }}
   {{- $acls = append $acls $acl }}
 {{- end }}
 
 {{- $url := printf "--url=%s-0.%s:9404" (include "ottla.name" .) (include "ottla.podDomain" .) }}
 {{- $steps := list (dict "name" "wait" "args" (list "health" $url "--wait=600")) }}
-{{- range $index, $user := $users }}
-  {{- $file := printf "--password-file=/etc/ottla/passwords/%d" $index }}
-  {{- $args := list "user" "alter" "--create" $file "--" .name }}
-  {{- $steps = append $steps (dict "name" (printf "user-%d" $index) "args" $args) }}
-{{- end }}
-{{- range $index, $acl := $acls }}
-  {{- $args := list "acl" "add" }}
+{{- $apply := list "acl" "apply" (printf "--owner=%s/%s" .Release.Namespace .Release.Name) }}
+{{- range $users }}{{ $apply = append $apply (print "--user=" .name) }}{{ end }}
+{{- range $acl := $acls }}
+  {{- $args := list }}
   {{- range list "producer" "consumer" "cluster" "prefixed" "deny" }}
     {{- if get $acl . }}{{ $args = append $args (print "--" .) }}{{ end }}
   {{- end }}
@@ -29,10 +27,18 @@
     {{- range $items }}{{ $args = append $args (printf "--%s=%s" $flag .) }}{{ end }}
   {{- end }}
   {{- $args = concat $args (list "--") .principals }}
-  {{- $steps = append $steps (dict "name" (printf "acl-%d" $index) "args" $args) }}
+  {{- $apply = append $apply (print "--acl=" (toJson (toStrings $args))) }}
+{{- end }}
+{{- /* This step also revokes what an earlier run has listed, so it runs even if the lists are empty. */}}
+{{- $steps = append $steps (dict "name" "apply" "args" $apply) }}
+
+{{- range $index, $user := $users }}
+  {{- $file := printf "--password-file=/etc/ottla/passwords/%d" $index }}
+  {{- $args := list "user" "alter" "--create" $file "--" .name }}
+  {{- $steps = append $steps (dict "name" (printf "user-%d" $index) "args" $args) }}
 {{- end }}
 
-{{- if or $users $acls }}
+{{- if .Values.auth.enabled }}
 apiVersion: batch/v1
 kind: Job
 metadata:
