@@ -19,6 +19,8 @@ x-environment: &environment
   KAFKA_LISTENERS: PLAINTEXT://:9092,CONTROLLER://:9093,HOST://:19092
   KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,HOST:PLAINTEXT
   KAFKA_OTTLA_REGISTRY_LISTENER: 0.0.0.0:8081
+  # For a node, a browser on the host is another machine. This lets it read records without a login.
+  KAFKA_OTTLA_HTTP_OPEN_CONSOLE_ENABLE: "true"
 
 # The brokers, consoles and registries require no login, so their ports admit only this machine.
 services:

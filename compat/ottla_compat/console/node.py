@@ -14,6 +14,8 @@ from ottla_compat.lib import broker, cluster, paths, wire
 TIMEOUT_S = 60
 CONFIGS = {
     "ottla.http.listener": "127.0.0.1:0",
+    # The members of a cluster have Kafka's configuration files, whose console is read-only by default.
+    "ottla.http.read.only": "auto",
     "ottla.registry.listener": "127.0.0.1:0",
     "ottla.monitor.interval.ms": "200",
     "offsets.topic.num.partitions": "3",

@@ -42,6 +42,14 @@ const ZERO_CONFIGURATION: [(&str, &str); 12] = [
     ("ottla.usage.retention.days", "35"),
     ("ottla.registry.listener", "localhost:8081"),
 ];
+/// The defaults of a partial configuration that concern security. With Kafka's files, a node admits the
+/// clients that Kafka admits, and its console adds no way to change the cluster without a login.
+const SECURITY_DEFAULTS: [(&str, &str); 4] = [
+    ("ottla.http.read.only", "auto"),
+    ("ottla.ssl.strict.trust.enable", "true"),
+    ("sasl.oauthbearer.allow.unverified.audience", "false"),
+    ("sasl.oauthbearer.allow.unverified.issuer", "false"),
+];
 /// The defaults with which the replication factor follows the number of nodes.
 pub(super) const REPLICATION_DEFAULTS: [(&str, &str); 3] = [
     ("ottla.replication.factor.max", "3"),
@@ -323,7 +331,9 @@ fn merge(options: &Options, flags: &Flags, warnings: &mut Vec<Warning>) -> anyho
     zookeeper::check_options(&settings, flags)?;
 
     if !is_kafka_configuration {
-        for (key, value) in ZERO_CONFIGURATION.into_iter().chain(REPLICATION_DEFAULTS) {
+        for (key, value) in
+            ZERO_CONFIGURATION.into_iter().chain(SECURITY_DEFAULTS).chain(REPLICATION_DEFAULTS)
+        {
             settings.set(key, value, &Source::Default("zero-configuration default"));
         }
     }

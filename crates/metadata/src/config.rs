@@ -40,9 +40,9 @@ pub use broker::{
     ClockConfig, ConsumerGroupConfig, DeadLetterConfig, DelayConfig, DelegationTokenConfig,
     GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig, MetadataLogConfig, MigrationPolicy,
     MirrorConfig, MonitorConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter,
-    QuotaConfig, QuotaWindows, RegistryConfig, RemoteMetadataTopicConfig, RemoteStorageConfig,
-    ReplicationConfig, ScrubberConfig, ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig,
-    TableConfig, TopicDefaults, TransactionConfig, TrashConfig,
+    QuotaConfig, QuotaWindows, ReadOnlyConsole, RegistryConfig, RemoteMetadataTopicConfig,
+    RemoteStorageConfig, ReplicationConfig, ScrubberConfig, ShareCoordinatorConfig, ShareGroupConfig,
+    StreamsGroupConfig, TableConfig, TopicDefaults, TransactionConfig, TrashConfig,
 };
 pub use definition::{ConfigDef, ConfigType, DefaultValue, EmptyList, Status, UpdateMode, Validator};
 pub use layers::{ConfigLayers, ConfigSource, Resolved};

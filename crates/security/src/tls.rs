@@ -38,7 +38,8 @@ pub use replacement::{check_handshake, check_replacement};
 pub use server::{ClientAuth, ServerTls};
 pub use server_name::hide_server_name;
 pub use store_format::{Passwords, StoreContents, StoreError};
-pub use stores::{Stores, store_files};
+pub use stores::{STRICT_TRUST, Stores, store_files};
+pub use trust::TrustAnchors;
 
 /// An invalid TLS config. The text never contains a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

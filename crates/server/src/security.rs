@@ -50,7 +50,7 @@ impl NodeSecurity {
     /// Logs the [differences](Self::differences).
     pub(crate) fn warn_about_differences(&self) {
         for (key, reason) in self.differences() {
-            tracing::warn!(key, reason, "some clients of Kafka may be unable to connect");
+            tracing::warn!(key, reason, "security settings need attention");
         }
     }
 

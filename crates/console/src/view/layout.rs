@@ -262,7 +262,8 @@ fn read_only_note() -> Markup {
         div #read-only .card.padded popover {
             (prose(
                 "This console is read-only, so its actions are hidden. That is the default if it has no \
-                 login and other machines can reach it. The key `ottla.http.read.only` changes it.",
+                 login, and other machines can reach it or the node has a Kafka configuration. The key \
+                 `ottla.http.read.only` changes it.",
             ))
         }
     }

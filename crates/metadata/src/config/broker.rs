@@ -185,6 +185,19 @@ section! {
     }
 }
 
+/// The cases in which the console rejects changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadOnlyConsole {
+    /// `true`.
+    Always,
+    /// `without-login`.
+    WithoutLogin,
+    /// `auto`: without a login, if other machines can reach the console.
+    IfOpenToNetwork,
+    /// `false`.
+    Never,
+}
+
 section! {
     /// Metrics, health probes and the console.
     #[derive(Clone, Debug, PartialEq, Eq)]
@@ -201,10 +214,16 @@ section! {
         allowed_hosts: Vec<String> = key("ottla.http.allowed.hosts", List, Text(""), ListOf(AllowEmpty, &[]), ReadOnly, "host names under which browsers may reach the console, besides IP addresses, localhost and the names of this node; * = any", Implemented);
         metrics_need_login: bool = key("ottla.http.metrics.login.required", Boolean, Text("true"), Any, ReadOnly, "require a login for /metrics on a secured node", Implemented);
         allows_plaintext: bool = key("ottla.http.plaintext.enable", Boolean, Text("false"), Any, ReadOnly, "serve a console without a login in plain text beyond loopback, although all client listeners use TLS", Implemented);
-        /// `ottla.http.read.only`, or `None` for `auto`.
-        is_read_only: Option<bool> {
-            let value: String = key("ottla.http.read.only", String, Text("auto"), OneOf(&["auto", "true", "false"]), ReadOnly, "reject changes through the console; auto = if it has no login and is not on a loopback address", Implemented);
-            => value.parse().ok()
+        allows_open_console: bool = key("ottla.http.open.console.enable", Boolean, Text("false"), Any, ReadOnly, "serve a console without a login to other machines and through proxies; all who reach the port can then read every record", Implemented);
+        /// `ottla.http.read.only`.
+        read_only: ReadOnlyConsole {
+            let value: String = key("ottla.http.read.only", String, Text("without-login"), OneOf(&["auto", "without-login", "true", "false"]), ReadOnly, "reject changes through the console; auto = if it has no login and other machines can reach it; auto by default without a Kafka configuration", Implemented);
+            => match value.as_str() {
+                "true" => ReadOnlyConsole::Always,
+                "false" => ReadOnlyConsole::Never,
+                "auto" => ReadOnlyConsole::IfOpenToNetwork,
+                _ => ReadOnlyConsole::WithoutLogin,
+            }
         };
         /// `ottla.http.security.listener.name`, in upper case.
         security_listener: Option<String> {

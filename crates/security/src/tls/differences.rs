@@ -78,7 +78,19 @@ pub fn differences(configs: &dyn Configs, stores: &Stores, verifies_peers: bool)
     report(
         trusted_key,
         &trusted,
-        |certificate| check_validity(&certificate.x509, UnixTime::now()).is_err(),
+        |certificate| certificate.is_trust_anchor() && is_outside_validity(certificate),
+        if trust_store.is_strict {
+            "a trusted CA has expired or is not valid yet, so its clients are rejected; renew it, or remove it"
+        } else {
+            "a trusted CA has expired or is not valid yet, and still admits its clients, as in Kafka; \
+             give them certificates of a valid CA, and set ottla.ssl.strict.trust.enable=true"
+        },
+    );
+
+    report(
+        trusted_key,
+        &trusted,
+        is_outside_validity,
         "a trusted certificate has expired or is not valid yet. Java accepts a peer that presents this very \
          certificate, and Ottla does not; renew it",
     );
@@ -99,4 +111,8 @@ pub fn differences(configs: &dyn Configs, stores: &Stores, verifies_peers: bool)
     );
 
     found
+}
+
+fn is_outside_validity(certificate: &Certificate<'_>) -> bool {
+    check_validity(&certificate.x509, UnixTime::now()).is_err()
 }

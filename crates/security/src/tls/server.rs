@@ -10,8 +10,8 @@ use rustls::sign::CertifiedKey;
 
 use super::expiry::{self, Expiry};
 use super::mapping_rules::PrincipalMappingRules;
-use super::stores::Stores;
-use super::trust::{Role, TrustStore, parse_certificate};
+use super::stores::{STRICT_TRUST, Stores, is_strict};
+use super::trust::{Role, TrustAnchors, TrustStore, parse_certificate};
 use super::verifiers::{ClientVerifier, KeySelector};
 use super::{TlsConfigError, name, non_blank, policy};
 use crate::Configs;
@@ -42,7 +42,7 @@ pub struct ServerTls {
 impl ServerTls {
     /// Reads the `ssl.*` keys of a listener, whose `stores` are already loaded.
     ///
-    /// Errors: a config is invalid, or there is no key store.
+    /// Errors: a config is invalid, or a store that the listener needs is missing.
     pub fn new(configs: &dyn Configs, stores: &Stores) -> Result<Self, TlsConfigError> {
         if stores.keys.is_empty() {
             let reason = "a TLS listener needs a key store; set this config, or ssl.keystore.key and \
@@ -57,6 +57,14 @@ impl ServerTls {
         };
 
         let client_auth = client_auth(configs)?;
+        if client_auth != ClientAuth::None && !stores.has_trust_store() && is_strict(configs) {
+            let reason = format!(
+                "ssl.client.auth needs a trust store, or every certificate of a public CA would log in; set \
+                 this config to the CA of your clients, or set {STRICT_TRUST}=false"
+            );
+            return Err(TlsConfigError::new(&stores.trust_store_key, reason));
+        }
+
         Ok(Self {
             config: rustls_config(configs, stores, client_auth)?,
             config_without_client_auth: rustls_config(configs, stores, ClientAuth::None)?,
@@ -99,6 +107,19 @@ impl ServerTls {
     #[must_use]
     pub fn first_expiry(&self, chain: &[CertificateDer<'_>]) -> Option<Expiry> {
         expiry::of_path(chain, &self.trust_store).into_iter().min_by_key(|expiry| expiry.not_after)
+    }
+
+    /// Returns the trusted certificates that have admitted a client with the validated `chain`.
+    #[must_use]
+    pub fn anchors_of(&self, chain: &[CertificateDer<'_>]) -> TrustAnchors {
+        self.trust_store.anchors_of(chain)
+    }
+
+    /// Returns `false` if one of `anchors` has left the trust store. The client must then connect again,
+    /// which succeeds if another trusted certificate admits it.
+    #[must_use]
+    pub fn still_trusts(&self, anchors: &TrustAnchors) -> bool {
+        self.trust_store.has_all(anchors)
     }
 
     /// Returns the principal name of a client whose validated certificate is `leaf`.

@@ -15,6 +15,9 @@ use super::trust::{TrustStore, parse_certificate};
 use super::{TlsConfigError, non_blank, pem};
 use crate::{Config, Configs, jvm};
 
+/// The key with which a listener checks the trusted CA of each client, and needs a trust store for clients.
+pub const STRICT_TRUST: &str = "ottla.ssl.strict.trust.enable";
+
 /// The files of a key store that is a directory, as Kubernetes mounts a TLS secret: the key and its chain.
 const KEY_DIRECTORY_FILES: [&str; 2] = ["tls.key", "tls.crt"];
 
@@ -47,7 +50,10 @@ impl Stores {
     /// Errors: a store is unreadable, empty or has another password, or the configs contradict each other.
     pub fn load(configs: &dyn Configs) -> Result<Self, TlsConfigError> {
         let (key_store_key, keys) = load_key_store(configs)?;
-        let (trust_store_key, trust_store) = load_trust_store(configs)?;
+        let (trust_store_key, mut trust_store) = load_trust_store(configs)?;
+        if let Some(trust_store) = &mut trust_store {
+            trust_store.is_strict = is_strict(configs);
+        }
         Ok(Self { keys, key_store_key, trust_store: trust_store.map(Arc::new), trust_store_key })
     }
 
@@ -68,6 +74,11 @@ impl fmt::Debug for Stores {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Stores").field("key_count", &self.keys.len()).finish_non_exhaustive()
     }
+}
+
+/// Returns the value of [`STRICT_TRUST`].
+pub(super) fn is_strict(configs: &dyn Configs) -> bool {
+    configs.get(STRICT_TRUST).is_some_and(|config| config.value.trim().eq_ignore_ascii_case("true"))
 }
 
 /// Returns the paths of the files that [`Stores::load`] reads for `configs`.

@@ -429,3 +429,55 @@ fn owner_of_trusted_leaf_cannot_change_its_contents() {
         [true, false]
     );
 }
+
+/// Returns the configs of a client whose CA has `params`, and those of a listener that trusts that CA.
+fn client_and_listener_of_ca(
+    mut params: rcgen::CertificateParams,
+) -> (BTreeMap<String, String>, BTreeMap<String, String>) {
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    params.distinguished_name.push(rcgen::DnType::CommonName, "retired");
+    let ca_key = rcgen::KeyPair::generate().unwrap();
+    let mut listener = configs("keystore.location=@broker.pem client.auth=required");
+    listener.insert("ssl.truststore.certificates".into(), params.self_signed(&ca_key).unwrap().pem());
+
+    let key = rcgen::KeyPair::generate().unwrap();
+    let leaf =
+        rcgen::CertificateParams::default().signed_by(&key, &rcgen::Issuer::new(params, ca_key)).unwrap();
+    let mut client = configs(TRUSTS_CA);
+    client.insert("ssl.keystore.key".into(), key.serialize_pem());
+    client.insert("ssl.keystore.certificate.chain".into(), leaf.pem());
+    (client, listener)
+}
+
+#[test]
+fn ca_outside_its_validity_admits_no_client_of_a_strict_listener_and_is_reported_by_any() {
+    for (first_year, last_year, is_valid) in [(2000, 2001, false), (2200, 2201, false), (2000, 2201, true)] {
+        let mut params = rcgen::CertificateParams::default();
+        params.not_before = rcgen::date_time_ymd(first_year, 1, 1);
+        params.not_after = rcgen::date_time_ymd(last_year, 1, 1);
+        let (client, mut listener) = client_and_listener_of_ca(params);
+        let client = ClientTls::from_configs(&client).unwrap();
+
+        for is_strict in [false, true] {
+            listener.insert(STRICT_TRUST.into(), is_strict.to_string());
+            let stores = Stores::load(&listener).unwrap();
+            let server = ServerTls::new(&listener, &stores).unwrap();
+            let is_admitted = handshake(client.config(), server.config(), "localhost").is_ok();
+            assert_eq!(is_admitted, is_valid || !is_strict, "{first_year} to {last_year}, {is_strict}");
+
+            let found = differences(&listener, &stores, true);
+            assert_eq!(
+                found.iter().any(|found| found.reason.contains("a trusted CA has expired")),
+                !is_valid
+            );
+        }
+    }
+}
+
+#[test]
+fn strict_listener_needs_a_trust_store_for_client_certificates() {
+    let mut listener = configs("keystore.location=@broker.pem client.auth=requested");
+    listener.insert(STRICT_TRUST.into(), "true".into());
+    let error = ServerTls::new(&listener, &Stores::load(&listener).unwrap()).unwrap_err();
+    assert_eq!(error.key, "ssl.truststore.location");
+}

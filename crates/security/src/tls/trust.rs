@@ -35,7 +35,14 @@ pub(super) enum Role {
 pub(super) struct TrustStore {
     by_subject: BTreeMap<CanonicalName, BTreeSet<Vec<u8>>>,
     pub subjects: Vec<DistinguishedName>,
+    /// `true` if the trust anchor of a client must pass the checks of any other CA in its chain. Java uses
+    /// only its name and its key.
+    pub is_strict: bool,
 }
+
+/// The trusted certificates on which the chain of a connected peer may depend.
+#[derive(Debug, Default)]
+pub struct TrustAnchors(BTreeSet<(CanonicalName, Vec<u8>)>);
 
 impl TrustStore {
     /// Errors: `certificates` contains no valid certificate.
@@ -70,7 +77,7 @@ impl TrustStore {
         check_validity(&leaf.x509, now)?;
 
         // A leaf that is itself in the trust store needs no chain.
-        if self.by_subject.get(&leaf.subject).is_some_and(|trusted| trusted.contains(der)) {
+        if self.contains(&leaf.subject, der) {
             return Ok(());
         }
 
@@ -87,6 +94,30 @@ impl TrustStore {
             return Ok(());
         }
         Err(search.error.unwrap_or(CertificateError::UnknownIssuer))
+    }
+
+    /// Returns the trusted certificates that a validated `chain` names: as its leaf, or as an issuer.
+    pub fn anchors_of(&self, chain: &[CertificateDer<'_>]) -> TrustAnchors {
+        let mut anchors = BTreeSet::new();
+        for der in chain.iter().take(1 + INTERMEDIATE_COUNT_MAX) {
+            let Ok(Certificate { subject, issuer, .. }) = Certificate::parse(der) else { continue };
+            if self.contains(&subject, der) {
+                anchors.insert((subject, der.to_vec()));
+            }
+            for trusted in self.by_subject.get(&issuer).into_iter().flatten() {
+                anchors.insert((issuer.clone(), trusted.clone()));
+            }
+        }
+        TrustAnchors(anchors)
+    }
+
+    /// Returns `true` if this store has all of `anchors`.
+    pub fn has_all(&self, anchors: &TrustAnchors) -> bool {
+        anchors.0.iter().all(|(subject, der)| self.contains(subject, der))
+    }
+
+    fn contains(&self, subject: &CanonicalName, der: &[u8]) -> bool {
+        self.by_subject.get(subject).is_some_and(|trusted| trusted.contains(der))
     }
 
     /// Returns the trusted certificates.
@@ -157,19 +188,21 @@ impl<'a> Search<'a> {
     fn extend(&mut self, path: &mut Vec<&'a Certificate<'a>>) -> bool {
         let last = path[path.len() - 1];
 
+        // Self-issued certificates do not count against the path length that a CA allows.
+        let intermediate_count = path[1..].iter().filter(|link| !link.is_self_issued()).count();
+
         // The path is complete if a trust anchor has signed its last certificate.
         for anchor in self.store.named(&last.issuer).filter(Certificate::is_trust_anchor) {
             if self.is_signed_by(last, &anchor) {
-                match check_path(path, &anchor, self.role, self.now) {
+                let checked = check_path(path, &anchor, self.role, self.now);
+                match checked.and_then(|()| self.check_anchor(&anchor, intermediate_count)) {
                     Ok(()) => return true,
                     Err(error) => self.error = Some(error),
                 }
             }
         }
 
-        // Otherwise each sent certificate that could have issued the last one is tried in turn. Self-issued
-        // certificates do not count against the path length that a CA allows.
-        let intermediate_count = path[1..].iter().filter(|link| !link.is_self_issued()).count();
+        // Otherwise each sent certificate that could have issued the last one is tried in turn.
         for issuer in self.intermediates {
             if issuer.subject == last.issuer
                 && !path.iter().any(|link| std::ptr::eq(*link, issuer))
@@ -185,6 +218,25 @@ impl<'a> Search<'a> {
         }
 
         false
+    }
+
+    /// Checks the dates, the extensions and the path length of a client's trust anchor, if the store is
+    /// strict. Version 1 has no path length.
+    fn check_anchor(
+        &self,
+        anchor: &Certificate<'_>,
+        intermediate_count: usize,
+    ) -> Result<(), CertificateError> {
+        if !self.store.is_strict || self.role != Role::Client {
+            return Ok(());
+        }
+
+        check_validity(&anchor.x509, self.now)?;
+        check_extensions(&anchor.x509)?;
+        if anchor.x509.version() != X509Version::V1 && !anchor.may_issue(intermediate_count) {
+            return Err(violation("the chain is longer than its trusted CA allows"));
+        }
+        Ok(())
     }
 
     /// Returns `true` if `issuer` has signed `certificate`. After [`SIGNATURE_COUNT_MAX`] checks it returns

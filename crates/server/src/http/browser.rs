@@ -52,7 +52,7 @@ impl AllowedHosts {
 
         // DNS rebinding needs a name that the attacker resolves, so addresses and `localhost` are safe.
         let host = host_of(&String::from_utf8_lossy(value.as_bytes()));
-        let is_local = host.parse::<IpAddr>().is_ok() || host == "localhost" || host.ends_with(".localhost");
+        let is_local = host.parse::<IpAddr>().is_ok() || is_localhost(&host);
         if is_local || self.0.contains(&host) || self.0.contains("*") {
             return Ok(());
         }
@@ -72,6 +72,27 @@ pub(super) fn is_from_browser(request: &Request) -> bool {
     let names = ["sec-fetch-site", "origin", "referer", "accept-language"];
     names.into_iter().any(|name| request.headers().contains_key(name))
         || text(request, "user-agent").is_some_and(|agent| agent.starts_with("Mozilla/"))
+}
+
+/// Returns `true` if a request has signs of a proxy, or of a client on another machine: a header that
+/// proxies add, or a `Host` that is neither `localhost` nor a loopback address.
+pub(super) fn is_relayed(request: &Request) -> bool {
+    let is_of_proxy =
+        |name: &str| matches!(name, "forwarded" | "via" | "x-real-ip") || name.starts_with("x-forwarded-");
+    if request.headers().keys().any(|name| is_of_proxy(name.as_str())) {
+        return true;
+    }
+
+    let Some(host) = text(request, "host").map(host_of) else { return false };
+    match host.parse::<IpAddr>().map(|address| address.to_canonical()) {
+        // A node that listens on all addresses prints its URL with the unspecified one.
+        Ok(address) => !address.is_loopback() && !address.is_unspecified(),
+        Err(_) => !is_localhost(&host),
+    }
+}
+
+fn is_localhost(host: &str) -> bool {
+    host == "localhost" || host.ends_with(".localhost")
 }
 
 /// Returns `true` unless the request's method only reads.

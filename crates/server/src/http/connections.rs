@@ -17,6 +17,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use ottla_security::tls::TrustAnchors;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
@@ -49,6 +50,8 @@ pub(super) struct Peer {
     pub is_tls: bool,
     /// The user that the client's certificate maps to, if certificates are a login method.
     pub certificate_user: Option<Arc<str>>,
+    /// The trusted certificates that have admitted `certificate_user`.
+    pub anchors: Arc<TrustAnchors>,
     pub activity: Arc<Activity>,
 }
 
@@ -178,7 +181,13 @@ impl Connections {
     fn spawn(&mut self, mut stream: TcpStream, address: SocketAddr, router: Router) {
         let activity = Arc::new(Activity::default());
         let address = address.ip().to_canonical();
-        let peer = Peer { address, is_tls: false, certificate_user: None, activity: Arc::clone(&activity) };
+        let peer = Peer {
+            address,
+            is_tls: false,
+            certificate_user: None,
+            anchors: Arc::default(),
+            activity: Arc::clone(&activity),
+        };
         let policies = Arc::clone(&self.policies);
         let failures = Arc::clone(&self.handshake_failures);
 
@@ -235,11 +244,12 @@ async fn serve_connection(
 
     let stream = timeout_at(deadline, TlsAcceptor::from(tls.config()).accept(stream)).await??;
     if matches!(policy.access, Access::Login(methods) if methods.has_certificates)
-        && let Some(leaf) = stream.get_ref().1.peer_certificates().and_then(<[_]>::first)
+        && let Some(chain @ [leaf, ..]) = stream.get_ref().1.peer_certificates()
     {
         let user =
             tls.principal_name(leaf).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         peer.certificate_user = Some(user.into());
+        peer.anchors = Arc::new(tls.anchors_of(chain));
     }
 
     serve_requests(stream, Peer { is_tls: true, ..peer }, router).await;

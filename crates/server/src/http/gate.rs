@@ -2,10 +2,11 @@
 //! (docs/design/security.md#console).
 //!
 //! ```text
-//! console   host ─► origin ─► started ─► TLS ─► login ─► read-only ─► slot ─► body ─► cluster ─► handler
-//! metrics   host and origin, of browsers ─► TLS ─► login ─► DESCRIBE on the cluster ─► slot ─► handler
+//! console   host ─► origin ─► started ─► TLS ─► login or local ─► read-only ─► slot ─► body ─► handler
+//! metrics   host and origin, of browsers ─► TLS ─► login ─► ACLs ─► slot ─► handler
 //! ```
 
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -19,6 +20,8 @@ use ottla_broker::security::Principal;
 use ottla_client::Impersonation;
 use ottla_console::{HttpError, RecentFindings, Session, view};
 use ottla_metadata::authorizer::{self, AclOperation, CLUSTER_NAME, Requester, ResourceType};
+use ottla_metadata::config::{AuthorizerConfig, ReadOnlyConsole};
+use ottla_metadata::image::AclsImage;
 use ottla_monitor::{Clusters, Monitor, Sources};
 use ottla_registry::workers::{WorkerPool, Workers};
 
@@ -146,6 +149,12 @@ pub(super) fn login_methods(policy: Policy, peer: &Peer) -> Result<Option<LoginM
         ));
     }
 
+    if policy.tls.as_ref().is_some_and(|tls| !tls.still_trusts(&peer.anchors)) {
+        return Err(unauthorized(
+            "the CA of this connection's certificate has left the trust store; connect again",
+        ));
+    }
+
     // Credentials are accepted only over TLS, or from this machine.
     match policy.access {
         Access::Open => Ok(None),
@@ -197,12 +206,24 @@ pub(super) async fn add_session(
         Ok(user) => user,
         Err(error) => return Ok(challenge(&gate, &request, error)),
     };
+    let is_local = is_local(&peer, &request);
     if user.is_none() {
         gate.check_brokers_are_open()?;
+        if !is_local && !sources.config.monitor.allows_open_console {
+            return Err(forbidden(
+                "this port has no login, so other machines and proxies get only the metrics and the probes. \
+                 Use localhost on the node's machine, or set ottla.http.open.console.enable=true, which lets \
+                 all who reach this port read every record",
+            ));
+        }
     }
 
-    // Unless it is configured, a console is read-only if other machines can reach it without a login.
-    let is_read_only = sources.config.monitor.is_read_only.unwrap_or(user.is_none() && !gate.is_loopback);
+    let is_read_only = match sources.config.monitor.read_only {
+        ReadOnlyConsole::Always => true,
+        ReadOnlyConsole::WithoutLogin => user.is_none(),
+        ReadOnlyConsole::IfOpenToNetwork => user.is_none() && !(is_local && gate.is_loopback),
+        ReadOnlyConsole::Never => false,
+    };
     let is_change = browser::is_change(&request);
     if is_change && is_read_only {
         return Err(forbidden("this console is read-only; ottla.http.read.only=false allows changes"));
@@ -272,14 +293,12 @@ pub(super) async fn check_scrape(
         let user = user.as_deref().unwrap_or(Principal::ANONYMOUS_NAME);
 
         let requester = Requester { user, address: peer.address };
-        let image = sources.image();
-        let operation = AclOperation::Describe;
-        let resource = ResourceType::Cluster;
-        if config.is_enabled
-            && !authorizer::decide(config, &image.acls, requester, operation, resource, CLUSTER_NAME)
-                .is_allowed()
-        {
-            return Err(forbidden(format!("User:{user} needs DESCRIBE on the cluster to read the metrics")));
+        if config.is_enabled && !may_scrape(config, &sources.image().acls, requester) {
+            return Err(forbidden(format!(
+                "the metrics name all topics and groups, so User:{user} needs DESCRIBE on the cluster and on \
+                 all of those, without a DENY: `ottla acl add {user} --operation describe --cluster --topic \
+                 '*' --group '*'`"
+            )));
         }
     }
 
@@ -290,6 +309,31 @@ pub(super) async fn check_scrape(
     }
 
     gate.metrics_slots.run(&peer, async { Ok(next.run(request).await) }).await
+}
+
+/// Returns `true` if a request comes from a program on this machine, and not through a proxy.
+pub(super) fn is_local(peer: &Peer, request: &Request) -> bool {
+    // A program connects to any loopback address from one of these two. The sidecars of service meshes use
+    // others, such as 127.0.0.6, for the traffic that they pass on.
+    let own = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
+    own.contains(&peer.address) && !browser::is_relayed(request)
+}
+
+/// Returns `true` if the metrics reveal no name that the ACLs hide from `requester`. Omitting the hidden
+/// series instead would make sums and alerts wrong.
+fn may_scrape(config: &AuthorizerConfig, acls: &AclsImage, requester: Requester<'_>) -> bool {
+    let on_cluster = |operation| {
+        authorizer::decide(config, acls, requester, operation, ResourceType::Cluster, CLUSTER_NAME)
+            .is_allowed()
+    };
+    let sees_every = |resource_type| {
+        authorizer::allows_every(config, acls, requester, AclOperation::Describe, resource_type)
+    };
+
+    // A trusted user can gain every other right.
+    let is_trusted = authorizer::TRUSTED_OPERATIONS.into_iter().any(on_cluster);
+    let sees_all_names = sees_every(ResourceType::Topic) && sees_every(ResourceType::Group);
+    on_cluster(AclOperation::Describe) && (is_trusted || sees_all_names)
 }
 
 /// Returns the response to a request that has failed to authenticate: the login page for a page, and

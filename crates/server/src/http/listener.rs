@@ -42,10 +42,10 @@ impl HttpEndpoint {
     }
 
     /// Warns if the console is unusable, or if other machines can use it without a login.
-    pub fn warn_if_closed_or_exposed(&self) {
+    pub fn warn_if_closed_or_exposed(&self, config: &BrokerConfig) {
         match self.policies.current().access {
             Access::Closed(reason) => tracing::warn!(reason, "console is closed"),
-            Access::Open if !self.is_loopback => {
+            Access::Open if !self.is_loopback && config.monitor.allows_open_console => {
                 tracing::warn!(address = %self.address, "console is open to the network without a login");
             }
             Access::Open | Access::Login(_) => {}

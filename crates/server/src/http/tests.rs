@@ -21,7 +21,13 @@ use crate::configuration::load_configuration;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn peer(address: [u8; 4]) -> Peer {
-    Peer { address: address.into(), is_tls: false, certificate_user: None, activity: Arc::default() }
+    Peer {
+        address: address.into(),
+        is_tls: false,
+        certificate_user: None,
+        anchors: Arc::default(),
+        activity: Arc::default(),
+    }
 }
 
 /// Serves four connections, with a handler that takes a slot and never ends. Each call of it sends a receiver
@@ -87,4 +93,26 @@ fn login_without_tls_is_allowed_only_from_loopback() {
             .map(|error| error.status)
     };
     assert_eq!([[127, 0, 0, 1], [10, 0, 0, 1]].map(check), [None, Some(StatusCode::FORBIDDEN)]);
+}
+
+#[test]
+fn request_is_local_only_from_this_machine_and_without_signs_of_a_proxy() {
+    for (address, name, value, expected) in [
+        ([127, 0, 0, 1], "host", "localhost:9404", true),
+        ([127, 0, 0, 1], "host", "[::1]:9404", true),
+        ([127, 0, 0, 1], "host", "0.0.0.0:9404", true),
+        ([127, 0, 0, 1], "host", "kafka.example.com", false),
+        ([127, 0, 0, 1], "host", "[::ffff:10.0.0.1]:80", false),
+        ([127, 0, 0, 1], "x-forwarded-for", "10.0.0.1", false),
+        ([127, 0, 0, 1], "forwarded", "for=10.0.0.1", false),
+        ([127, 0, 0, 6], "host", "localhost", false),
+        ([10, 0, 0, 1], "host", "localhost", false),
+    ] {
+        let request = axum::extract::Request::builder().header(name, value).body(axum::body::Body::empty());
+        assert_eq!(
+            gate::is_local(&peer(address), &request.unwrap()),
+            expected,
+            "{address:?} {name}: {value}"
+        );
+    }
 }

@@ -31,6 +31,7 @@ use ottla_protocol::api::ApiKey;
 use ottla_protocol::budget::{Budget, Reservation, Tenant};
 use ottla_protocol::frame::FRAME_LENGTH_SIZE;
 use ottla_protocol::time::Monotonic;
+use ottla_security::tls::TrustAnchors;
 use rustls::ServerConnection;
 use tokio::io::{AsyncRead, Interest, ReadBuf};
 use tokio::net::TcpStream;
@@ -107,6 +108,8 @@ pub(crate) struct Mailbox {
     pub(super) counters: Counters,
     /// See [`Established::certificate`](super::handshake::Established::certificate).
     pub(crate) certificate: Option<Arc<Certificate>>,
+    /// See [`Established::anchors`](super::handshake::Established::anchors).
+    pub(crate) anchors: Option<TrustAnchors>,
     slots: RefCell<Slots>,
     waker: RefCell<Option<Waker>>,
     closed: Cell<bool>,
@@ -178,6 +181,7 @@ impl Mailbox {
             state: RefCell::new(state),
             counters: Counters::new(now),
             certificate: None,
+            anchors: None,
             slots: RefCell::default(),
             waker: RefCell::default(),
             closed: Cell::new(false),

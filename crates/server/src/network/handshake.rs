@@ -17,7 +17,7 @@ use ottla_monitor::expiry::Certificate;
 use ottla_protocol::time::Monotonic;
 use ottla_reports::format::utc_time;
 use ottla_reports::report::ConnectionProblemKind;
-use ottla_security::tls::{Rejection, ServerTls, hide_server_name, process_handshake};
+use ottla_security::tls::{Rejection, ServerTls, TrustAnchors, hide_server_name, process_handshake};
 use rustls::{InvalidMessage, ServerConnection};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -51,6 +51,8 @@ pub(crate) struct Established {
     pub principal: Principal,
     /// The certificate of the client's chain that expires first, if the client has sent one.
     pub certificate: Option<Arc<Certificate>>,
+    /// The trusted certificates that have admitted the client, if it has sent a chain.
+    pub anchors: Option<TrustAnchors>,
 }
 
 /// An accepted connection that awaits its handshake.
@@ -192,7 +194,8 @@ async fn establish(stream: &mut TcpStream, tls: &ServerTls, maps_principal: bool
 
     let expiry = session.peer_certificates().and_then(|chain| tls.first_expiry(chain));
     let certificate = expiry.map(monitored).map(Arc::new);
-    Ok(Established { session: Box::new(session), principal, certificate })
+    let anchors = session.peer_certificates().map(|chain| tls.anchors_of(chain));
+    Ok(Established { session: Box::new(session), principal, certificate, anchors })
 }
 
 /// Returns the cause of a failed handshake, with the side that has ended it.

@@ -251,7 +251,7 @@ fn response_handler(host: Weak<ShardHost>) -> ResponseHandler {
     })
 }
 
-/// Periodically closes idle and stalled connections, and reports progress to the watchdog.
+/// Periodically closes idle, untrusted and stalled connections, and reports progress to the watchdog.
 async fn sweep(host: Rc<ShardHost>, idle_max: Option<Duration>, progress: Progress) {
     let [mut idle, mut memory] = [IDLE_SWEEP, MEMORY_SWEEP].map(tokio::time::interval);
     // Time in which this thread did not run must not count as a client's stall.
@@ -259,7 +259,10 @@ async fn sweep(host: Rc<ShardHost>, idle_max: Option<Duration>, progress: Progre
     loop {
         progress.report();
         tokio::select! {
-            _ = idle.tick() => host.close_idle(idle_max),
+            _ = idle.tick() => {
+                host.close_idle(idle_max);
+                host.close_untrusted();
+            }
             _ = memory.tick() => host.close_stalled(),
         }
     }
@@ -281,7 +284,7 @@ fn open(
     connections: &mut Connections,
     stream: std::net::TcpStream,
     admitted: Admitted,
-    established: Option<Established>,
+    mut established: Option<Established>,
 ) -> std::io::Result<()> {
     stream.set_nonblocking(true)?;
     stream.set_nodelay(true)?;
@@ -292,6 +295,7 @@ fn open(
     connections.opened += 1;
     let state = ConnectionState::new(id, remote_addr, Arc::clone(&admitted.listener));
     let certificate = established.as_ref().and_then(|established| established.certificate.clone());
+    let anchors = established.as_mut().and_then(|established| established.anchors.take());
     let (mut state, tls) = match established {
         Some(Established { session, principal, .. }) => (state.with_principal(principal), Some(session)),
         None => (state, None),
@@ -307,6 +311,7 @@ fn open(
     let mut mailbox =
         Mailbox::new(state, Allocation::new(&host.budget), &host.response_bytes, host.monotonic());
     mailbox.certificate = certificate;
+    mailbox.anchors = anchors;
     let mailbox = Rc::new(mailbox);
     host.mailboxes.borrow_mut().insert(id, Rc::clone(&mailbox));
 
@@ -714,6 +719,17 @@ impl ShardHost {
                 None
             };
             if timeout.is_some_and(|timeout| now.since(mailbox.idle_since()) > timeout) {
+                mailbox.close();
+            }
+        }
+    }
+
+    /// Closes the connections of clients whose CA has left the trust store of their listener.
+    fn close_untrusted(&self) {
+        for mailbox in self.mailboxes.borrow().values() {
+            if let Some(anchors) = &mailbox.anchors
+                && self.security.tls.server(mailbox.listener()).is_some_and(|tls| !tls.still_trusts(anchors))
+            {
                 mailbox.close();
             }
         }

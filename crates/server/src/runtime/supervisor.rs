@@ -183,11 +183,11 @@ impl Supervisor {
             registry,
             inter_broker_address: inter_broker_address(&listeners, &config),
         };
+        if let Some(http) = &http {
+            http.warn_if_closed_or_exposed(&config);
+        }
         let (threads, inboxes) =
             Threads::start(booted, disk, static_config, config, clock, shard_count, resources, security)?;
-        if let Some(http) = &http {
-            http.warn_if_closed_or_exposed();
-        }
 
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         Ok(Self {

@@ -11,8 +11,8 @@ use ottla_monitor::expiry::Certificate;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::time::Timestamp;
 use ottla_security::tls::{
-    ClientAuth, ClientTls, Expiry, ServerTls, Stores, TlsConfigError, check_handshake, check_replacement,
-    differences, store_files,
+    ClientAuth, ClientTls, Expiry, STRICT_TRUST, ServerTls, Stores, TlsConfigError, check_handshake,
+    check_replacement, differences, store_files,
 };
 use ottla_security::{Config, Configs};
 
@@ -230,7 +230,7 @@ pub(crate) fn monitored(expiry: Expiry) -> Certificate {
     Certificate { expires_at, subject: expiry.subject, is_issuer: expiry.is_issuer }
 }
 
-/// Looks up each `ssl.*` key with the listener's prefix, and then without it.
+/// Looks up each key of TLS with the listener's prefix, and then without it.
 fn listener_values(
     layers: &ConfigLayers,
     listener: &str,
@@ -249,5 +249,7 @@ fn listener_values(
         let config = if own.is_none() && inherits { lookup(key) } else { own };
         Some((key, config?))
     };
-    broker_defs().map(|def| def.name).filter(|key| key.starts_with("ssl.")).filter_map(value).collect_map()
+    let keys =
+        broker_defs().map(|def| def.name).filter(|key| key.starts_with("ssl.") || *key == STRICT_TRUST);
+    keys.filter_map(value).collect_map()
 }

@@ -555,3 +555,18 @@ fn url_of_the_object_store_with_a_secret_is_rejected_by_the_loading() {
     let error = load_configuration(&Options { set, ..Options::default() }).err().unwrap().to_string();
     assert!(error.contains("must not contain credentials") && !error.contains("hunter2"), "{error}");
 }
+
+#[test]
+fn only_a_configuration_without_kafkas_roles_gets_the_strict_security_defaults() {
+    check(
+        "num.partitions=2",
+        "ottla.http.read.only=auto\nottla.ssl.strict.trust.enable=true\n\
+         sasl.oauthbearer.allow.unverified.issuer=false",
+    );
+    check(
+        "process.roles=controller\nnode.id=1\ncontroller.listener.names=C\nlisteners=C://localhost:9093\n\
+         listener.security.protocol.map=C:PLAINTEXT\ncontroller.quorum.voters=1@localhost:9093\n\
+         log.dirs=DIR/data",
+        "!ottla.http.read.only\n!ottla.ssl.strict.trust.enable\n!sasl.oauthbearer.allow.unverified.issuer",
+    );
+}

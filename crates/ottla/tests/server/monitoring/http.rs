@@ -15,6 +15,7 @@ use crate::http_client::Http;
 /// A path without a handler. A request that passes all checks, and for which the console has connected to
 /// the cluster, gets the status 404.
 pub const NO_HANDLER: &str = "/api/v1/no-handler";
+const OPEN_CONSOLE: &str = "ottla.http.open.console.enable";
 
 fn listening_on(address: &str) -> Server {
     let mut server = Server::new(2);
@@ -141,7 +142,8 @@ async fn other_sites_can_only_link_to_the_console() {
 
 #[tokio::test]
 async fn unknown_host_reaches_only_the_probes_and_without_a_browser_the_metrics() {
-    let (_server, http) = started(Server::new(1).set("ottla.http.allowed.hosts", "Kafka.example")).await;
+    let server = Server::new(1).set("ottla.http.allowed.hosts", "Kafka.example").set(OPEN_CONSOLE, "true");
+    let (_server, http) = started(server).await;
     let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
     for host in ["localhost:1", "10.0.0.1", "[::1]:80", "kafka.example:443", "KAFKA.example.", &machine] {
         assert_eq!(http.with("Host", host).get(NO_HANDLER).await.status, 404, "{host}");
@@ -162,9 +164,12 @@ async fn unknown_host_reaches_only_the_probes_and_without_a_browser_the_metrics(
 
 #[tokio::test]
 async fn console_without_a_login_is_read_only_unless_it_is_on_loopback() {
-    for (address, configured, status) in
-        [("0.0.0.0:0", "auto", 403), ("0.0.0.0:0", "false", 404), ("127.0.0.1:0", "true", 403)]
-    {
+    for (address, configured, status) in [
+        ("0.0.0.0:0", "auto", 403),
+        ("127.0.0.1:0", "without-login", 403),
+        ("0.0.0.0:0", "false", 404),
+        ("127.0.0.1:0", "true", 403),
+    ] {
         let (server, http) = started(listening_on(address).set("ottla.http.read.only", configured)).await;
         for method in ["POST", "PUT", "PATCH", "DELETE"] {
             assert_eq!(
@@ -174,7 +179,27 @@ async fn console_without_a_login_is_read_only_unless_it_is_on_loopback() {
             );
         }
         assert_eq!(http.get(NO_HANDLER).await.status, 404);
-        assert_eq!(server.output().contains("console is open to the network"), address == "0.0.0.0:0");
+        assert!(!server.output().contains("console is open to the network"));
+    }
+}
+
+#[tokio::test]
+async fn console_without_a_login_serves_others_only_with_its_setting_and_then_only_reads() {
+    for is_open in [false, true] {
+        let (_server, http) = started(Server::new(1).set(OPEN_CONSOLE, &is_open.to_string())).await;
+        assert_eq!(post_status(&http).await, 404);
+
+        for relayed in [http.with("X-Forwarded-For", "192.0.2.7"), http.with("Host", "192.0.2.1:9404")] {
+            for path in ["/", "/topics", "/api/v1/topics", "/api/v1/diagnosis"] {
+                let response = relayed.get(path).await;
+                assert_eq!(response.status, if is_open { 200 } else { 403 }, "{path}");
+                assert_eq!(response.body.contains(OPEN_CONSOLE), !is_open, "{path}");
+            }
+            assert_eq!(post_status(&relayed).await, 403);
+            for path in ["/metrics", "/metrics/cluster", "/livez"] {
+                assert_eq!(relayed.get(path).await.status, 200, "{path}");
+            }
+        }
     }
 }
 

@@ -245,6 +245,9 @@ async fn restricted_user_on_three_secure_nodes_sees_only_its_topics_and_cannot_d
     assert_eq!(elsewhere.get(TOPICS).await.status, 401);
 
     shell.run("acl add alice -o describe --cluster", "").unwrap();
+    wait_for_status(&sessions[1], "/api/v1/acls", 200).await;
+    assert_eq!(sessions[1].get("/metrics").await.status, 403);
+    shell.run("acl add alice -o describe --topic * --group *", "").unwrap();
     wait_for_status(&sessions[1], "/metrics", 200).await;
     let root = basic(&secure_https(&others[1]), "admin", &admin_password(&first));
     let deletion = root.send("DELETE", "/api/v1/topics/payroll?confirm=payroll", Value::Null).await;

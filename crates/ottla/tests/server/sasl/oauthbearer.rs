@@ -91,6 +91,7 @@ fn with_jwks(url: &str) -> (Server, u16) {
         .set(HANDLER, &format!("{PACKAGE}.OAuthBearerValidatorCallbackHandler"))
         .set("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", "100")
         .set("listener.name.client.oauthbearer.sasl.oauthbearer.expected.audience", "other,kafka")
+        .set("sasl.oauthbearer.allow.unverified.issuer", "true")
         .set(URL, url);
     (server, port)
 }

@@ -105,6 +105,24 @@ async fn changed_file_is_reloaded_and_bad_file_keeps_old_store() {
 }
 
 #[tokio::test]
+async fn removal_of_a_trusted_certificate_closes_only_the_connections_that_it_has_admitted() {
+    let server = tls_server(2);
+    let path = server.path("trusted.pem");
+    let [ca, removed] = ["ca.pem", "self-signed.pem"].map(|name| fs::read_to_string(fixture(name)).unwrap());
+    fs::write(&path, format!("{ca}\n{removed}")).unwrap();
+    let mut server =
+        server.set("ssl.truststore.location", path.to_str().unwrap()).set("ssl.client.auth", "required");
+    server.start().await;
+    let kept = connect(server.port, Some("alice")).await.unwrap();
+    let untrusted = connect(server.port, Some("self-signed")).await.unwrap();
+
+    fs::write(&path, ca).unwrap();
+    let request = ApiVersionsRequest::default();
+    eventually("the connection is closed", async || untrusted.send(&request).await.err()).await;
+    kept.send(&request).await.unwrap();
+}
+
+#[tokio::test]
 async fn unchanged_location_succeeds_only_if_its_file_is_in_use() {
     let mut server = tls_server(1);
     let path = server.path("node.pem").display().to_string();

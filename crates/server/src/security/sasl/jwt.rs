@@ -121,7 +121,7 @@ struct Expected {
 /// Reads the value that a claim must have from `key`, and the permission to omit that from `allow_key`.
 ///
 /// Kafka 4.4 does not start if neither is configured. Older files must keep working, so that is only a
-/// warning.
+/// warning. Without a Kafka configuration, `allow_key` is `false` by default.
 fn expected(configs: &SaslConfigs<'_>, key: &str, allow_key: &str) -> anyhow::Result<Expected> {
     let value = configs.get(key).map(|config| config.value).filter(|value| !value.is_empty());
     let allow = configs.get(allow_key);
@@ -129,7 +129,11 @@ fn expected(configs: &SaslConfigs<'_>, key: &str, allow_key: &str) -> anyhow::Re
 
     match (&value, allow) {
         (Some(_), _) => {}
-        (None, Some(allow)) if !is_allowed => bail!("{} is false, so {key} must be set", allow.key),
+        (None, Some(allow)) if !is_allowed => bail!(
+            "{} is false, so {key} must be set; otherwise tokens that were issued for other services \
+             could log in",
+            allow.key
+        ),
         (None, _) => tracing::warn!(
             listener = configs.listener,
             "{key} is not set: tokens that were issued for other services may be accepted"
