@@ -144,6 +144,37 @@ async fn deleted_user_loses_its_connections_and_its_tokens() {
     assert_eq!(admin.describe_delegation_tokens().await.unwrap(), []);
 }
 
+#[tokio::test]
+async fn new_password_closes_the_connections_of_a_user_but_not_those_of_the_nodes() {
+    let entry = format!("{SCRAM_MODULE} required username=broker password=old;");
+    let mut node = plain_node("secret")
+        .set("listener.name.plaintext.sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256")
+        .set("listener.name.plaintext.scram-sha-256.sasl.jaas.config", &entry)
+        .set("sasl.mechanism.inter.broker.protocol", "SCRAM-SHA-256");
+    node.start().await;
+    let admin = connect(&node, Sasl::plain("node", "secret")).await.unwrap().admin();
+    let mechanism = ScramMechanism::Sha256;
+    let credential =
+        |user: &str| ottla_client::ScramCredential { user: user.into(), mechanism, iterations: 4096 };
+    let address = node.address().parse().unwrap();
+    let log_in = async |user: &str, password: &str| {
+        admin.set_scram_credential(&credential(user), password).await.unwrap();
+        let sasl = Some(Sasl::scram(mechanism, user, password));
+        let options = ConnectionOptions { sasl, ..ConnectionOptions::default() };
+        eventually("the login succeeds", async || Connection::connect(&address, options.clone()).await.ok())
+            .await
+    };
+
+    let of_node = log_in("broker", "old").await;
+    let of_user = log_in("alice", "old").await;
+    log_in("broker", "new").await;
+    log_in("alice", "new").await;
+
+    let request = DescribeClusterRequest::default();
+    eventually("the user's connection is closed", async || of_user.send(&request).await.err()).await;
+    of_node.send(&request).await.unwrap();
+}
+
 /// Responds to one token request with `token`, and returns the request.
 fn serve_token(listener: &TcpListener, token: &str) -> String {
     let mut stream = BufReader::new(listener.accept().unwrap().0);

@@ -566,7 +566,7 @@ fn only_a_configuration_without_kafkas_roles_gets_the_strict_security_defaults()
     check(
         "process.roles=controller\nnode.id=1\ncontroller.listener.names=C\nlisteners=C://localhost:9093\n\
          listener.security.protocol.map=C:PLAINTEXT\ncontroller.quorum.voters=1@localhost:9093\n\
-         log.dirs=DIR/data",
+         log.dirs=DIR/data\nCLUSTER_ID=5L6g3nShT-eMCtK--X86sw",
         "!ottla.http.read.only\n!ottla.ssl.strict.trust.enable\n!sasl.oauthbearer.allow.unverified.issuer",
     );
 }

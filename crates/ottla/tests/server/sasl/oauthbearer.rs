@@ -312,7 +312,12 @@ async fn unsigned_tokens_need_explicit_handler_and_signed_ones_need_key_set() {
         (server.set(JAAS, &entry).set(HANDLER, &format!("{PACKAGE}.{class}")), port)
     };
     check_startup_error(with_sasl("OAUTHBEARER").0.set(JAAS, &entry), &[HANDLER, "any user"]).await;
-    check_startup_error(with_handler("OAuthBearerValidatorCallbackHandler").0, &[URL]).await;
+    let signed = || with_handler("OAuthBearerValidatorCallbackHandler").0;
+    let issuer = "sasl.oauthbearer.expected.issuer";
+    let audience = "sasl.oauthbearer.expected.audience";
+    check_startup_error(signed().set(audience, "kafka"), &[issuer]).await;
+    check_startup_error(signed().set(issuer, "idp"), &[audience]).await;
+    check_startup_error(signed().set(issuer, "idp").set(audience, "kafka"), &[URL]).await;
 
     let (mut server, port) = with_handler("internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler");
     server.start().await;
