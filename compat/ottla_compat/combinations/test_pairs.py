@@ -160,7 +160,7 @@ def test_transactions(start):
 def test_adding_partitions(start):
     application, _, standby = start()
     with application.unfinished():
-        application.alter(ALL_TOPICS, "--partitions 3")
+        application.alter(ALL_TOPICS, "--partitions 3 --move-keys")
     standby.refuses("topic alter jobs --partitions 5 --yes", "partitions of its source")
     move(application, standby)
 

@@ -70,8 +70,9 @@ def without_added_headers(letter):
     """Checks and removes the headers that Ottla adds to Kafka 4.4.0's (docs/design/groups.md#redrive)."""
     kafkas, is_ottla, added = letter.partition(" | ottla-origin-topic-id=")
     if is_ottla:
-        own = r" \| trace=1" if "=record " in kafkas else ""
-        assert re.fullmatch(r"[\w-]{22} \| ottla-origin-checksum=[0-9a-f]{8}" + own, added), letter
+        has_copy = "=record " in kafkas
+        rest = r"checksum=[0-9a-f]{8} \| trace=1" if has_copy else r"timestamp=\d+"
+        assert re.fullmatch(r"[\w-]{22} \| ottla-origin-" + rest, added), letter
     return kafkas
 
 

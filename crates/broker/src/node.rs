@@ -839,7 +839,6 @@ impl Node {
             self.track_fences(&image, &committed.changes);
             warnings::warn_of_ignored(&self.published, &image, &committed.changes, self.identity.node_id);
             warnings::warn_of_ignored_acls(&self.authorizer, &image, &committed.changes);
-            warnings::warn_of_moved_keys(&self.published, &image, &committed.changes);
             self.log_changes(&image, &committed.changes);
 
             let changes = Arc::new(committed.changes);

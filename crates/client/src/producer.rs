@@ -20,6 +20,7 @@ mod transaction;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use ottla_protocol::record::Compression;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
 
@@ -77,6 +78,8 @@ struct Shared {
     transactions: Option<TransactionState>,
     /// See [`Producer::last_error`].
     last_error: Mutex<Option<Error>>,
+    /// See [`Transaction::compress_if_smaller`].
+    optional_codec: Mutex<Option<Compression>>,
 }
 
 impl Shared {
@@ -103,6 +106,7 @@ impl Producer {
             options,
             transactions,
             last_error: Mutex::default(),
+            optional_codec: Mutex::default(),
         });
 
         let sender = Arc::new(Task::spawn(sender::run(Arc::clone(&shared))));

@@ -33,8 +33,10 @@ use std::collections::BTreeMap;
 use ottla_protocol::clock::CheckedTime;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::planted::{Bug, has_bug};
+use ottla_protocol::record::Compression;
 use ottla_protocol::record::queue_headers::{
-    DELAY_FORWARDED, DELAY_ORIGIN, DELAY_REFUSALS, DELIVER_AT, NUMBER_MAX, batch_size, needs_default_delay,
+    DELAY_FORWARDED, DELAY_ORIGIN, DELAY_REFUSALS, DELAYED_SIZE_MAX, DELIVER_AT, NUMBER_MAX, batch_size,
+    needs_default_delay,
 };
 use ottla_protocol::record::reader::RecordReader;
 use ottla_protocol::time::Timestamp;
@@ -69,6 +71,8 @@ pub struct Release {
     pub refused_count: usize,
     /// The estimated memory of the records in `due` and `forwarded`, in bytes.
     pub size: usize,
+    /// The codec for the copies.
+    pub compression: Compression,
     /// The checkpoint after the release. Once it is committed, the records before its start can be deleted.
     pub checkpoint: Checkpoint,
 }
@@ -151,6 +155,9 @@ pub struct Scheduler {
     turn: i32,
     /// The copies that a mirror's source has made of pending records.
     source_copies: Copies,
+    /// The codec of the last compressed batch that was scanned. Without it, the copies of a producer's
+    /// records could take a thousand times the space that its quota allows.
+    codec: Compression,
 }
 
 impl Scheduler {
@@ -191,6 +198,7 @@ impl Scheduler {
             stranded: None,
             last_refused: None,
             source_copies: Copies::default(),
+            codec: Compression::None,
         }
     }
 
@@ -381,6 +389,7 @@ impl Scheduler {
             forwarded: Vec::new(),
             refused_count: 0,
             size,
+            compression: self.codec_for(&records),
             checkpoint: self.checkpoint.clone(),
         };
 
@@ -487,6 +496,15 @@ impl Scheduler {
         has_space || last_cached_later_ms > until_due_ms / 2
     }
 
+    /// Returns the codec for a release of the records `due` and the forwarded ones.
+    fn codec_for(&self, due: &[(Rank, PendingRecord)]) -> Compression {
+        // The delay topic limits the size of a batch after decompression, and a copy is larger than its
+        // record.
+        let mut records = due.iter().chain(&self.forwarded);
+        let fits = records.all(|(_, record)| batch_size(record.copy_size()) <= DELAYED_SIZE_MAX);
+        if fits && self.settings.target.takes_codec { self.codec } else { Compression::None }
+    }
+
     /// Returns the first block if its pending records should be copied to the end of the log: released
     /// records take most of the log, and the block keeps them there. On average, this copies at most one byte
     /// for each that it frees.
@@ -552,6 +570,7 @@ impl Scheduler {
         block.size += read.size;
         self.position = read.end;
         self.leader_epoch = read.leader_epoch;
+        self.codec = read.codec.unwrap_or(self.codec);
         if let Some(stranded) = read.stranded {
             stranded.add_to(&mut self.stranded);
         }

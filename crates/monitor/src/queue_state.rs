@@ -349,8 +349,8 @@ fn delay_finding(partitions: &[DelayReport], image: &MetadataImage, now: i64) ->
     )
 }
 
-/// Finds the dead-letter topics, delay targets and tables that are written with the rights of the nodes,
-/// although the cluster has an authorizer.
+/// Finds the dead-letter topics, delay targets and tables that have no user, although the cluster has an
+/// authorizer.
 fn flows_without_user(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
     if !monitor.sources.config.authorizer.is_enabled {
         return Vec::new();
@@ -393,17 +393,20 @@ fn flow_without_user(resource: &ConfigResource, configs: &ConfigMap, viewer: &Vi
         );
     }
 
-    Some(Finding::new(
-        "flow_without_user",
-        Severity::Warning,
-        subject,
-        format!(
-            "The records of {kind} {} are copied to {destination} without the ACLs and the quota of any user.",
-            crate::groups::quote(name)
-        ),
-        vec![format!("Its {key} was set without an authorizer, by Apache Kafka, or by an older version.")],
-        remedy,
-    ))
+    let records = format!("The records of {kind} {}", crate::groups::quote(name));
+    let summary;
+    let evidence;
+    if configs.get(FLOW_USER).is_some_and(|user| &**user == flows::NO_FLOW_USER) {
+        summary =
+            format!("{records} are copied to {destination} without the ACLs and the quota of any user.");
+        evidence = format!("A super user has set {FLOW_USER}={}.", flows::NO_FLOW_USER);
+    } else {
+        summary =
+            format!("{records} are not copied to {destination}, because no user's rights apply to that.");
+        evidence =
+            format!("Its {key} was set without an authorizer, by Apache Kafka, or by an older version.");
+    }
+    Some(Finding::new("flow_without_user", Severity::Warning, subject, summary, vec![evidence], remedy))
 }
 
 fn stranded_evidence(report: &DelayReport) -> Option<String> {

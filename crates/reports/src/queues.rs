@@ -2,6 +2,7 @@
 
 mod dead_letters;
 mod moved_keys;
+mod readers;
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,8 @@ pub use self::dead_letters::{
     check_dead_letter_topic, dead_letter_prefix,
 };
 use self::dead_letters::{EXACT_COUNT_MAX, EXACT_COUNT_TIMEOUT};
-pub use self::moved_keys::moved_key_warnings;
+pub use self::moved_keys::Growth;
+pub use self::readers::readers_by_topic;
 use crate::report::{DelayReport, GroupQuery, InFlightReport, PartitionLag, QueuesQuery};
 use crate::{Cluster, QueryError, Unavailable};
 

@@ -18,9 +18,9 @@ use ottla_broker::service_hold::ServiceHold;
 use ottla_client::Client;
 use ottla_coordinator::delay::{Assignment, LogRange, Settings, Status, Target};
 use ottla_metadata::config::BrokerConfig;
-use ottla_metadata::config::flows::{FLOW_USER, Flow, FlowUser, MissingRight};
-use ottla_metadata::config::queues::DELAY_CLIENT_ID;
-use ottla_metadata::image::{MetadataImage, TopicImage};
+use ottla_metadata::config::flows::{FLOW_USER, Flow, FlowUser, MissingRight, lacks_user};
+use ottla_metadata::config::queues::{DELAY_CLIENT_ID, DELAY_TARGET};
+use ottla_metadata::image::{ConfigResource, MetadataImage, TopicImage};
 use ottla_metadata::inventory::StateKind;
 use ottla_monitor::{Monitor, Sources};
 use ottla_protocol::time::Monotonic;
@@ -187,6 +187,13 @@ fn find_target(
     config: &BrokerConfig,
 ) -> Result<Target, String> {
     let source_name = &source.name;
+    if lacks_user(&config.authorizer, &image.configs, &ConfigResource::topic(source_name)) {
+        return Err(format!(
+            "no user's rights were checked for the link: run `ottla topic alter {source_name} --set \
+             {DELAY_TARGET}={name}` as the user whose rights should apply"
+        ));
+    }
+
     let flow = Flow::Topic { source: source_name, target: name };
     if let Some(user) = user
         && let Err(missing) = user.authorize(flow, &config.authorizer, image)

@@ -1,9 +1,8 @@
 //! Warnings about metadata that is stored but has no effect on this node
-//! (docs/design/security.md#unsupported-configs), or that weakens a feature.
+//! (docs/design/security.md#unsupported-configs).
 
 use std::collections::BTreeSet;
 
-use ottla_metadata::config::queues::consequence_of_moved_keys;
 use ottla_metadata::config::support::{why_ignored, why_static_only};
 use ottla_metadata::config::{ConfigLayers, ConfigSource, DEAD_LETTER_TOPIC};
 use ottla_metadata::delta::MetadataChanges;
@@ -39,23 +38,6 @@ pub(super) fn warn_of_ignored(
                 && warned.insert(key)
             {
                 tracing::warn!(%resource, %key, reason, "dynamic config has no effect");
-            }
-        }
-    }
-}
-
-/// Warns of partitions that were added to a topic with conditions or delays. The response to the request has
-/// no field for a warning.
-pub(super) fn warn_of_moved_keys(before: &MetadataImage, after: &MetadataImage, changes: &MetadataChanges) {
-    for &id in changes.topics.keys() {
-        let (Some(old), Some(new)) = (before.topics.by_id(id), after.topics.by_id(id)) else { continue };
-        if new.partitions.len() <= old.partitions.len() {
-            continue;
-        }
-
-        for (key, value) in after.configs.get(&ConfigResource::topic(&new.name)).into_iter().flatten() {
-            if let Some(consequence) = consequence_of_moved_keys(key, value) {
-                tracing::warn!(topic = &*new.name, consequence, "added partitions move keys");
             }
         }
     }

@@ -114,8 +114,6 @@ impl SharePartitionManager {
         if cx.has_dead_letter_queues() {
             self.recovery.schedule_scan(now);
         }
-
-        self.warn_of_moved_keys(cx, changes);
     }
 
     /// Handles the result of a job that copies records into dead letters.

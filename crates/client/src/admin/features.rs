@@ -16,6 +16,8 @@ pub enum UpgradeType {
     Upgrade = 1,
     /// To a lower level, if that loses no metadata.
     SafeDowngrade = 2,
+    /// To a lower level, even if groups then drop the records that would have become dead letters.
+    UnsafeDowngrade = 3,
 }
 
 /// One feature of a cluster, such as `metadata.version`.

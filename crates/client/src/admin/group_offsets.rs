@@ -133,7 +133,7 @@ impl Admin {
                 .retry(&what(), || async {
                     let coordinator = self.client.group_coordinator(group).await?;
                     let response = self.client.send_to(coordinator, &request).await?;
-                    ApiError::check(response.error_code, None).map_err(|error| Error::api(what(), error))?;
+                    check_change(response.error_code).map_err(|error| Error::api(what(), error))?;
                     Ok(response)
                 })
                 .await?;
@@ -168,9 +168,17 @@ pub(super) fn partition_results<'a>(
 ) -> EachResult<TopicPartition, ()> {
     let result = |partition: &TopicPartition| match codes.get(partition) {
         None => Err(Error::MissingResult),
-        Some(&code) => {
-            ApiError::check(code, None).map_err(|error| Error::api(format!("{what} {partition}"), error))
-        }
+        Some(&code) => check_change(code).map_err(|error| Error::api(format!("{what} {partition}"), error)),
     };
     partitions.map(|partition| (partition.clone(), result(partition))).collect()
+}
+
+/// Checks the code of a commit or a deletion of offsets. Those responses have no message, so the one for a
+/// protected group is added here.
+fn check_change(code: i16) -> Result<(), ApiError> {
+    const PROTECTED: &str = "The group stores the progress of a delay topic, a mirror or a redrive. Its offsets are \
+                             deleted with their topic. To give up dead letters, use `ottla topic delete-records`.";
+
+    let is_protected = code == ErrorCode::POLICY_VIOLATION.0;
+    ApiError::check(code, is_protected.then(|| PROTECTED.to_owned()))
 }

@@ -299,7 +299,8 @@ impl Admin {
                         let request = DeleteGroupsRequest { groups_names: vec![group.to_owned()] };
                         let response = self.client.send_to(coordinator, &request).await?;
                         let deleted = response.results.into_iter().next().ok_or(Error::MissingResult)?;
-                        ApiError::check(deleted.error_code, None).map_err(|error| Error::api(what(), error))
+                        ApiError::check(deleted.error_code, deleted.error_message)
+                            .map_err(|error| Error::api(what(), error))
                     })
                     .await;
                 results.push((group.to_owned(), result));

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -282,9 +282,10 @@ impl Sender {
     /// once.
     async fn send(&mut self, id: BrokerId, drained: RequestBatches) {
         let options = self.shared.options.clone();
+        let optional_codec = *self.shared.optional_codec.lock().unwrap_or_else(PoisonError::into_inner);
         let mut batches = Vec::with_capacity(drained.batches.len());
         for (partition, topic_id, ready) in drained.batches {
-            batches.push(prepare(partition, topic_id, ready, options.compression).await);
+            batches.push(prepare(partition, topic_id, ready, options.compression, optional_codec).await);
         }
 
         let broker = self.brokers.entry(id).or_default();
@@ -523,21 +524,27 @@ async fn prepare(
     topic_id: TopicId,
     ready: ReadyBatch,
     compression: Compression,
+    optional_codec: Option<Compression>,
 ) -> SentBatch {
+    let build = move |payload: Payload| match (payload, optional_codec) {
+        (Payload::Builder(builder), Some(codec)) => builder.build_smallest(codec),
+        (payload, _) => payload.into_bytes(),
+    };
+
     let mut bytes = match ready.payload {
         Payload::Builder(builder)
-            if compression != Compression::None
+            if optional_codec.unwrap_or(compression) != Compression::None
                 && builder.uncompressed_size() >= BLOCKING_COMPRESSION_SIZE =>
         {
             // Compress on the blocking pool, so that the other tasks of this thread run in the meantime.
-            match tokio::task::spawn_blocking(|| builder.build()).await {
+            match tokio::task::spawn_blocking(move || build(Payload::Builder(builder))).await {
                 Ok(bytes) => bytes,
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                 // The runtime is shutting down, which also cancels this task.
                 Err(_) => Vec::new(),
             }
         }
-        payload => payload.into_bytes(),
+        payload => build(payload),
     };
 
     stamp(&mut bytes, ready.identity, ready.base_sequence);

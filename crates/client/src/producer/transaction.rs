@@ -25,6 +25,7 @@ use ottla_protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use ottla_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
+use ottla_protocol::record::Compression;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition};
 
 use super::batch::ProducerIdentity;
@@ -409,6 +410,14 @@ pub struct Transaction<'a> {
 }
 
 impl Transaction<'_> {
+    /// Replaces the producer's codec for the batches that are not sent yet, also those of later transactions.
+    /// A batch that `compression` does not shrink is sent uncompressed, so the codec cannot make it too
+    /// large.
+    pub fn compress_if_smaller(&mut self, compression: Compression) {
+        let codec = &self.producer.producer.shared.optional_codec;
+        *codec.lock().unwrap_or_else(PoisonError::into_inner) = Some(compression);
+    }
+
     /// Sends a record as part of the transaction, like [`Producer::send`].
     ///
     /// Errors: as for [`Producer::send`]. The transaction can then only be aborted, and a commit aborts it.

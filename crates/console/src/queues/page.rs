@@ -55,7 +55,7 @@ pub(super) async fn detail(
     };
 
     let consequence = format!(
-        "Up to {} records are appended to their topic again. Every group that reads that topic gets them again.",
+        "Up to {} records are appended to their topic again. That is refused if another group reads it too.",
         count(REDRIVE_COUNT_MAX)
     );
     let redrive = Action::new("Send back", "POST", &format!("/api/v1/queues/redrive{query}"))

@@ -2,7 +2,7 @@
 
 use ottla_registry::SCHEMAS;
 use ottla_reports::json::CreatedTopic;
-use ottla_reports::queues::moved_key_warnings;
+use ottla_reports::queues;
 use ottla_reports::report::TopicSummary;
 use std::collections::BTreeMap;
 
@@ -33,6 +33,9 @@ pub(super) struct Creation {
 pub(super) struct Growth {
     /// The new number of partitions.
     count: i32,
+    /// `true` to grow the topic even if it has conditions, delays or per-key order.
+    #[serde(default)]
+    move_keys: bool,
 }
 
 pub(super) async fn create(
@@ -59,14 +62,9 @@ pub(super) async fn add_partitions(
     Json(growth): Json<Growth>,
 ) -> Result<Json<Value>, HttpError> {
     reject_internal(&session, &name).await?;
-    session.cluster.admin().create_partitions(&name, growth.count).await?;
-
-    let mut response = json!({ "topic": name, "partitions": growth.count });
-    let warnings = moved_key_warnings(&session.cluster.admin(), &name).await;
-    if !warnings.is_empty() {
-        response["warnings"] = warnings.into();
-    }
-    Ok(Json(response))
+    let change = queues::Growth { topic: &name, total: growth.count, may_move_keys: growth.move_keys };
+    change.apply(&session.cluster.admin()).await?;
+    Ok(Json(json!({ "topic": name, "partitions": growth.count })))
 }
 
 pub(super) async fn delete(
@@ -139,12 +137,15 @@ pub(super) fn add_partitions_dialog(topic: &TopicSummary) -> Markup {
     dialog.done("The topic now has {count} partitions.").then(&page).render(html! {
         p.muted {
             "Partitions cannot be removed. Producers will send some keys to other partitions than before, so \
-             the records of such a key can be read out of order. That also breaks the per-key order of a queue, \
-             separates pending delayed records from their keys, and hides earlier records from conditions."
+             the records of such a key can be read out of order."
         }
         (field("New number of partitions", &current, html! {
             input name="count" type="number" required min=(topic.partition_count + 1);
         }))
+        label.check {
+            input type="checkbox" name="move_keys" value="true";
+            "Move keys even if that breaks per-key order, delays or conditions"
+        }
     })
 }
 

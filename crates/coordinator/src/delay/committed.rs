@@ -5,10 +5,10 @@ use std::ops::Range;
 
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::fetch_response::PartitionData;
-use ottla_protocol::record::BatchView;
 use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::record::queue_headers::{DELAYED_BATCH_SIZE_MAX, is_releasable};
 use ottla_protocol::record::reader::{ReadError, RecordReader, StoredRecord, complete_batches};
+use ottla_protocol::record::{BatchView, Compression};
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::record::size_of_stored;
@@ -66,6 +66,8 @@ pub(super) struct Visited {
     pub size: usize,
     /// The stranded records before `end`, for which `visit` was not called.
     pub stranded: Option<Stranded>,
+    /// The codec of the last compressed batch.
+    pub codec: Option<Compression>,
 }
 
 /// Calls `visit` for the committed records in `range`, until their size has reached `size_max`, which may
@@ -175,7 +177,8 @@ pub(super) fn visit_committed(
             size = size.max(size_before + batch.len());
         }
 
-        visited = Some(Visited { end, leader_epoch, size, stranded });
+        let codec = header.codec().or(visited.and_then(|visited| visited.codec));
+        visited = Some(Visited { end, leader_epoch, size, stranded, codec });
     }
     Ok(visited)
 }

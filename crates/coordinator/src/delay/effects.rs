@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ottla_protocol::clock::CheckedTime;
 use ottla_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderEpochRequest;
 use ottla_protocol::messages::offset_for_leader_epoch_response::OffsetForLeaderEpochResponse;
+use ottla_protocol::record::Compression;
 use ottla_protocol::time::{Monotonic, Timestamp};
 use ottla_protocol::types::Offset;
 
@@ -101,6 +102,8 @@ pub struct Transaction {
     pub offset: StoredOffset,
     /// The copies for the delay topic, and those for the target.
     pub writes: [Write; 2],
+    /// The codec for each batch of copies that it makes smaller.
+    pub compression: Compression,
 }
 
 /// The copies for one topic.

@@ -495,6 +495,7 @@ impl Releaser {
                 Write { topic: Arc::clone(&name.topic), copies: forwarded.collect() },
                 Write { topic: Arc::clone(target), copies: release.due },
             ],
+            compression: release.compression,
         })
     }
 

@@ -114,6 +114,9 @@ pub struct Target {
     pub needs_keys: bool,
     /// `true` if it accepts another delay topic too.
     pub is_shared: bool,
+    /// `false` if it or the delay topic has a `max.decompressed.message.bytes` for which it would reject a
+    /// copy with compression that it accepts without.
+    pub takes_codec: bool,
 }
 
 impl Target {
@@ -158,6 +161,8 @@ impl Target {
             batch_size_max: non_negative(config.max_message_bytes.min(config.segment_bytes)),
             needs_keys: config.cleanup_policy.compact,
             is_shared: config.delay_source.len() > 1,
+            takes_codec: config.max_decompressed_message_bytes >= config.max_message_bytes
+                && non_negative(source_config.max_decompressed_message_bytes) >= DELAYED_BATCH_SIZE_MAX,
         })
     }
 

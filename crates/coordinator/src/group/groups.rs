@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
-use ottla_metadata::config::mirrors::MIRROR_ID_PREFIX;
+use ottla_metadata::config::is_service_id;
 use ottla_protocol::budget::Reservation;
 
 use super::classic::ClassicGroup;
@@ -64,10 +64,10 @@ impl Group {
         each_type!(self, group => group.list())
     }
 
-    /// Returns `false` for the group of a mirror. Its offsets hold the mirror's own state, and not the
-    /// positions of consumers, so tools would report a lag that does not exist.
+    /// Returns `false` for the group of a mirror or a delay topic. Its offsets hold that service's own state,
+    /// and not the positions of consumers, so tools would report a lag that does not exist.
     pub(super) fn is_listed(&self) -> bool {
-        !self.id().starts_with(MIRROR_ID_PREFIX)
+        !is_service_id(self.id())
     }
 
     /// Cancels all timers of the group, which is being removed from the map.

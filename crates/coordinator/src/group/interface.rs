@@ -39,6 +39,9 @@ pub struct RequestContext {
     pub api_version: i16,
     /// The client, if ACLs may hide topics from it and the request can start a [`RegexJob`].
     pub requester: Option<Requester>,
+    /// `false` if the request is for a share group to whose dead-letter topic the client may not write. The
+    /// records of a topic that the client adds to the group could get there.
+    pub may_add_topics: bool,
 }
 
 /// The identity by which ACLs match a client.

@@ -23,6 +23,7 @@ mod delete;
 mod expiry;
 mod fetch;
 mod mirrors;
+mod progress;
 mod trash;
 
 pub use audit::{AUDITED_PARTITIONS_MAX, confirmed_events};

@@ -18,10 +18,12 @@ use std::sync::Arc;
 use ottla_metadata::api_error::ApiError;
 use ottla_protocol::budget::Reservation;
 use ottla_protocol::collect::CollectTree;
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::TopicId;
 
 use super::config::GroupTimes;
 use super::error::{not_found, unknown_member};
+use super::interface::RequestContext;
 use super::modern::{self, GroupMember, JOIN_EPOCH, MemberTimers, TargetAssignment};
 use change::{CurrentAssignment, MemberMetadata, StatePartitions};
 use delete::Deletions;
@@ -122,6 +124,35 @@ impl ShareGroup {
     /// Returns the union of the members' subscriptions.
     fn subscribed_topics(&self) -> BTreeSet<&str> {
         self.members.values().flat_map(Member::topics).map(String::as_str).collect_set()
+    }
+
+    /// Checks that the client may have the group read the topics `names`. A group without topics takes any,
+    /// so that workers with only `READ` can start a group whose configs an operator has set.
+    fn check_added_topics<'a>(
+        &self,
+        context: &RequestContext,
+        mut names: impl Iterator<Item = &'a str>,
+    ) -> Result<(), ApiError> {
+        if context.may_add_topics {
+            return Ok(());
+        }
+
+        let mut known = self.subscribed_topics();
+        if let Some(state) = &self.state_partitions {
+            known.extend(
+                state.initialized.values().chain(state.initializing.values()).map(|topic| &*topic.name),
+            );
+        }
+        if known.is_empty() {
+            return Ok(());
+        }
+
+        let Some(added) = names.find(|name| !known.contains(name)) else { return Ok(()) };
+        let message = format!(
+            "The group does not read {added:.249} yet. To add a topic, the user must be allowed to write to the \
+             group's dead-letter topic. Such a user can add it with `ottla group reset GROUP --topic TOPIC`."
+        );
+        Err(ApiError::new(ErrorCode::TOPIC_AUTHORIZATION_FAILED, message))
     }
 
     fn member(&self, member_id: &str) -> Result<(&Arc<str>, &Member), ApiError> {

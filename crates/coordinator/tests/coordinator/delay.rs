@@ -33,6 +33,7 @@ const SETTINGS: Settings = Settings {
         batch_size_max: 10_000,
         needs_keys: false,
         is_shared: false,
+        takes_codec: true,
     },
     cache_size_max: 20_000,
     block_size: 2_000,

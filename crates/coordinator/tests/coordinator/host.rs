@@ -205,6 +205,7 @@ impl Host<GroupCoordinator> {
             client_host: String::new(),
             api_version,
             requester: None,
+            may_add_topics: true,
         };
         self.handle(group::Input::Request { token: RequestToken(0), context, request });
     }

@@ -16,8 +16,10 @@ use crate::image::{ConfigMap, ConfigResource, ConfigResourceType, ConfigsImage, 
 
 /// The topic and group config in which the controller stores the [`FlowUser`].
 pub const FLOW_USER: &str = "ottla.flow.user";
-/// The value of [`FLOW_USER`] with which a super user gives a flow the rights of the nodes. It is not stored.
+/// The value of [`FLOW_USER`] with which a super user gives a flow the rights of the nodes.
 pub const NO_FLOW_USER: &str = "none";
+/// The value with which a super user deletes [`FLOW_USER`], or starts a flow without one. It is not stored.
+pub const UNSET_FLOW_USER: &str = "unset";
 
 /// All configs that make records flow. None has a default among the broker configs.
 pub(crate) static FLOW_CONFIGS: [FlowConfig; 5] = [
@@ -99,6 +101,15 @@ pub fn key_with_user(kind: ConfigResourceType, configs: &ConfigMap) -> Option<&'
     let mut flows = FLOW_CONFIGS.iter().filter(|config| config.kind == kind && config.has_user);
     let flow = flows.find(|config| configs.get(config.key).is_some_and(|value| config.is_on(value)))?;
     Some(flow.key)
+}
+
+/// Returns `true` if the flow of `resource` must wait, because the cluster has an authorizer and no user has
+/// chosen the rights of the flow. Any client could have configured it while there was no authorizer.
+#[must_use]
+pub fn lacks_user(config: &AuthorizerConfig, configs: &ConfigsImage, resource: &ConfigResource) -> bool {
+    let stored = configs.get(resource).and_then(|configs| configs.get(FLOW_USER));
+    let is_chosen = stored.is_some_and(|user| &**user == NO_FLOW_USER || FlowUser::parse(user).is_some());
+    config.is_enabled && !is_chosen
 }
 
 /// A transfer of records that the nodes perform because of a config.
@@ -196,7 +207,7 @@ pub struct FlowUser {
 
 impl FlowUser {
     /// Returns the stored user of a topic or a group. There is none if its flow was configured without an
-    /// authorizer, by Apache Kafka, or by an older version. Such a flow has the rights of the nodes.
+    /// authorizer, by Apache Kafka, or by an older version (see [`lacks_user`]), or has [`NO_FLOW_USER`].
     #[must_use]
     pub fn of(configs: &ConfigsImage, resource: &ConfigResource) -> Option<Self> {
         Self::in_configs(configs.get(resource)?)

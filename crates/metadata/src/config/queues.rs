@@ -4,6 +4,7 @@
 use super::{
     ConfigLayers, ConfigValue, DEAD_LETTER_TOPIC, broker_def, group_def, mirrors, tables, topic_def,
 };
+use crate::api_error::ApiError;
 use crate::config::validate::{Configs, is_true};
 use crate::image::{ConfigMap, ConfigResourceType};
 use crate::topic_name;
@@ -22,6 +23,9 @@ pub const DELAY_RETENTION_MS: &str = "ottla.delay.retention.ms";
 pub const DELAY_PAUSED: &str = "ottla.delay.paused";
 /// The topic config that enables conditional append.
 pub const CONDITIONAL_APPEND: &str = "ottla.conditional.append.enable";
+/// The topic config with the number of partitions to which a topic may grow, although a queue feature relies
+/// on the partition of each key. The controller deletes it when the topic has that many.
+pub const MOVE_KEYS_UP_TO: &str = "ottla.move.keys.up.to.partitions";
 /// The group config for per-key order.
 pub const SHARE_ORDERING: &str = "ottla.share.ordering";
 /// The group config for expired records.
@@ -59,22 +63,39 @@ pub fn needs_ottla(kind: ConfigResourceType, key: &str, value: &str) -> bool {
     def.and_then(|def| def.default_text()).is_some_and(|default| !value.trim().eq_ignore_ascii_case(default))
 }
 
-/// The consequence of added partitions for a group with per-key order.
-pub const MOVED_KEYS_BREAK_ORDER: &str = "a new record can overtake the unfinished ones of its key, although the group has \
-     per-key order";
-
-/// Returns the consequence of added partitions for a topic with this config, if its feature relies on a key
-/// staying in one partition.
+/// Returns `true` if a topic with these configs may grow to `total` partitions, whichever keys that moves.
 #[must_use]
-pub fn consequence_of_moved_keys(key: &str, value: &str) -> Option<&'static str> {
-    let consequence = match key {
-        CONDITIONAL_APPEND => "a condition does not see the earlier records of a key that has moved",
-        DELAY_SOURCE | DELAY_TARGET => {
-            "pending delayed records can reach another partition than new ones of their key"
-        }
-        _ => return None,
-    };
-    needs_ottla(ConfigResourceType::Topic, key, value).then_some(consequence)
+pub fn may_move_keys(configs: &ConfigMap, total: i32) -> bool {
+    moved_keys_limit(configs).is_some_and(|limit| total <= limit)
+}
+
+/// Returns the value of [`MOVE_KEYS_UP_TO`], if it is set.
+pub(crate) fn moved_keys_limit(configs: &ConfigMap) -> Option<i32> {
+    configs.get(MOVE_KEYS_UP_TO)?.trim().parse().ok()
+}
+
+/// Returns the error for the growth of `topic` to `total` partitions, which would have `consequence`. No
+/// other check of a CreatePartitions request has its code, `INVALID_CONFIG`.
+#[must_use]
+pub fn moved_keys_refusal(topic: &str, total: i32, consequence: &str) -> ApiError {
+    ApiError::invalid_config(format!(
+        "Adding partitions to {topic} moves keys: {consequence}. To accept that, run `ottla topic alter {topic} \
+         --partitions {total} --move-keys`, or first set the topic's config {MOVE_KEYS_UP_TO}={total}."
+    ))
+}
+
+/// Returns the consequence of added partitions for a topic with these configs, if one of its features relies
+/// on a key staying in one partition.
+pub(crate) fn consequence_of_moved_keys(configs: &ConfigMap) -> Option<&'static str> {
+    let is_on =
+        |key| configs.get(key).is_some_and(|value| needs_ottla(ConfigResourceType::Topic, key, value));
+    if is_on(CONDITIONAL_APPEND) {
+        Some("a condition does not see the earlier records of a key that has moved")
+    } else if is_on(DELAY_SOURCE) || is_on(DELAY_TARGET) {
+        Some("pending delayed records can reach another partition than new ones of their key")
+    } else {
+        None
+    }
 }
 
 /// Returns the names in a value of [`DELAY_SOURCE`] or [`DELAY_TARGET`].

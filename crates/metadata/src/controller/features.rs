@@ -16,9 +16,10 @@ use ottla_protocol::types::BrokerId;
 use super::{Controller, Outcome, RequestContext};
 use crate::api_error::ApiError;
 use crate::bootstrap::cluster_min_insync_replicas;
+use crate::config::DEAD_LETTER_TOPIC;
 use crate::features::{
-    ELIGIBLE_LEADER_REPLICAS_VERSION, KRAFT_VERSION, METADATA_VERSION, MetadataVersion, VersionRange,
-    feature_by_name, supported_features,
+    ELIGIBLE_LEADER_REPLICAS_VERSION, KRAFT_VERSION, METADATA_VERSION, MetadataVersion, SHARE_VERSION,
+    VersionRange, feature_by_name, supported_features,
 };
 use crate::image::{ConfigResource, ConfigResourceType};
 
@@ -26,6 +27,9 @@ use crate::image::{ConfigResource, ConfigResourceType};
 const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
+
+/// The first level of `share.version` that has dead letters.
+const DEAD_LETTERS_LEVEL: i16 = 2;
 
 /// The quorum's state of `kraft.version`, as input to [`Controller::update_features`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -159,7 +163,31 @@ impl Controller {
                 return reject(&reason);
             }
         }
+
+        if name == SHARE_VERSION && upgrade_type != UNSAFE_DOWNGRADE {
+            self.check_dead_letters_continue(level)?;
+        }
         Ok(Some(FeatureLevelRecord { name: name.to_string(), feature_level: level }.into()))
+    }
+
+    /// Checks that a new level of `share.version` turns off the dead letters of no group.
+    fn check_dead_letters_continue(&self, level: i16) -> Result<(), ApiError> {
+        let current = self.latest.features.level(SHARE_VERSION);
+        if level >= DEAD_LETTERS_LEVEL || current < DEAD_LETTERS_LEVEL {
+            return Ok(());
+        }
+
+        let configs = &self.latest.configs;
+        let Some((group, _)) = configs.groups().find(|(group, _)| configs.dead_letter_topic(group).is_some())
+        else {
+            return Ok(());
+        };
+        let message = format!(
+            "The group {group:.249} has a dead-letter topic, and would drop its failed records with \
+             {SHARE_VERSION} {level}. Delete {DEAD_LETTER_TOPIC} of every group first, or accept that with \
+             the option --unsafe."
+        );
+        Err(ApiError::new(ErrorCode::POLICY_VIOLATION, message))
     }
 
     /// Checks a new level of `metadata.version`. A downgrade must not cross a change of the metadata's

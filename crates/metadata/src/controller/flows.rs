@@ -7,7 +7,9 @@ use ottla_protocol::error::ErrorCode;
 use super::configs::{NewValues, VALUE_LENGTH_MAX};
 use super::{Controller, TopicAccess};
 use crate::api_error::ApiError;
-use crate::config::flows::{FLOW_CONFIGS, FLOW_USER, FlowConfig, FlowUser, MissingRight, NO_FLOW_USER};
+use crate::config::flows::{
+    FLOW_CONFIGS, FLOW_USER, FlowConfig, FlowUser, MissingRight, NO_FLOW_USER, UNSET_FLOW_USER,
+};
 use crate::config::queues::topic_names;
 use crate::config::{describe, validate};
 use crate::image::{ConfigMap, ConfigResource};
@@ -82,7 +84,8 @@ impl FlowChange<'_> {
     fn starts_flow(&self) -> bool {
         let is_set = matches!(self.values.get(self.config.key), Some(Some(_)));
         let is_same = self.other_end() == self.old_value(self.config.key).map(str::trim);
-        is_set && !(is_same && self.old_value(FLOW_USER).is_some())
+        let has_user = self.old_value(FLOW_USER).and_then(FlowUser::parse).is_some();
+        is_set && !(is_same && has_user)
     }
 
     /// Returns the key with which the change starts the flow, extends it, or names another user for it.
@@ -136,7 +139,7 @@ impl FlowChange<'_> {
         match requested {
             Some(Some(user)) if access.is_super_user() => user_named_by_super_user(user),
             Some(Some(user)) if Some(user) != old => user_named_by_tenant(user, access),
-            // Tools delete the keys that they do not know, which would give the flow the rights of the nodes.
+            // Tools delete the keys that they do not know, which would stop the flow.
             Some(None) if old.is_some() => Err(ApiError::new(
                 ErrorCode::POLICY_VIOLATION,
                 format!(
@@ -163,14 +166,16 @@ fn sender(access: &dyn TopicAccess) -> Result<Option<String>, ApiError> {
     Ok(user)
 }
 
-/// Returns the value to store for a `user` that a super user has named. It may name any user, or none, as a
-/// restore does.
+/// Returns the value to store for a `user` that a super user has named. It may name any user, choose the
+/// rights of the nodes, or leave the choice open, as a restore does.
 fn user_named_by_super_user(user: &str) -> Result<Option<String>, ApiError> {
-    if user == NO_FLOW_USER {
+    if user == UNSET_FLOW_USER {
         return Ok(None);
     }
-    if FlowUser::parse(user).is_none() {
-        let reason = format!("{FLOW_USER} must be `User:NAME from IP_ADDRESS` or `{NO_FLOW_USER}`.");
+    if user != NO_FLOW_USER && FlowUser::parse(user).is_none() {
+        let reason = format!(
+            "{FLOW_USER} must be `User:NAME from IP_ADDRESS`, `{NO_FLOW_USER}` or `{UNSET_FLOW_USER}`."
+        );
         return Err(ApiError::invalid_config(reason));
     }
     Ok(Some(user.to_owned()))

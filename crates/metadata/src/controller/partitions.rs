@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::config_record::ConfigRecord;
 use ottla_protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use ottla_protocol::messages::create_partitions_response::{
     CreatePartitionsResponse, CreatePartitionsTopicResult,
@@ -15,7 +16,8 @@ use ottla_protocol::types::BrokerId;
 use super::topics::quota_exceeded;
 use super::{Controller, Outcome, RequestContext, placement, policies};
 use crate::api_error::ApiError;
-use crate::image::TopicImage;
+use crate::config::queues;
+use crate::image::{ConfigResource, ConfigResourceType, TopicImage};
 use crate::policy::{Checker, Policies};
 use crate::snapshot::partition_record;
 use crate::topic_name;
@@ -114,6 +116,7 @@ impl Controller {
         topic_name::validate_partition_count(&request.name, total)
             .map_err(|reason| ApiError::new(ErrorCode::INVALID_PARTITIONS, reason))?;
         policies::check_growth(&request.name, total, context.access, checker)?;
+        let used_permission = self.check_moved_keys(request)?;
         context.quota.charge(additional).map_err(quota_exceeded)?;
 
         let replica_lists = match &request.assignments {
@@ -145,7 +148,37 @@ impl Controller {
             let pinned = self.latest.configs.pinned_partitions(&topic.name);
             records.extend(self.pin(&topic.name, &pinned, [first..=request.count - 1]));
         }
+        records.extend(used_permission);
         Ok(records)
+    }
+
+    /// Checks that no feature of the topic relies on the partition of a key, or that the topic has the
+    /// permission to move keys. Returns the record that deletes a permission which the request uses up.
+    ///
+    /// The metadata does not show the topics of a group, so the broker checks per-key order before it
+    /// forwards the request.
+    fn check_moved_keys(&self, request: &CreatePartitionsTopic) -> Result<Option<MetadataRecord>, ApiError> {
+        let CreatePartitionsTopic { name, count, .. } = request;
+        let configs = self.latest.configs.get_or_empty(&ConfigResource::topic(name));
+
+        // The keys of a mirror topic have moved at its source already.
+        if let Some(consequence) = queues::consequence_of_moved_keys(&configs)
+            && !queues::may_move_keys(&configs, *count)
+            && !self.latest.configs.mirror_topics().contains_key(name.as_str())
+        {
+            return Err(queues::moved_keys_refusal(name, *count, consequence));
+        }
+
+        if queues::moved_keys_limit(&configs).is_none_or(|limit| *count < limit) {
+            return Ok(None);
+        }
+        let deletion = ConfigRecord {
+            resource_type: ConfigResourceType::Topic.id(),
+            resource_name: name.clone(),
+            name: queues::MOVE_KEYS_UP_TO.to_owned(),
+            value: None,
+        };
+        Ok(Some(deletion.into()))
     }
 
     fn check_added_assignments(

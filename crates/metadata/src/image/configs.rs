@@ -213,10 +213,15 @@ impl ConfigsImage {
     /// Returns `true` if a group has a dead-letter link with the scope `mirror`. O(groups with configs).
     #[must_use]
     pub fn has_links_of(&self, mirror: &str) -> bool {
+        self.groups().any(|(_, configs)| configs.get(LINK_SCOPE).is_some_and(|scope| scope.trim() == mirror))
+    }
+
+    /// Returns the id and the configs of each group that has configs.
+    pub fn groups(&self) -> impl Iterator<Item = (&Arc<str>, &ConfigMap)> {
         self.resources
             .range(ConfigResource::group("")..)
             .take_while(|(resource, _)| resource.kind == ConfigResourceType::Group)
-            .any(|(_, configs)| configs.get(LINK_SCOPE).is_some_and(|scope| scope.trim() == mirror))
+            .map(|(resource, configs)| (&resource.name, configs))
     }
 
     /// Returns the groups that have configs which `mirror` has written. O(resources with configs).

@@ -1,6 +1,6 @@
 //! The state of a cluster that limits its return to Apache Kafka.
 
-use ottla_metadata::config::flows::{FLOW_USER, NO_FLOW_USER};
+use ottla_metadata::config::flows::{FLOW_USER, UNSET_FLOW_USER};
 use ottla_metadata::config::followed::{FOLLOWED, LINK_SCOPE};
 use ottla_metadata::config::protection::DELETE_PROTECTION;
 use ottla_metadata::config::schemas;
@@ -180,7 +180,7 @@ impl WayBack {
         } else if key == FLOW_USER {
             self.warnings.push(format!(
                 "{subject} has {key}={value}, which Kafka does not honor: remove it with `ottla {command} \
-                 --set {key}={NO_FLOW_USER}`"
+                 --set {key}={UNSET_FLOW_USER}`"
             ));
         } else if key == ACK_DURABILITY
             || key == queues::BACKOFF_MODE

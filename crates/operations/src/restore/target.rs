@@ -10,7 +10,7 @@ use ottla_client::{
     Error, IsolationLevel, NewTopic, OffsetSpec, PatternType, Producer, Record, ResourceType, TopicPartition,
 };
 use ottla_metadata::config::DEAD_LETTER_TOPIC;
-use ottla_metadata::config::flows::{FLOW_USER, NO_FLOW_USER};
+use ottla_metadata::config::flows::{FLOW_USER, UNSET_FLOW_USER};
 use ottla_metadata::restore::RestoredTopic;
 use ottla_metadata::topic_name::{CONSUMER_OFFSETS, REMOTE_LOG_METADATA};
 use ottla_protocol::collect::CollectTree;
@@ -431,7 +431,7 @@ fn acl(acl: &AclBackup) -> Acl {
 /// Returns the changes that restore each config. A dead-letter topic is set together with its user, because
 /// the controller would otherwise store the user of the restore.
 fn config_changes(configs: &BTreeMap<String, String>) -> BTreeMap<&str, Vec<ConfigChange>> {
-    let user = configs.get(FLOW_USER).map_or(NO_FLOW_USER, String::as_str);
+    let user = configs.get(FLOW_USER).map_or(UNSET_FLOW_USER, String::as_str);
 
     let mut by_key = BTreeMap::new();
     for (key, value) in configs.iter().filter(|(key, _)| *key != FLOW_USER) {
@@ -456,7 +456,7 @@ mod tests {
             BTreeMap::from([(DEAD_LETTER_TOPIC, changes)])
         };
         let mut configs = BTreeMap::from([(DEAD_LETTER_TOPIC.to_owned(), "dlq".to_owned())]);
-        assert_eq!(config_changes(&configs), expected(NO_FLOW_USER));
+        assert_eq!(config_changes(&configs), expected(UNSET_FLOW_USER));
 
         configs.insert(FLOW_USER.to_owned(), "User:app from ::1".to_owned());
         assert_eq!(config_changes(&configs), expected("User:app from ::1"));

@@ -189,7 +189,14 @@ Examples:
 Examples:
   ottla cluster downgrade --feature share.version=1
   ottla cluster downgrade --release-version 4.3 --dry-run")]
-    Downgrade(FeatureOptions),
+    Downgrade {
+        /// The new levels.
+        #[command(flatten)]
+        options: FeatureOptions,
+        /// Lower share.version even if groups have dead-letter topics; they then drop their failed records
+        #[arg(long = "unsafe")]
+        is_unsafe: bool,
+    },
 }
 
 /// Subcommands of `ottla cluster reassignments`.

@@ -59,6 +59,9 @@ pub struct ProduceOptions {
     /// Header to add to every record; repeatable
     #[arg(long, short = 'H', value_name = "NAME=VALUE")]
     pub header: Vec<KeyValue>,
+    /// Send a --header with a delay or a condition that the topic ignores, or with a time in seconds
+    #[arg(long)]
+    pub unchecked_headers: bool,
     /// Text that represents a null key or value
     #[arg(long, value_name = "TEXT")]
     pub null: Option<String>,

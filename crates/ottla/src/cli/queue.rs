@@ -31,8 +31,8 @@ pub enum QueueCommand {
     ///
     /// The group reads only committed records, and retries a failed one with a backoff. Its dead letters have
     /// copies of their records, and do not expire. Whatever exists is kept, except for the settings that an
-    /// option names. Dead letters need share.version 2, which is raised only after a confirmation or with
-    /// --yes.
+    /// option names, and for a retention that a topic has only from the brokers' defaults. Dead letters need
+    /// share.version 2, which is raised only after a confirmation or with --yes.
     #[command(after_help = "\
 Examples:
   ottla queue create jobs
@@ -77,9 +77,8 @@ Examples:
     },
     /// Send the records of dead letters back to their topic.
     ///
-    /// They are appended again with their headers, but without their expiry, so every group that reads the
-    /// topic gets them again. The dead letters stay in their topic, and the group GROUP.redrive remembers
-    /// which were sent back.
+    /// They are appended again with their headers, but without their expiry. The dead letters stay in their
+    /// topic, and the group GROUP.redrive remembers which were sent back.
     #[command(after_help = "\
 Examples:
   ottla queue redrive workers --dry-run
@@ -93,6 +92,9 @@ Examples:
         /// Give up the dead letters that cannot be sent back, instead of stopping at the first
         #[arg(long)]
         skip: bool,
+        /// Send records to a topic that other groups read too, although those get them a second time
+        #[arg(long)]
+        to_all_groups: bool,
         /// Send a record to the partition that Java's producer now selects for its key, as is needed after
         /// partitions were added [default: its former partition]
         #[arg(long)]
@@ -115,7 +117,7 @@ Examples:
 pub struct QueueCreateOptions {
     /// The topic that receives the jobs
     pub name: String,
-    /// The share group of the workers; name it again to change the queue [default: NAME]
+    /// The share group of the workers; an existing queue needs it, unless its group is NAME [default: NAME]
     #[arg(long, value_name = "ID")]
     pub group: Option<String>,
     /// Number of partitions [default: the broker's]
@@ -127,7 +129,7 @@ pub struct QueueCreateOptions {
     /// The topic for the jobs that have failed [default: dlq.NAME]
     #[arg(long, value_name = "TOPIC")]
     pub dead_letter_topic: Option<String>,
-    /// Delete the jobs after this time, whether or not they are done [default: never, for a new topic]
+    /// Delete the jobs after this time, whether or not they are done [default: the topic's own, or never]
     #[arg(long, value_name = "DURATION")]
     pub retention: Option<Span>,
     /// Also set up the delay topic NAME.later; DURATION delays its records that have no header

@@ -246,6 +246,9 @@ pub struct TopicAlterOptions {
     /// New number of partitions; must be greater than the current number
     #[arg(long, short, value_name = "N")]
     pub partitions: Option<i32>,
+    /// Add partitions even if the topic has conditions, delays or per-key order, which moved keys break
+    #[arg(long = "move-keys", requires = "partitions")]
+    pub may_move_keys: bool,
     /// New number of replicas per partition; must be at least min.insync.replicas
     #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub replication_factor: Option<u16>,

@@ -85,8 +85,10 @@ impl ClusterAdmin {
             },
             ClusterCommand::Features => self.features().await,
             ClusterCommand::Upgrade(options) => self.update_features(&options, UpgradeType::Upgrade).await,
-            ClusterCommand::Downgrade(options) => {
-                self.update_features(&options, UpgradeType::SafeDowngrade).await
+            ClusterCommand::Downgrade { options, is_unsafe } => {
+                let direction =
+                    if is_unsafe { UpgradeType::UnsafeDowngrade } else { UpgradeType::SafeDowngrade };
+                self.update_features(&options, direction).await
             }
         }
     }

@@ -46,7 +46,9 @@ pub async fn run(mut options: ProduceOptions) -> anyhow::Result<ExitCode> {
     ensure!(linger < options.cluster.timeout.0, "--timeout must be longer than --linger");
 
     let client = super::connect(&options.cluster, super::CREATION_WAIT).await?;
-    super::queue::warn_of_headers(&client, &options.topic, &options.header).await;
+    if !options.unchecked_headers {
+        super::queue::check_headers(&client, &options.topic, &options.header).await?;
+    }
     let result = produce(&client, &options).await;
     super::close(&client).await;
 

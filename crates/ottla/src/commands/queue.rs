@@ -6,7 +6,8 @@ mod topics;
 use std::io::Write;
 use std::process::ExitCode;
 
-use ottla_client::{Client, ConsumerRecord, RecordReader};
+use anyhow::ensure;
+use ottla_client::{Client, ConfigResource, ConsumerRecord, RecordReader};
 use ottla_metadata::config::queues::{CONDITIONAL_APPEND, DELAY_DEFAULT_MS, DELAY_MAX_MS, DELAY_TARGET};
 use ottla_protocol::record::queue_headers::{
     DELAY_MS, DELIVER_AT, EXPECTED_OFFSET, EXPIRES_AT, KEY_UNCHANGED_SINCE,
@@ -36,8 +37,20 @@ pub async fn run(args: QueueArgs) -> anyhow::Result<ExitCode> {
         QueueCommand::List { groups } => list(&client, groups, is_json).await,
         QueueCommand::Delay(options) => delay(&client, options, is_json).await,
         QueueCommand::DeadLetters { group, count } => dead_letters(&client, &group, count, is_json).await,
-        QueueCommand::Redrive { group, count, skip, by_key, trust_copies, trust_offsets, confirmation } => {
+        QueueCommand::Redrive {
+            group,
+            count,
+            skip,
+            to_all_groups,
+            by_key,
+            trust_copies,
+            trust_offsets,
+            confirmation,
+        } => {
             let mut reader = open(&client, &group).await?;
+            if to_all_groups {
+                reader.allow_other_groups();
+            }
             if trust_copies {
                 reader.trust_copies();
             }
@@ -56,34 +69,43 @@ pub async fn run(args: QueueArgs) -> anyhow::Result<ExitCode> {
     result.map(|()| ExitCode::SUCCESS)
 }
 
-/// Warns of the queue headers among `headers` that `topic` ignores, or whose time is not in milliseconds.
-pub(super) async fn warn_of_headers(client: &Client, topic: &str, headers: &[KeyValue]) {
+/// Checks the queue headers among `headers`. The configs are not checked if the user may not describe them.
+///
+/// Errors: `topic` would ignore one, and so deliver the record at once or without its condition. Or a time is
+/// not in milliseconds.
+pub(super) async fn check_headers(client: &Client, topic: &str, headers: &[KeyValue]) -> anyhow::Result<()> {
+    const OVERRIDE: &str = "To send the header as it is, add --unchecked-headers.";
     // A Unix time in seconds has at most 10 digits.
     const SECONDS: std::ops::Range<u64> = 1_000_000_000..10_000_000_000;
-    for KeyValue { key, value } in headers {
-        if [DELIVER_AT, EXPIRES_AT].contains(&&**key)
-            && value.parse().is_ok_and(|time: u64| SECONDS.contains(&time))
-        {
-            eprintln!("warning: {key}={value} is in 1970, because its unit is milliseconds");
-        }
 
-        let (config, remedy) = match &**key {
+    for KeyValue { key, value } in headers {
+        let is_time = [DELIVER_AT, EXPIRES_AT].contains(&&**key);
+        ensure!(
+            !(is_time && value.parse().is_ok_and(|time: u64| SECONDS.contains(&time))),
+            "{key}={value} is in 1970, because its unit is milliseconds\n  {OVERRIDE}"
+        );
+
+        // A delay topic rejects a condition itself.
+        let (enabling_keys, remedy) = match &**key {
             DELIVER_AT | DELAY_MS => {
-                (DELAY_TARGET, "produce to a delay topic, see `ottla queue delay --help`")
+                (vec![DELAY_TARGET], "Produce to a delay topic, see `ottla queue delay --help`.")
             }
             EXPECTED_OFFSET | KEY_UNCHANGED_SINCE => {
-                (CONDITIONAL_APPEND, "it needs ottla.conditional.append.enable=true")
+                (vec![CONDITIONAL_APPEND, DELAY_TARGET], "It needs ottla.conditional.append.enable=true.")
             }
             _ => continue,
         };
 
-        // The warning is only a hint, so a failure to read the config is ignored.
-        let configs = client.admin().describe_topic_config(&[topic], config).await;
-        let Ok(by_topic) = configs else { continue };
-        if by_topic.get(topic).is_none_or(|value| ["", "false"].contains(&&**value)) {
-            eprintln!("warning: topic {topic} ignores the header {key}: {remedy}");
-        }
+        lookup::topic(client, topic).await?;
+        let resource = ConfigResource::Topic(topic.to_owned());
+        let Ok(configs) = client.admin().describe_configs(&resource).await else { continue };
+        let is_enabled = configs.iter().any(|config| {
+            enabling_keys.iter().any(|key| *key == config.name)
+                && config.value.as_deref().is_some_and(|value| !["", "false"].contains(&value))
+        });
+        ensure!(is_enabled, "topic {topic} ignores the header {key}\n  {remedy} {OVERRIDE}");
     }
+    Ok(())
 }
 
 /// Returns the ids of all share groups. Errors: one of `named` is not among them.
@@ -318,9 +340,7 @@ async fn redrive(
             );
         }
 
-        confirmation.confirm(&format!(
-            "Append up to {records} to their topic again, for every group that reads it?"
-        ))?;
+        confirmation.confirm(&format!("Append up to {records} to their topic again?"))?;
 
         let mut progress = |done: queues::Redriven| {
             if done.sent + done.skipped < total {

@@ -87,6 +87,9 @@ async fn copy_follows_its_source_and_is_read_only_until_the_promotion() {
     copy.shell.prints("topic describe orders", "", "7200000").await;
     assert!(copy.nodes[0].http().get("/mirrors").await.body.contains("clicks"));
     assert!(!copy.run("group list").contains("__ottla"));
+    let progress = async || copy.admin.list_group_offsets("__ottla.mirror.prod").await.ok()?.pop_first();
+    eventually("the mirror has stored its progress", progress).await;
+    copy.shell.fails("group delete __ottla.mirror.prod --yes", "the progress of a mirror");
 
     copy.run("mirror pause prod --topic orders");
     source.shell.run("produce orders --partition 0", "d\n").unwrap();

@@ -2,7 +2,7 @@
 
 use ottla_client::{
     Acks, CommittedOffset, Compression, GroupLock, Header, Headers, Offset, ProduceError, Producer, Record,
-    Timestamp, TopicPartition, partition_for_key,
+    Timestamp, TopicFetch, TopicPartition, partition_for_key,
 };
 use ottla_protocol::record::dead_letter;
 use ottla_protocol::record::reader::{HEADER_COUNT_MAX, StoredRecord};
@@ -74,8 +74,10 @@ async fn overwritten_checkpoint_stops_the_releases_until_it_is_deleted() {
     let cluster = start().await;
     cluster.create("jobs.later", "--partitions 1 -c ottla.delay.target=jobs").await;
     cluster.shell.run("produce jobs.later", "due\n").unwrap();
-    let offsets = [(TopicPartition::new("jobs.later", 0), Offset(1))];
-    cluster.admin.alter_group_offsets("__ottla.delay.jobs.later", &offsets).await.unwrap();
+    let metadata = Some("of a newer version".to_owned());
+    let unreadable = CommittedOffset { offset: Offset(1), leader_epoch: LeaderEpoch::UNKNOWN, metadata };
+    let offsets = [(TopicPartition::new("jobs.later", 0), unreadable)];
+    cluster.admin.commit_group_offsets("__ottla.delay.jobs.later", &offsets).await.unwrap();
     cluster.create("jobs", "-c ottla.delay.source=jobs.later").await;
 
     let remedy = "group delete-offsets __ottla.delay.jobs.later --topic jobs.later:0";
@@ -375,7 +377,7 @@ async fn dropped_records_are_counted_after_their_workers_have_left() {
 }
 
 #[tokio::test]
-async fn created_queue_loses_no_job_and_warns_of_added_partitions() {
+async fn created_queue_loses_no_job() {
     let node = node().set("log.retention.bytes", "1000000").set("group.initial.rebalance.delay.ms", "0");
     let cluster = Cluster::start([node.set("share.coordinator.state.topic.num.partitions", "1")]).await;
     let create =
@@ -409,12 +411,181 @@ async fn created_queue_loses_no_job_and_warns_of_added_partitions() {
     cluster.prints("queue redrive workers", "sent 1 record back");
     let again = cluster.run(&format!("{WORK} --print headers"));
     assert!(again.contains("trace") && !again.contains("dlq") && !again.contains("origin"), "{again}");
+}
 
-    cluster.run("topic alter jobs --set ottla.conditional.append.enable=true");
-    for warning in ["in group workers", "pending delayed records", "a condition does not see"] {
-        cluster.prints("topic alter jobs --partitions 2 --dry-run", warning);
+#[tokio::test]
+async fn cleanup_of_empty_groups_keeps_the_progress_of_a_delay_topic_until_that_is_erased() {
+    const GROUP: &str = "__ottla.delay.jobs.later";
+    let node = node().set("transaction.state.log.num.partitions", "1");
+    let cluster = Cluster::start([node.set("ottla.trash.retention.ms", "3600000")]).await;
+    cluster.create("jobs", "--partitions 1").await;
+    cluster.run("queue delay jobs");
+    cluster.shell.run("produce jobs.later", "due\n").unwrap();
+    cluster.shell.prints("consume jobs --read-committed", "", "due").await;
+    let has_progress = async || !cluster.admin.list_group_offsets(GROUP).await.unwrap().is_empty();
+    eventually("the progress is committed", async || has_progress().await.then_some(())).await;
+
+    assert!(!cluster.run("group list").contains(GROUP));
+    cluster.shell.fails(&format!("group delete {GROUP} --yes"), "Delete the delay topic instead");
+    cluster.shell.fails(&format!("group delete-offsets {GROUP} --topic jobs.later --yes"), "the progress of");
+    cluster.shell.fails(&format!("group reset {GROUP} --all-topics --to-earliest --yes"), "the progress of");
+    let url = format!("/api/v1/groups?id={GROUP}&confirm={GROUP}");
+    assert_eq!(cluster.nodes[0].http().send("DELETE", &url, Value::Null).await.status, 400);
+
+    cluster.run("topic delete jobs.later --yes");
+    eventually("the offsets are in the trash", async || (!has_progress().await).then_some(())).await;
+    cluster.shell.fails(&format!("group delete {GROUP} --yes"), "ottla trash empty");
+    cluster.run("trash empty jobs.later --yes");
+    cluster.shell.prints(&format!("group delete {GROUP} --yes"), "", "deleted group").await;
+}
+
+#[tokio::test]
+async fn cleanup_of_empty_groups_keeps_the_progress_of_a_redrive_but_no_group_of_a_similar_name() {
+    let cluster = start_with_dead_letters().await;
+    cluster.prints("queue redrive workers", "sent 3 records back");
+
+    cluster.shell.fails("group delete workers.redrive --yes", "which dead letters were sent back");
+    cluster.shell.fails("group delete-offsets workers.redrive --topic dlq.jobs --yes", "the progress of");
+    cluster.shell.fails("group reset workers.redrive --all-topics --to-earliest --yes", "the progress of");
+    cluster.prints("queue redrive workers", "sent 0 records back");
+
+    cluster.run("group reset other.redrive --topic dlq.jobs --to-latest --yes");
+    cluster.run("group reset other.redrive --all-topics --to-earliest --yes");
+    cluster.run("group delete other.redrive --yes");
+
+    cluster.run("group alter workers --delete errors.deadletterqueue.topic.name");
+    cluster.shell.prints("group delete workers.redrive --yes", "", "deleted group").await;
+}
+
+#[tokio::test]
+async fn partitions_that_would_move_keys_need_a_permission_for_each_growth() {
+    let cluster = start().await;
+    cluster.run("queue create ordered --partitions 1 --ordered");
+    cluster.run("queue create delayed --partitions 1 --delay");
+    cluster.create("accounts", "--partitions 1 -c ottla.conditional.append.enable=true").await;
+    cluster.create("plain", "--partitions 1").await;
+    cluster.run("topic alter plain --partitions 2");
+
+    for (topic, reason) in [
+        ("ordered", "per-key order"),
+        ("delayed", "pending delayed records"),
+        ("delayed.later", "pending delayed records"),
+        ("accounts", "a condition does not see"),
+    ] {
+        let refusal = cluster.admin.create_partitions(topic, 2).await.unwrap_err().to_string();
+        assert!(refusal.contains(reason) && refusal.contains("--move-keys"), "{refusal}");
+        cluster.shell.fails(&format!("topic alter {topic} --partitions 2 --yes"), reason);
+        cluster.run(&format!("topic alter {topic} --partitions 2 --move-keys --dry-run"));
+        cluster.run(&format!("topic alter {topic} --partitions 2 --move-keys"));
+        assert!(!cluster.run(&format!("topic describe {topic}")).contains("ottla.move.keys"));
+
+        let http = cluster.nodes[0].http();
+        let url = format!("/api/v1/topics/{topic}/partitions");
+        let refused = http.send("POST", &url, json!({ "count": 3 })).await;
+        assert!(refused.status == 400 && refused.body.contains(reason), "{}", refused.body);
+        assert_eq!(http.send("POST", &url, json!({ "count": 3, "move_keys": true })).await.status, 200);
+
+        cluster.run(&format!("topic alter {topic} --set ottla.move.keys.up.to.partitions=4"));
+        assert!(cluster.admin.create_partitions(topic, 5).await.is_err());
+        cluster.admin.create_partitions(topic, 4).await.unwrap();
     }
-    cluster.prints("topic alter jobs --partitions 2 --dry-run", "topic alter jobs.later --partitions 2");
+}
+
+#[tokio::test]
+async fn commands_that_would_drop_or_repeat_jobs_need_their_override() {
+    let cluster = start_with_dead_letters().await;
+    cluster.shell.fails("queue create jobs --retries 3", "the share group workers reads jobs");
+    cluster.run("queue create jobs --group workers --retries 3");
+
+    cluster.run("queue create jobs --group jobs --dead-letter-topic dlq.second");
+    cluster.run("queue create jobs --retries 3");
+    cluster.shell.fails("queue redrive workers --skip", "the group jobs also reads jobs");
+    cluster.prints("queue redrive workers --to-all-groups", "sent 3 records back");
+
+    for header in ["ottla-delay-ms=5000", "ottla-expected-offset=0", "ottla-expires-at=1800000000"] {
+        cluster.shell.fails(&format!("produce jobs -H {header}"), "--unchecked-headers");
+        cluster.shell.run(&format!("produce jobs -H {header} --unchecked-headers"), "x\n").unwrap();
+    }
+
+    cluster.shell.fails("cluster downgrade --feature share.version=1", "--unsafe");
+    cluster.prints("cluster downgrade --feature share.version=1 --unsafe", "from 2 to 1");
+}
+
+#[tokio::test]
+async fn queue_on_an_existing_topic_keeps_only_its_own_retention() {
+    let cluster = start().await;
+    cluster.create("inherited", "").await;
+    cluster.create("own", "-c retention.ms=3600000").await;
+
+    for (topic, expected) in [("inherited", "-1"), ("own", "3600000")] {
+        cluster.run(&format!("queue create {topic}"));
+        let values = cluster.admin.describe_topic_config(&[topic], "retention.ms").await.unwrap();
+        assert_eq!(values[topic], expected);
+    }
+}
+
+#[tokio::test]
+async fn copies_keep_the_codec_of_their_records() {
+    let cluster = start().await;
+    cluster.run("queue create jobs --group workers --partitions 1 --delay");
+    produce_compressed(&cluster, vec![with_value_size("jobs.later", 900_000)]).await.unwrap();
+    cluster.run(&format!("{WORK} --reject --format {{offset}}"));
+    cluster.wait_for("queue dead-letters workers", |letters| letters.as_array().unwrap().len() == 1).await;
+
+    let client = cluster.admin.client();
+    for name in ["jobs", "dlq.jobs"] {
+        let topic = client.topic(name).await.unwrap();
+        let fetch = TopicFetch::new(name, topic.id).partition(0, Offset(0), 2 << 20);
+        let fetched =
+            client.fetch_partition(topic.partitions[0].leader.unwrap(), fetch).await.unwrap().unwrap();
+        let size = fetched.records.unwrap().len();
+        assert!((100..10_000).contains(&size), "{name} has {size} bytes");
+    }
+}
+
+#[tokio::test]
+async fn only_a_writer_of_the_dead_letter_topic_adds_a_topic_to_a_group() {
+    let (_node, admin, eve) =
+        start_with_eve(&["--topic jobs --topic own --group workers --operation read,describe-configs"]).await;
+    let run = |line: &str| admin.run(line, "").unwrap();
+    run("queue create jobs --group workers --partitions 1 --yes");
+    run("topic create own --partitions 1");
+    for topic in ["jobs", "own"] {
+        admin.run(&format!("produce {topic}"), "record\n").unwrap();
+    }
+
+    let reject_own = "consume own --share-group workers --count 1 --reject";
+    eve.prints(WORK, "", "record").await;
+    eve.fails(reject_own, "TOPIC_AUTHORIZATION_FAILED");
+    eve.fails("group reset workers --topic own --to-earliest --yes", "dead-letter topic");
+
+    run("group reset workers --topic own --to-earliest --yes");
+    assert_eq!(eve.run(reject_own, "").unwrap(), "record\n");
+}
+
+#[tokio::test]
+async fn links_from_before_the_authorizer_wait_for_a_user() {
+    let mut cluster = start().await;
+    cluster.run("queue create jobs --group workers --partitions 1 --delay");
+    cluster.nodes[0].stop(Signal::TERM).await;
+    let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    cluster.nodes[0]
+        .arguments
+        .extend(["--set", authorizer, "--set", "super.users=User:ANONYMOUS"].map(String::from));
+    cluster.nodes[0].start().await;
+
+    cluster.shell.run("produce jobs.later", "due\n").unwrap();
+    let finding = wait_for_finding(&cluster, "delay_blocked").await;
+    assert!(finding.to_string().contains("no user's rights were checked"), "{finding}");
+    assert_eq!(cluster.run("consume jobs"), "");
+    cluster.run("topic alter jobs.later --set ottla.delay.target=jobs --yes");
+    cluster.prints(&format!("{WORK} --reject"), "due");
+
+    let finding = wait_for_finding(&cluster, "dead_letters_blocked").await;
+    assert!(finding.to_string().contains("no user's rights were checked"), "{finding}");
+    assert_eq!(cluster.run("consume dlq.jobs"), "");
+    cluster.run("group alter workers --set errors.deadletterqueue.topic.name=dlq.jobs");
+    cluster.shell.prints("consume dlq.jobs", "", "due").await;
 }
 
 #[tokio::test]
@@ -555,7 +726,7 @@ async fn dead_letters_have_the_current_rights_of_the_user_who_named_their_topic(
 }
 
 #[tokio::test]
-async fn redrive_passes_foreign_letters_and_sends_no_forged_copy() {
+async fn redrive_stops_at_foreign_letters_and_sends_no_forged_copy() {
     let (_node, admin, eve) =
         start_with_eve(&["--topic dlq.eve --topic jobs --group * --operation all"]).await;
     let run = |line: &str| admin.run(line, "").unwrap();
@@ -573,10 +744,11 @@ async fn redrive_passes_foreign_letters_and_sends_no_forged_copy() {
     run(WORK);
 
     forge("hidden", "foreign\n");
-    eve.prints("queue redrive workers", "", "sent 0 records back").await;
-    assert!(run("queue dead-letters workers").contains("foreign"));
     forge("jobs", "real\n");
-    eve.prints("queue redrive workers --count 1", "", "sent 1 record back").await;
+    eve.prints("queue dead-letters workers", "", "real").await;
+    eve.fails("queue redrive workers", "you have no right on its topic");
+    assert!(run("queue dead-letters workers").contains("foreign"));
+    eve.prints("queue redrive workers --skip", "", "sent 1 record back").await;
 
     forge("jobs", "forged\n");
     admin.fails("queue redrive workers", "--trust-copies");

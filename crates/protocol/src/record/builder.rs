@@ -240,16 +240,39 @@ impl BatchBuilder {
         if self.record_count == 0 {
             return Vec::new();
         }
+
+        if self.options.compression != Compression::None {
+            self.bytes = self.compressed(self.options.compression, self.options.compression_level);
+        }
+        self.seal()
+    }
+
+    /// Like [`Self::build`], with `compression` instead of the codec of the options. Records that the codec
+    /// does not shrink stay uncompressed, so the batch never exceeds [`Self::uncompressed_size`].
+    #[must_use]
+    pub fn build_smallest(mut self, compression: Compression) -> Vec<u8> {
+        self.options.compression = Compression::None;
+        if compression != Compression::None {
+            let compressed = self.compressed(compression, None);
+            if compressed.len() < self.bytes.len() {
+                self.options.compression = compression;
+                self.bytes = compressed;
+            }
+        }
+        self.seal()
+    }
+
+    /// Returns the compressed records, after space for the header.
+    fn compressed(&self, compression: Compression, level: Option<i32>) -> Vec<u8> {
+        let mut compressed = vec![0; RECORD_BATCH_OVERHEAD];
+        compress_onto(compression, level, &self.bytes[RECORD_BATCH_OVERHEAD..], &mut compressed);
+        compressed
+    }
+
+    /// Writes the header before the records, which must have the codec of the options.
+    fn seal(mut self) -> Vec<u8> {
         let Some(last_offset) = self.last_offset else { return Vec::new() };
         let options = self.options;
-
-        // Only the records are compressed. The new buffer starts with space for the header, like the old one.
-        if options.compression != Compression::None {
-            let mut compressed = vec![0; RECORD_BATCH_OVERHEAD];
-            let records = &self.bytes[RECORD_BATCH_OVERHEAD..];
-            compress_onto(options.compression, options.compression_level, records, &mut compressed);
-            self.bytes = compressed;
-        }
 
         let last_offset_delta =
             i32::try_from(last_offset.0 - options.base_offset.0).expect("checked at append");

@@ -9,8 +9,12 @@ use super::reader::StoredRecord;
 pub const KAFKA_PREFIX: &str = "__dlq.errors.";
 /// The header with the id of the record's topic.
 pub const ORIGIN_TOPIC_ID: &str = "ottla-origin-topic-id";
-/// The header with the record's [`checksum`]. It is missing if the record could not, or may not, be read.
+/// The header with the record's [`checksum`]. Only a dead letter with a copy has it, because a reader could
+/// otherwise use it to test guesses of the record.
 pub const ORIGIN_CHECKSUM: &str = "ottla-origin-checksum";
+/// The header with the record's timestamp in milliseconds, which a dead letter without a copy has instead of
+/// the checksum. It is missing if the record could not, or may not, be read.
+pub const ORIGIN_TIMESTAMP: &str = "ottla-origin-timestamp";
 
 /// Returns `true` for a header that names the origin. A dead letter takes no such header from its record.
 #[must_use]
@@ -18,6 +22,7 @@ pub fn names_origin(name: &[u8]) -> bool {
     name.starts_with(KAFKA_PREFIX.as_bytes())
         || name == ORIGIN_TOPIC_ID.as_bytes()
         || name == ORIGIN_CHECKSUM.as_bytes()
+        || name == ORIGIN_TIMESTAMP.as_bytes()
 }
 
 /// Returns `true` for a header that neither a dead letter nor a redriven record takes from the original. With

@@ -161,6 +161,16 @@ impl AnyHeader {
         Offset(self.last_offset().0.wrapping_add(1))
     }
 
+    /// Returns the codec of the records, or `None` if they are not compressed or the codec is unknown.
+    #[must_use]
+    pub fn codec(&self) -> Option<Compression> {
+        let compression = match self {
+            Self::Current(header) => header.attributes.compression(),
+            Self::Legacy(header) => header.compression(),
+        };
+        compression.ok().filter(|codec| *codec != Compression::None)
+    }
+
     /// Returns the largest timestamp, or `NONE`.
     #[must_use]
     pub const fn max_timestamp(&self) -> Timestamp {

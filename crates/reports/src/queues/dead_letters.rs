@@ -67,6 +67,8 @@ pub struct DeadLetters {
     trusts_copies: bool,
     /// `true` if a record of [`Identity::Unknown`] counts as the original.
     trusts_offsets: bool,
+    /// `true` if a redrive may append to a topic that other groups read too.
+    may_reach_other_groups: bool,
 }
 
 impl DeadLetters {
@@ -91,9 +93,10 @@ impl DeadLetters {
             _ => error.into(),
         })?;
 
-        // A group has a flow user if the cluster has ACLs. A user who may not write to the source may then be
-        // able to produce a forged dead letter, so copies are not trusted by default.
-        Ok(Self { trusts_copies: value(FLOW_USER).is_none(), ..letters })
+        // With ACLs, a user who may not write to the source may be able to produce a forged dead letter, so
+        // copies are not trusted by default. A stored user is a sign of ACLs, which saves the request.
+        let trusts_copies = value(FLOW_USER).is_none() && !may_have_authorizer(client).await;
+        Ok(Self { trusts_copies, ..letters })
     }
 
     /// Lets [`Self::redrive`] send the copies of records that their topic does not have.
@@ -105,6 +108,12 @@ impl DeadLetters {
     /// not.
     pub fn trust_offsets(&mut self) {
         self.trusts_offsets = true;
+    }
+
+    /// Lets [`Self::redrive`] append to a topic that other groups read too, although they then get each
+    /// record a second time.
+    pub fn allow_other_groups(&mut self) {
+        self.may_reach_other_groups = true;
     }
 
     pub(super) async fn of_topic(client: &Client, group: &str, topic: &str) -> Result<Self, Error> {
@@ -126,6 +135,7 @@ impl DeadLetters {
             reader: RecordReader::standalone(SIZE_MAX),
             trusts_copies: false,
             trusts_offsets: false,
+            may_reach_other_groups: false,
         })
     }
 
@@ -394,6 +404,13 @@ pub async fn broker_configs(client: &Client) -> Vec<ConfigEntry> {
         Some(broker) => client.admin().describe_configs(&broker).await.unwrap_or_default(),
         None => Vec::new(),
     }
+}
+
+/// Returns `false` only if the brokers are known to have no authorizer.
+async fn may_have_authorizer(client: &Client) -> bool {
+    let configs = broker_configs(client).await;
+    let authorizer = configs.iter().find(|config| config.name == "authorizer.class.name");
+    authorizer.is_none_or(|config| config.value.as_deref().is_some_and(|name| !name.trim().is_empty()))
 }
 
 fn missing_topic(topic: &str) -> String {

@@ -1,69 +1,74 @@
-//! The warnings before partitions are added to a topic whose queue features rely on the partition of a key.
+//! The growth of a topic whose queue features rely on the partition of a key
+//! (docs/design/groups.md#added-partitions).
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use ottla_client::{Admin, ConfigResource, Error};
-use ottla_metadata::config::queues::{MOVED_KEYS_BREAK_ORDER, SHARE_ORDERING, consequence_of_moved_keys};
-use tokio::time::timeout;
+use ottla_client::{Admin, ConfigChange, ConfigResource, Error};
+use ottla_metadata::config::queues::MOVE_KEYS_UP_TO;
+use ottla_protocol::error::ErrorCode;
+use tokio::time::{Instant, sleep};
 
-/// Maximum time to check the groups. An unavailable coordinator must not hold up the change.
-const GROUPS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum time until the broker that gets the request knows the permission, and the time between attempts.
+const PERMISSION_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Returns one warning for each feature that new partitions of `topic` would weaken, and one if that could
-/// not be checked. It covers the groups that the user may describe.
-pub async fn moved_key_warnings(admin: &Admin, topic: &str) -> Vec<String> {
-    let mut consequences = Vec::new();
-    let of_topic = check_topic(admin, topic, &mut consequences).await;
-    let of_groups = timeout(GROUPS_TIMEOUT, check_groups(admin, topic, &mut consequences)).await;
-
-    let error = match of_groups {
-        Ok(of_groups) => of_topic.and(of_groups).err().map(|error| error.to_string()),
-        Err(_) => Some("a coordinator has not responded".to_owned()),
-    };
-    if let Some(error) = error {
-        consequences.push(format!("it is unknown whether a queue relies on their partitions ({error})"));
-    }
-
-    consequences
-        .iter()
-        .map(|consequence| format!("adding partitions to {topic} moves keys: {consequence}"))
-        .collect()
+/// The growth of a topic.
+#[derive(Clone, Copy, Debug)]
+pub struct Growth<'a> {
+    /// The name of the topic.
+    pub topic: &'a str,
+    /// Its new number of partitions.
+    pub total: i32,
+    /// `true` to grow it even if it has conditions, delays or per-key order.
+    pub may_move_keys: bool,
 }
 
-async fn check_topic(admin: &Admin, topic: &str, consequences: &mut Vec<String>) -> Result<(), Error> {
-    for config in admin.describe_configs(&ConfigResource::Topic(topic.to_owned())).await? {
-        let consequence = config.value.and_then(|value| consequence_of_moved_keys(&config.name, &value));
-        consequences.extend(consequence.map(str::to_owned));
-    }
-    Ok(())
-}
-
-/// Errors: a group could not be checked. The others are checked all the same.
-async fn check_groups(admin: &Admin, topic: &str, consequences: &mut Vec<String>) -> Result<(), Error> {
-    let mut groups = admin.list_groups().await?;
-    groups.retain(|group| group.group_type.eq_ignore_ascii_case("share"));
-
-    let mut result = Ok(());
-    for page in groups.chunks(16) {
-        let checks = join_all(page.iter().map(|group| reads_in_order(admin, &group.id, topic))).await;
-        for (group, check) in page.iter().zip(checks) {
-            match check {
-                Ok(true) => consequences.push(format!("in group {}, {MOVED_KEYS_BREAK_ORDER}", group.id)),
-                Ok(false) => {}
-                Err(error) => result = Err(error),
+impl Growth<'_> {
+    /// Returns the error that [`Self::apply`] would return, without changing anything.
+    pub async fn validate(self, admin: &Admin) -> Result<(), Error> {
+        match admin.validate_partitions(self.topic, self.total).await {
+            Err(error) if self.may_move_keys && is_refusal(&error) => {
+                admin.validate_configs(&self.resource(), &[self.permission()]).await
             }
+            result => result,
         }
     }
-    result
-}
 
-async fn reads_in_order(admin: &Admin, group: &str, topic: &str) -> Result<bool, Error> {
-    let offsets = admin.list_complete_share_group_offsets(group).await?;
-    if !offsets.keys().any(|partition| &*partition.topic == topic) {
-        return Ok(false);
+    /// Adds the partitions.
+    ///
+    /// Errors: the cluster refuses. The permission to move keys needs `ALTER_CONFIGS` on the topic.
+    pub async fn apply(self, admin: &Admin) -> Result<(), Error> {
+        match admin.create_partitions(self.topic, self.total).await {
+            Err(error) if self.may_move_keys && is_refusal(&error) => {}
+            result => return result,
+        }
+
+        admin.alter_configs(&self.resource(), &[self.permission()]).await?;
+        let deadline = Instant::now() + PERMISSION_TIMEOUT;
+        let result = loop {
+            match admin.create_partitions(self.topic, self.total).await {
+                Err(error) if is_refusal(&error) && Instant::now() < deadline => sleep(RETRY_INTERVAL).await,
+                result => break result,
+            }
+        };
+
+        // The controller deletes a permission that is used up. An unused one must not serve a later request.
+        if result.is_err() {
+            admin.alter_configs(&self.resource(), &[ConfigChange::delete(MOVE_KEYS_UP_TO)]).await?;
+        }
+        result
     }
 
-    let configs = admin.describe_configs(&ConfigResource::Group(group.to_owned())).await?;
-    Ok(configs.iter().any(|config| config.name == SHARE_ORDERING && config.value.as_deref() == Some("key")))
+    fn resource(self) -> ConfigResource {
+        ConfigResource::Topic(self.topic.to_owned())
+    }
+
+    fn permission(self) -> ConfigChange {
+        ConfigChange::set(MOVE_KEYS_UP_TO, self.total.to_string())
+    }
+}
+
+/// Returns `true` for the error of [`ottla_metadata::config::queues::moved_keys_refusal`].
+fn is_refusal(error: &Error) -> bool {
+    error.code() == Some(ErrorCode::INVALID_CONFIG)
 }

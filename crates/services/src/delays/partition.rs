@@ -301,6 +301,7 @@ impl Host {
     async fn commit(&self, contents: Transaction) -> anyhow::Result<()> {
         let mut producer = self.producer.take().expect("a commit follows a fence or a successful commit");
         let mut transaction = producer.begin().await?;
+        transaction.compress_if_smaller(contents.compression);
 
         let StoredOffset { offset, leader_epoch, metadata } = contents.offset;
         let committed = CommittedOffset { offset, leader_epoch, metadata: Some(metadata) };

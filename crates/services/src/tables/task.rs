@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use ottla_broker::config::source::EffectiveTopicConfig;
 use ottla_metadata::authorizer::{self, AclOperation, CLUSTER_NAME, Requester, ResourceType};
-use ottla_metadata::config::flows::{FLOW_USER, Flow, FlowUser};
+use ottla_metadata::config::flows::{FLOW_USER, Flow, FlowUser, lacks_user};
 use ottla_metadata::config::schemas::SubjectStrategy;
 use ottla_metadata::config::tables::{TABLE_CLIENT_ID, TableMemo, TableMode};
-use ottla_metadata::image::MetadataImage;
+use ottla_metadata::image::{ConfigResource, MetadataImage};
 use ottla_monitor::Monitor;
 use ottla_protocol::budget::Tenant;
 use ottla_protocol::time::{Now, Timestamp};
@@ -232,7 +232,7 @@ fn read_configs(setup: &Setup, image: &MetadataImage) -> Option<Configs> {
     }
 
     let user = FlowUser::parse(&config.flow_user);
-    let denial = user.as_ref().and_then(|user| {
+    let mut denial = user.as_ref().and_then(|user| {
         let missing = user.authorize(Flow::Table { source: name }, &sources.config.authorizer, image).err()?;
         Some(format!(
             "User:{}, who has started the table, may not {missing}: {}, or run `ottla topic alter {name} --set \
@@ -241,6 +241,12 @@ fn read_configs(setup: &Setup, image: &MetadataImage) -> Option<Configs> {
             grant_remedy(user, missing)
         ))
     });
+    if lacks_user(&sources.config.authorizer, &image.configs, &ConfigResource::topic(name)) {
+        denial = Some(format!(
+            "no user's rights were checked for the table: run `ottla table start {name}` as the user whose rights \
+             should apply"
+        ));
+    }
 
     let settings = Settings {
         mode: config.iceberg_mode,

@@ -6,6 +6,7 @@ use ottla_coordinator::group::{self, GroupRequest};
 use ottla_coordinator::share_state::ShareStateRequest;
 use ottla_coordinator::transaction::TransactionRequest;
 use ottla_metadata::audit::Author;
+use ottla_metadata::config::flows::Flow;
 use ottla_metadata::config::mirrors::{check_synchronizer, is_mirror_client};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::budget::Tenant;
@@ -46,7 +47,9 @@ pub(super) fn send_to_groups(
     parts: Parts<GroupRequest>,
     now: Now,
 ) {
-    let context = group_context(apis.cx, &origin.context);
+    let mut context = group_context(apis.cx, &origin.context);
+    context.may_add_topics =
+        parts.iter().all(|(_, request)| may_add_topics(apis.cx, &origin.context, request));
     let wrap = |request| CoordinatorRequest::Group(context.clone(), request);
 
     // The coordinator needs the author only for an audit event. A mirror's own offset commits have none.
@@ -192,5 +195,24 @@ fn group_context(cx: &ShardContext, context: &RequestContext) -> group::RequestC
         client_host: format!("/{}", context.client_address),
         api_version: context.api_version,
         requester,
+        may_add_topics: true,
     }
+}
+
+/// Returns `false` if `request` could add a topic to a share group, and its client may not write to the
+/// group's dead-letter topic. The group would otherwise copy the client's own records there.
+fn may_add_topics(cx: &ShardContext, context: &RequestContext, request: &GroupRequest) -> bool {
+    let group = match request {
+        GroupRequest::ShareGroupHeartbeat(heartbeat) if heartbeat.subscribed_topic_names.is_some() => {
+            &heartbeat.group_id
+        }
+        GroupRequest::AlterShareGroupOffsets(request) => &request.group_id,
+        _ => return true,
+    };
+    let Some(target) = cx.image.configs.dead_letter_topic(group) else { return true };
+
+    let is_allowed = |operation, resource_type, name: &str| {
+        cx.authorizer.is_allowed(context, operation, resource_type, name)
+    };
+    Flow::Group { target }.authorize(&cx.image.configs, &is_allowed).is_ok()
 }

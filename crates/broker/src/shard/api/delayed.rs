@@ -52,6 +52,8 @@ pub(crate) enum DelayedOperation {
     ShareOffsets(Box<share::offsets::DelayedShareOffsets>),
     /// A change of a share group's offsets, until the previous ones are read for its audit event.
     ShareChange(Box<groups::share_changes::DelayedShareChange>),
+    /// A CreatePartitions, until it is known whether a group reads its topics with per-key order.
+    Growth(Box<share::ordered_growth::DelayedGrowth>),
     /// A SASL login, until its deadline, its verification or its failure delay has ended.
     Login(Box<authentication::DelayedLogin>),
 }
@@ -98,6 +100,7 @@ fn expire(apis: &mut Apis<'_>, id: DelayedOperationId, now: Now) {
         Some(DelayedOperation::ShareSessionLimit(request)) => share::fetch::reject_session(apis.cx, &request),
         Some(DelayedOperation::ShareOffsets(delayed)) => share::offsets::expire(apis.cx, *delayed),
         Some(DelayedOperation::ShareChange(delayed)) => groups::share_changes::send(apis, *delayed, now),
+        Some(DelayedOperation::Growth(delayed)) => share::ordered_growth::expire(apis.cx, &delayed),
         Some(DelayedOperation::Login(delayed)) => authentication::expire(apis.cx, *delayed),
         None => {}
     }

@@ -19,7 +19,7 @@ use super::measurement::{MeasuredRequest, Sender};
 use super::request_memory::{self, Admission};
 use super::{
     ApiState, Apis, api_versions, authentication, delayed, failures, handlers, listener_kind, log_wait,
-    split, throttling,
+    share, split, throttling,
 };
 use crate::metrics::RequestKind;
 use crate::request::connection::ConnectionState;
@@ -299,7 +299,11 @@ fn handle(
         }
         Handler::Node(_) | Handler::Quorum => {
             usage::count_for_node(apis.cx, &origin.context, body.bytes);
-            handlers::send_to_node(apis, origin, body.bytes);
+            let is_delayed = origin.context.api_key == ApiKey::CreatePartitions
+                && share::ordered_growth::maybe_delay(apis, &origin, body.bytes, now);
+            if !is_delayed {
+                handlers::send_to_node(apis, origin, body.bytes);
+            }
             Ok(Dispatch::Deferred)
         }
     }

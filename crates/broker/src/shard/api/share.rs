@@ -14,6 +14,7 @@ use crate::shard::purgatory::DelayedOperationId;
 
 pub(crate) mod fetch;
 pub(crate) mod offsets;
+pub(crate) mod ordered_growth;
 mod request;
 mod response;
 pub(crate) mod sessions;
@@ -47,6 +48,7 @@ pub(crate) fn on_summaries(
 ) {
     match apis.state.purgatory.get_mut(waiter) {
         Some(DelayedOperation::ShareChange(_)) => share_changes::on_summaries(apis, waiter, summaries, now),
+        Some(DelayedOperation::Growth(_)) => ordered_growth::on_summaries(apis, waiter, summaries),
         _ => offsets::on_summaries(apis, waiter, summaries),
     }
 }

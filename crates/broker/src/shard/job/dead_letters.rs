@@ -7,11 +7,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ottla_coordinator::share_partition::DeadLetterRange;
-use ottla_protocol::record::dead_letter::{self, ORIGIN_CHECKSUM, ORIGIN_TOPIC_ID};
+use ottla_protocol::record::dead_letter::{self, ORIGIN_CHECKSUM, ORIGIN_TIMESTAMP, ORIGIN_TOPIC_ID};
 use ottla_protocol::record::reader::{
     HEADER_COUNT_MAX, ReadError, RecordReader, StoredRecord, complete_batches,
 };
-use ottla_protocol::record::{BatchBuilder, BatchOptions, RecordHeader};
+use ottla_protocol::record::{BatchBuilder, BatchOptions, Compression, RecordHeader};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 
@@ -35,6 +35,8 @@ pub(crate) struct DeadLetterSource {
     pub partition: i32,
     /// `true` if the dead letters get copies of their records.
     pub has_copies: bool,
+    /// `true` if copies are compressed with the codec of their records.
+    pub keeps_codec: bool,
     pub timestamp: Timestamp,
     /// The largest batch that the dead-letter topic accepts, in bytes.
     pub size_max: usize,
@@ -44,6 +46,8 @@ pub(crate) struct DeadLetterSource {
 #[derive(Debug)]
 pub struct DeadLetterBatch {
     pub(crate) bytes: Vec<u8>,
+    /// The size that `bytes` would have without compression.
+    pub(crate) uncompressed_size: usize,
     /// The source records that it covers: a prefix of the requested ranges.
     pub(crate) ranges: Vec<DeadLetterRange>,
     /// Number of dead letters without the requested copy, because that is too large or cannot be decoded.
@@ -59,6 +63,8 @@ pub(crate) struct DeadLetterBuilder {
     /// The source records that have a dead letter in the batch.
     covered: Vec<DeadLetterRange>,
     builder: BatchBuilder,
+    /// The codec of the last compressed batch from which records were copied.
+    codec: Compression,
     /// See [`DeadLetterBatch::uncopied_count`].
     uncopied_count: usize,
 }
@@ -66,7 +72,7 @@ pub(crate) struct DeadLetterBuilder {
 impl DeadLetterBuilder {
     pub fn new(source: DeadLetterSource, pending: VecDeque<DeadLetterRange>) -> Self {
         let builder = BatchBuilder::new(BatchOptions::default());
-        Self { source, pending, covered: Vec::new(), builder, uncopied_count: 0 }
+        Self { source, pending, covered: Vec::new(), builder, codec: Compression::None, uncopied_count: 0 }
     }
 
     /// Returns the next source offset, or `None` if the batch is complete.
@@ -83,7 +89,8 @@ impl DeadLetterBuilder {
 
     pub fn build(self) -> DeadLetterBatch {
         DeadLetterBatch {
-            bytes: self.builder.build(),
+            uncompressed_size: self.builder.uncompressed_size(),
+            bytes: self.builder.build_smallest(self.codec),
             ranges: self.covered,
             uncopied_count: self.uncopied_count,
         }
@@ -107,7 +114,6 @@ impl DeadLetterBuilder {
         // Begin with the headers that identify the source record.
         let numbers = [self.source.partition.into(), offset.0, range.delivery_count.into()]
             .map(|number| number.to_string());
-        let checksum = record.map(dead_letter::checksum);
         let origin = [
             ("__dlq.errors.topic", self.source.topic.as_str()),
             ("__dlq.errors.partition", &numbers[0]),
@@ -117,15 +123,20 @@ impl DeadLetterBuilder {
             ("__dlq.errors.message", range.cause.message()),
             (ORIGIN_TOPIC_ID, &self.source.topic_id),
         ];
-        let origin =
-            origin.into_iter().chain(checksum.as_deref().map(|checksum| (ORIGIN_CHECKSUM, checksum)));
-        let mut headers: Vec<_> = origin
-            .map(|(key, value)| RecordHeader { key: key.as_bytes(), value: Some(value.as_bytes()) })
-            .collect();
+        let mut headers: Vec<_> = origin.into_iter().map(|(key, value)| text_header(key, value)).collect();
         let origin_count = headers.len();
 
-        // Add the copy of the record, without the headers that must not pass to a dead letter.
+        // A checksum would let the readers of a dead letter without a copy test guesses of its record. So
+        // such a dead letter has only the record's timestamp.
         let copied = if self.source.has_copies { record } else { None };
+        let checksum = copied.map(dead_letter::checksum);
+        let record_time = record.map(|record| record.timestamp.0.to_string());
+        let checksum_header = checksum.as_deref().map(|checksum| text_header(ORIGIN_CHECKSUM, checksum));
+        let timestamp_header = record_time.as_deref().map(|time| text_header(ORIGIN_TIMESTAMP, time));
+        headers.extend(checksum_header.or(timestamp_header));
+        let own_start = headers.len();
+
+        // Add the copy of the record, without the headers that must not pass to a dead letter.
         let mut key = copied.and_then(|record| record.key);
         let mut value = copied.and_then(|record| record.value);
         let own_headers = copied.into_iter().flat_map(|record| record.headers);
@@ -133,7 +144,7 @@ impl DeadLetterBuilder {
 
         // The batch is complete if this dead letter would make it too large. The first one is always taken.
         // Half of the topic's limit leaves space for the overhead of its codec.
-        let margin = HEADER_MARGIN * (headers.len() - origin_count);
+        let margin = HEADER_MARGIN * (headers.len() - own_start);
         let size = self.builder.uncompressed_size_with(*timestamp, key, value, &headers) + margin;
         if !self.covered.is_empty() && size > BATCH_SIZE_MAX.min(size_max / 2) {
             return self.pending.clear();
@@ -142,6 +153,7 @@ impl DeadLetterBuilder {
         // A copy is either complete or missing, because a redrive would mistake a part for the whole record.
         if copied.is_some() && (size > *size_max || headers.len() > HEADER_COUNT_MAX) {
             headers.truncate(origin_count);
+            headers.extend(timestamp_header);
             key = None;
             value = None;
             self.uncopied_count += 1;
@@ -173,6 +185,10 @@ impl DeadLetterBuilder {
                 continue;
             }
 
+            if self.source.has_copies && self.source.keeps_codec {
+                self.codec = header.codec().unwrap_or(self.codec);
+            }
+
             let mut visit = |record: StoredRecord<'_>| self.visit(&record);
             match reader.visit(batch, &mut visit) {
                 Ok(size) => work_size += size,
@@ -195,12 +211,16 @@ impl DeadLetterBuilder {
     }
 }
 
+const fn text_header<'a>(key: &'a str, value: &'a str) -> RecordHeader<'a> {
+    RecordHeader { key: key.as_bytes(), value: Some(value.as_bytes()) }
+}
+
 /// Returns `true` if a dead letter takes the header `name` from its record.
 fn is_copied(name: &[u8]) -> bool {
     !dead_letter::names_origin(name) && !dead_letter::ends_with_record(name)
 }
 
-/// A job that builds dead letters with the checksums of their records, and with any copies.
+/// A job that builds dead letters with the copies of their records, or with their timestamps.
 #[derive(Debug)]
 pub struct CopyRecords {
     pub(crate) builder: DeadLetterBuilder,

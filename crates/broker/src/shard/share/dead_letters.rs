@@ -2,7 +2,7 @@
 //! groups' dead-letter topics.
 //!
 //! ```text
-//!   ARCHIVING ─► queued ─► read and checksum the records, in a job ──► Produce, acks=all ─► ARCHIVED
+//!   ARCHIVING ─► queued ─► read and copy the records, in a job ──────► Produce, acks=all ─► ARCHIVED
 //!                  ▲                                                        │ any error
 //!                  └────────────────────── backoff ◄────────────────────────┘
 //! ```
@@ -61,7 +61,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// Number of consecutive failures from which they are logged. Earlier ones are normal during a leader change
 /// or the creation of the topic.
 const FAILURES_LOGGED_FROM: u32 = 5;
-/// Number of failed reads after which dead letters without copies are also written without checksums.
+/// Number of failed reads after which dead letters without copies are also written without their timestamps.
 const READ_ATTEMPTS_MAX: u32 = 5;
 /// Minimum time between two warnings of one kind about one group, from one shard.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
@@ -124,6 +124,8 @@ struct Destination {
     /// The largest batch that it accepts, in bytes.
     size_max: usize,
     is_compacted: bool,
+    /// `false` if it would reject a record with compression that it accepts without.
+    takes_codec: bool,
 }
 
 impl DeadLetterWriter {
@@ -198,7 +200,7 @@ fn start_write(
     check_link_scope(cx, &key.group, partition.topic())?;
 
     // The write has the rights and the quota of the user who has named the dead-letter topic.
-    let user = DeadLetterUser::of(cx, &key.group);
+    let user = DeadLetterUser::of(cx, &key.group)?;
     let may_copy = user.may_copy(cx, partition.topic(), &topic)?;
     let wants_copy = cx.copies_dead_letters(&key.group);
     if wants_copy && !may_copy && share.dead_letters.denial_warnings.is_due(&key.group, now) {
@@ -219,6 +221,7 @@ fn start_write(
         topic_id: key.id.topic_id.to_string(),
         partition: key.id.partition,
         has_copies: wants_copy,
+        keeps_codec: destination.takes_codec,
         timestamp: cx.identity.clock.for_timestamps(now).wall,
         size_max: if failures.was_too_large { destination.size_max / 2 } else { destination.size_max },
     };
@@ -228,8 +231,8 @@ fn start_write(
     let decompressed_max = partition.topic_config().rules.decompressed_bytes_max;
     let tenant = Tenant::Topic(Arc::clone(partition.topic()));
 
-    // Read the source records, for their copies and checksums. A copy is worth waiting for. But a group that
-    // wants only checksums must not stop while its records are unreadable, so after some attempts its dead
+    // Read the source records, for their copies or timestamps. A copy is worth waiting for. But a group that
+    // wants no copies must not stop while its records are unreadable, so after some attempts its dead
     // letters are written without them.
     if may_copy && (wants_copy || failures.read_count < READ_ATTEMPTS_MAX) {
         failures.read_count = failures.read_count.saturating_add(1);
@@ -324,7 +327,9 @@ fn find_destination(
     let leader = cx.image.topics.partition(partition).filter(|partition| partition.has_leader());
     let leader = leader.ok_or_else(|| format!("its partition {} has no leader", partition.partition))?.leader;
     let size_max = usize::try_from(config.max_message_bytes.min(config.segment_bytes)).unwrap_or(0);
-    Ok(Destination { topic: name, partition, leader, size_max, is_compacted: config.cleanup_policy.compact })
+    let is_compacted = config.cleanup_policy.compact;
+    let takes_codec = config.max_decompressed_message_bytes >= config.max_message_bytes;
+    Ok(Destination { topic: name, partition, leader, size_max, is_compacted, takes_codec })
 }
 
 /// Requests the creation of a dead-letter topic if that is enabled. Returns the reason why it is missing.
@@ -378,7 +383,7 @@ pub(super) fn on_batch(
     };
     write.failures.read_count = 0;
 
-    if let Err(reason) = write.user.charge(cx, batch.bytes.len(), now.mono) {
+    if let Err(reason) = write.user.charge(cx, batch.uncompressed_size, now.mono) {
         return retry(share, cx, write.key, write.failures, &reason, now);
     }
 

@@ -12,8 +12,6 @@ use std::sync::Arc;
 
 use ottla_coordinator::share_partition::{DeadLetterRange, SharePartition, Write, WriteOutcome, WriteToken};
 use ottla_coordinator::share_state::{PartitionState, ShareStateResponse};
-use ottla_metadata::config::queues::MOVED_KEYS_BREAK_ORDER;
-use ottla_metadata::delta::MetadataChanges;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
@@ -685,32 +683,6 @@ impl SharePartitionManager {
         for key in self.share_partitions.keys_of(id) {
             fail(self, cx, &key, &error);
             self.share_partitions.entries.remove(&(key.id, key.group));
-        }
-    }
-
-    /// Warns of partitions that were added to a topic which a group with per-key order reads. The metadata
-    /// does not show the topics of a group, so the leader of the first partition does this.
-    pub(super) fn warn_of_moved_keys(&self, cx: &ShardContext, changes: &MetadataChanges) {
-        for (&topic_id, changed) in changes.topics.iter().filter(|(_, changed)| !changed.is_new) {
-            let Some(topic) = cx.image.topics.by_id(topic_id) else { continue };
-
-            // An added partition is the topic's last, and has the partition epoch 0, because every change of
-            // an existing partition raises its epoch.
-            let last_changed = changed.partitions.last().and_then(|&index| topic.partition(index));
-            if last_changed.is_none_or(|partition| partition.partition_epoch > 0) {
-                continue;
-            }
-
-            for key in self.share_partitions.keys_of(PartitionId { topic_id, partition: 0 }) {
-                if cx.share_limits(&key.group).is_key_ordered {
-                    tracing::warn!(
-                        topic = &*topic.name,
-                        group = &*key.group,
-                        consequence = MOVED_KEYS_BREAK_ORDER,
-                        "added partitions move keys"
-                    );
-                }
-            }
         }
     }
 

@@ -81,6 +81,7 @@ impl GroupCoordinator {
         if let Err(error) = admission
             .and_then(|admission| self.admit_partitions(&request.group_id, &admission, entries()))
             .and_then(|()| self.check_commit_condition(request))
+            .and_then(|()| self.check_progress_reset(context, request))
         {
             let response = GroupResponse::OffsetCommit(offset_commit_error(request, error));
             return self.shared.respond(token, response);

@@ -18,8 +18,8 @@ use super::{OffsetKey, Slot};
 use crate::host::RequestToken;
 use crate::journal::BatchKind;
 use crate::messages::{
-    ErrorCode, OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition,
-    OffsetDeleteResponseTopic,
+    DeletableGroupResult, ErrorCode, OffsetDeleteRequest, OffsetDeleteResponse,
+    OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
 use crate::timers::{Entry, Timer};
 
@@ -53,7 +53,7 @@ impl GroupCoordinator {
         // The subscriptions of a classic group whose members are not consumers are unknown, so it must be
         // empty.
         let rejection = match group {
-            _ if is_late => Some(ErrorCode::POLICY_VIOLATION),
+            _ if is_late || self.deletes_progress(context, request) => Some(ErrorCode::POLICY_VIOLATION),
             Some(Group::Classic(group)) if !group.is_empty() && !group.is_consumer() => {
                 Some(ErrorCode::NON_EMPTY_GROUP)
             }
@@ -134,6 +134,14 @@ impl GroupCoordinator {
     ) {
         let mut has_deleted = false;
         let results = group_ids.iter().map(|group_id| {
+            if let Some(reason) = self.progress_refusal(context, group_id) {
+                let error_message = Some(reason);
+                return DeletableGroupResult {
+                    error_message,
+                    ..delete_result(group_id, ErrorCode::POLICY_VIOLATION)
+                };
+            }
+
             let error = match (errors.get(group_id), self.groups.get_any(group_id)) {
                 (Some(error), _) => *error,
                 (None, None) => ErrorCode::GROUP_ID_NOT_FOUND,

@@ -196,6 +196,9 @@ impl Heartbeat<'_> {
     ) -> Result<(ShareGroupHeartbeatResponse, Option<ShareOperation>), ApiError> {
         let request = self.request;
         let member_id = self.admit(decision.group)?;
+        let names = request.subscribed_topic_names.iter().flatten().map(String::as_str);
+        decision.group.check_added_topics(self.context, names)?;
+
         let before = decision.group.members.get(&member_id).cloned().unwrap_or_default();
         let current = before.current();
 

@@ -44,7 +44,11 @@ impl GroupCoordinator {
             _ if self.shared.memory.is_full(if is_created { Growth::New } else { Growth::Existing }) => {
                 Some(ApiError::new(memory::EXHAUSTED, memory::EXHAUSTED_MESSAGE))
             }
-            _ => None,
+            Some(group) => {
+                let names = request.topics.iter().map(|topic| topic.topic_name.as_str());
+                group.check_added_topics(context, names).err()
+            }
+            None => None,
         };
         if let Some(error) = error {
             let response = AlterShareGroupOffsetsResponse {

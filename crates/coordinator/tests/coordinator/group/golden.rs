@@ -111,6 +111,7 @@ impl Twin {
             client_host: "/127.0.0.1".to_owned(),
             api_version,
             requester: None,
+            may_add_topics: true,
         };
         self.handle(Input::Request { token: RequestToken(0), context, request });
     }
@@ -306,6 +307,7 @@ fn send(coordinator: &mut GroupCoordinator, request: GroupRequest, api_version: 
         client_host: "/127.0.0.1".to_owned(),
         api_version,
         requester: None,
+        may_add_topics: true,
     };
     let now = Now { wall: Timestamp(1_795_516_020_000), mono: Monotonic(1) };
     coordinator.handle(Input::Request { token: RequestToken(7), context, request }, now);

@@ -257,6 +257,7 @@ impl Twin {
             client_host: "/127.0.0.1".to_owned(),
             api_version: version,
             requester: None,
+            may_add_topics: true,
         };
         self.handle(Input::Request { token: RequestToken(0), context, request });
         self.handle(Input::Timer);
@@ -420,6 +421,7 @@ fn kafka_log_loads() {
         client_host: String::new(),
         api_version: 5,
         requester: None,
+        may_add_topics: true,
     };
     let request = GroupRequest::ListGroups(ListGroupsRequest::default());
     coordinator.handle(Input::Request { token: RequestToken(0), context, request }, Now::default());

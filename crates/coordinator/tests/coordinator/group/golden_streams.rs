@@ -174,6 +174,7 @@ impl Twin {
             client_host: "/127.0.0.1".to_owned(),
             api_version: version,
             requester: None,
+            may_add_topics: true,
         };
         self.handle(Input::Request { token: RequestToken(0), context, request })
             .expect("an immediate response")

@@ -238,6 +238,7 @@ impl World {
             client_host: "/127.0.0.1".to_owned(),
             api_version: words.version(newest),
             requester: None,
+            may_add_topics: true,
         };
         self.handle(Input::Request { token, context, request });
     }

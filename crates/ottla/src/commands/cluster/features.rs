@@ -75,7 +75,9 @@ impl ClusterAdmin {
 
         let done = match direction {
             UpgradeType::Upgrade => mode.select("upgraded", "would upgrade"),
-            UpgradeType::SafeDowngrade => mode.select("downgraded", "would downgrade"),
+            UpgradeType::SafeDowngrade | UpgradeType::UnsafeDowngrade => {
+                mode.select("downgraded", "would downgrade")
+            }
         };
         for &(name, level) in &changes {
             let from = level_name(name, current(name));
@@ -116,7 +118,7 @@ pub fn changes<'a>(
 
     let is_in_direction = |&(name, level): &(&str, i16)| match direction {
         UpgradeType::Upgrade => level > level_of(features, name),
-        UpgradeType::SafeDowngrade => level < level_of(features, name),
+        UpgradeType::SafeDowngrade | UpgradeType::UnsafeDowngrade => level < level_of(features, name),
     };
     let is_in_other_direction =
         |change: &&(&str, i16)| change.1 != level_of(features, change.0) && !is_in_direction(change);
@@ -125,7 +127,7 @@ pub fn changes<'a>(
         let level = level_name(name, level);
         let (relation, command) = match direction {
             UpgradeType::Upgrade => ("newer", "downgrade"),
-            UpgradeType::SafeDowngrade => ("older", "upgrade"),
+            UpgradeType::SafeDowngrade | UpgradeType::UnsafeDowngrade => ("older", "upgrade"),
         };
         bail!("{name} is at {current}, which is {relation} than {level}\n  Use `ottla cluster {command}`.");
     }
@@ -165,7 +167,7 @@ pub fn add_remedy(error: Error, direction: UpgradeType) -> anyhow::Error {
             "Upgrade every node to a release with this level, and `ottla cluster remove` the nodes that are \
              gone. If the level depends on another feature, raise that first."
         }
-        UpgradeType::SafeDowngrade => {
+        UpgradeType::SafeDowngrade | UpgradeType::UnsafeDowngrade => {
             "Keep this level: metadata.version cannot be lowered across a change of the metadata's format, \
              and kraft.version never. Other features can be lowered with --feature."
         }

@@ -17,7 +17,7 @@ use ottla_metadata::config::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
 use ottla_metadata::features::SHARE_VERSION;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
-use ottla_reports::queues::{broker_configs, dead_letter_prefix};
+use ottla_reports::queues::{broker_configs, dead_letter_prefix, readers_by_topic};
 use serde_json::json;
 
 use super::topics::{self, TopicPlan};
@@ -37,7 +37,8 @@ const GROUP_DEFAULTS: [(&str, &str); 4] = [
     (DEAD_LETTER_COPY, "true"),
     (BACKOFF_MODE, "exponential"),
 ];
-/// The `max.message.bytes` of a new dead-letter topic. A copy is larger than its record, and not compressed.
+/// The `max.message.bytes` of a new dead-letter topic. A copy is larger than its record, and must fit without
+/// compression.
 const DEAD_LETTER_SIZE_MAX: usize = 16 << 20;
 /// The default of `ottla.delay.max.ms`.
 const DEFAULT_DELAY_MAX_MS: i64 = 7 * 86_400_000;
@@ -58,23 +59,20 @@ pub(super) async fn run(client: &Client, options: &QueueCreateOptions, is_json: 
     let own_configs = own_configs(&admin, &resource).await?;
     let dead_letter_topic = dead_letter_topic(client, options, &own_configs).await?;
     let delay_topic = options.delay.is_some().then(|| format!("{name}.later"));
-    let plans = plan_topics(&admin, options, &dead_letter_topic, delay_topic.as_deref()).await?;
+    let mut plans = plan_topics(&admin, options, &dead_letter_topic, delay_topic.as_deref()).await?;
     let configs = group_configs(options, &dead_letter_topic, &own_configs);
     let changes: Vec<_> = configs.iter().map(|(key, value)| ConfigChange::set(*key, value)).collect();
+
+    let is_new_queue = !own_configs.contains_key(DEAD_LETTER_TOPIC);
+    if is_new_queue && options.group.is_none() {
+        check_no_other_group(&admin, &plans[0], &plans[1]).await?;
+    }
+    let unlimited =
+        if is_new_queue { lift_default_retention(&admin, options, &mut plans).await? } else { Vec::new() };
 
     topics::validate(&admin, &plans).await?;
     if let Err(error) = admin.validate_configs(&resource, &changes).await {
         return Err(explain_retry_limit(client, error).await);
-    }
-
-    // A second run that omits `--group` would add a group with the default name, instead of changing the
-    // group of the first run. The sign of that is a dead-letter topic that exists but is not this group's.
-    let is_new_link = own_configs.get(DEAD_LETTER_TOPIC) != Some(&dead_letter_topic);
-    if is_new_link && plans.iter().any(|plan| plan.exists && plan.name == dead_letter_topic) {
-        eprintln!(
-            "warning: {dead_letter_topic} exists, and may belong to another group than {group}\n  To change an \
-             existing queue, name its group with --group. Give a further group its own --dead-letter-topic."
-        );
     }
 
     let is_upgraded = maybe_upgrade(&admin, options.confirmation).await?;
@@ -96,6 +94,7 @@ pub(super) async fn run(client: &Client, options: &QueueCreateOptions, is_json: 
             "delay_topic": delay_topic,
             "group_configs": configs,
             "created": created,
+            "unlimited": unlimited,
             "is_upgraded": is_upgraded,
         }))?;
     } else {
@@ -105,6 +104,14 @@ pub(super) async fn run(client: &Client, options: &QueueCreateOptions, is_json: 
         }
         for topic in &created {
             writeln!(out, "{} topic {topic}", mode.select("created", "would create"))?;
+        }
+
+        for topic in &unlimited {
+            writeln!(
+                out,
+                "{} the brokers' default retention for {topic}",
+                mode.select("turned off", "would turn off")
+            )?;
         }
 
         let reads = mode.select("reads", "would read");
@@ -147,6 +154,33 @@ async fn check_group_type(admin: &Admin, id: &str) -> anyhow::Result<()> {
         bail!("group {id} exists, and is not a share group\n  Choose another id with --group.");
     }
     Ok(())
+}
+
+/// Checks that a run without `--group` adds no second group to the queue `jobs`. That group would have the
+/// topic's name, and get all jobs again.
+async fn check_no_other_group(admin: &Admin, jobs: &TopicPlan, dead: &TopicPlan) -> anyhow::Result<()> {
+    let name = &jobs.name;
+    if !jobs.exists {
+        return Ok(());
+    }
+
+    let mut groups = admin.list_groups().await?;
+    groups.retain(|group| group.group_type.eq_ignore_ascii_case("share"));
+    let readers = readers_by_topic(admin, &groups).await?.remove(name.as_str()).unwrap_or_default();
+    if readers.contains(name) {
+        return Ok(());
+    }
+
+    // A group that is hidden from this user shows only by its dead-letter topic.
+    let sign = match readers.first() {
+        Some(other) => format!("the share group {} reads {name}", terminal::printable(other)),
+        None if dead.exists => format!("{} exists, and may belong to a group that reads {name}", dead.name),
+        None => return Ok(()),
+    };
+    bail!(
+        "{sign}\n  To change that queue, name its group with --group. To add a second group, which gets all jobs \
+         again, use --group {name}."
+    )
 }
 
 /// Returns the configs that are set on the group itself.
@@ -227,6 +261,27 @@ fn keep_records(plan: &mut TopicPlan) {
     plan.set_if_new("cleanup.policy", "delete");
     plan.set_if_new("retention.ms", "-1");
     plan.set_if_new("retention.bytes", "-1");
+}
+
+/// Turns off the brokers' default retention for those of the queue's topics that exist, because it would
+/// delete jobs and dead letters. A topic's own retention is a choice of its owner, and stays. Returns the
+/// changed topics.
+async fn lift_default_retention(
+    admin: &Admin,
+    options: &QueueCreateOptions,
+    plans: &mut [TopicPlan],
+) -> Result<Vec<String>, Error> {
+    let mut changed = Vec::new();
+    // A delay topic, which is the third, has no retention.
+    for plan in plans.iter_mut().take(2) {
+        let has_retention_option = plan.name == options.name && options.retention.is_some();
+        let keys: &[&str] =
+            if has_retention_option { &["retention.bytes"] } else { &["retention.bytes", "retention.ms"] };
+        if plan.lift_default_limits(admin, keys).await? {
+            changed.push(plan.name.clone());
+        }
+    }
+    Ok(changed)
 }
 
 /// Returns the configs to set on the group: those that the options name, and the defaults that it lacks.

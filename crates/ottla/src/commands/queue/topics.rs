@@ -49,6 +49,21 @@ impl TopicPlan {
         self.configs.push((key.to_owned(), value.to_owned()));
     }
 
+    /// Turns off each limit among `keys` that an existing topic has only from the brokers' defaults. Returns
+    /// `true` if there is one.
+    pub async fn lift_default_limits(&mut self, admin: &Admin, keys: &[&str]) -> Result<bool, Error> {
+        if !self.exists {
+            return Ok(false);
+        }
+
+        let mut configs = admin.describe_configs(&self.resource()).await?;
+        configs.retain(|config| {
+            keys.contains(&&*config.name) && !config.is_override() && config.value.as_deref() != Some("-1")
+        });
+        self.changes.extend(configs.iter().map(|config| ConfigChange::set(&config.name, "-1")));
+        Ok(!configs.is_empty())
+    }
+
     /// Returns a plan for the topic `name`. A new one gets the partitions, replicas and limits of this topic,
     /// so that a record keeps its partition number when it moves between them.
     pub async fn find_similar(&self, admin: &Admin, name: &str) -> Result<Self, Error> {

@@ -10,7 +10,7 @@ use ottla_metadata::config::queues::{DELAY_SOURCE, topic_names};
 use ottla_metadata::topic_name;
 use ottla_reports::health::MIN_ISR;
 use ottla_reports::protection::{self, DELETE_PROTECTION};
-use ottla_reports::queues::moved_key_warnings;
+use ottla_reports::queues::Growth;
 use serde_json::json;
 
 use super::Topics;
@@ -22,11 +22,13 @@ use crate::commands::output::print_json;
 use crate::commands::{lookup, terminal};
 
 impl Topics {
-    /// Validates all changes, has them confirmed, and applies them: the replicas, the configs, then the
-    /// partitions.
+    /// Validates all changes, has them confirmed, and applies them: the replicas, the partitions, then the
+    /// configs.
     pub(super) async fn alter(&self, options: &TopicAlterOptions) -> anyhow::Result<ExitCode> {
-        let TopicAlterOptions { topic, partitions, replication_factor, set, delete, moves, is_confirmed } =
-            options;
+        let TopicAlterOptions {
+            topic, partitions, replication_factor, set, delete, moves, is_confirmed, ..
+        } = options;
+        let growth = partitions.map(|total| Growth { topic, total, may_move_keys: options.may_move_keys });
         let set = set.iter().map(|config| ConfigChange::set(&config.key, &config.value));
         let changes: Vec<ConfigChange> = set.chain(delete.iter().map(ConfigChange::delete)).collect();
         ensure!(
@@ -56,12 +58,9 @@ impl Topics {
             self.admin.validate_configs(&resource, &changes).await?;
             self.check_disabled_tiering(&current, options).await?;
         }
-        if let Some(total) = *partitions {
-            self.admin.validate_partitions(topic, total).await?;
-            for warning in moved_key_warnings(&self.admin, topic).await {
-                writeln!(terminal::stderr(), "warning: {warning}")?;
-            }
-            self.suggest_growing_delay_topics(topic, total).await?;
+        if let Some(growth) = growth {
+            growth.validate(&self.admin).await?;
+            self.suggest_growing_delay_topics(topic, growth.total).await?;
         }
 
         let confirmation = Confirmation { mode, is_confirmed: *is_confirmed };
@@ -101,13 +100,14 @@ impl Topics {
             }
         }
 
-        if !changes.is_empty() && !mode.is_dry_run {
-            self.admin.alter_configs(&resource, &changes).await?;
-        }
-        if let Some(total) = *partitions
+        // The partitions precede the configs, because a config that this command turns on could forbid them.
+        if let Some(growth) = growth
             && !mode.is_dry_run
         {
-            self.admin.create_partitions(topic, total).await?;
+            growth.apply(&self.admin).await?;
+        }
+        if !changes.is_empty() && !mode.is_dry_run {
+            self.admin.alter_configs(&resource, &changes).await?;
         }
 
         if self.is_json {
@@ -131,7 +131,7 @@ impl Topics {
             if found.is_ok_and(|topic| topic.partition_count() < total) {
                 writeln!(
                     terminal::stderr(),
-                    "note: grow its delay topic too, with `ottla topic alter {source} --partitions {total}`"
+                    "note: grow its delay topic too, with `ottla topic alter {source} --partitions {total} --move-keys`"
                 )?;
             }
         }

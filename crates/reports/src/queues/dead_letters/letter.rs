@@ -1,7 +1,9 @@
 //! One dead letter, and the identity of its record (docs/design/groups.md#redrive).
 
 use ottla_client::{ConsumerRecord, Headers, Offset, Timestamp, TimestampType, TopicPartition};
-use ottla_protocol::record::dead_letter::{self, KAFKA_PREFIX, ORIGIN_CHECKSUM, ORIGIN_TOPIC_ID};
+use ottla_protocol::record::dead_letter::{
+    self, KAFKA_PREFIX, ORIGIN_CHECKSUM, ORIGIN_TIMESTAMP, ORIGIN_TOPIC_ID,
+};
 use ottla_protocol::record::queue_headers::DeadLetterCause::{Exhausted, Expired, Rejected};
 use ottla_protocol::record::reader::StoredRecord;
 use ottla_protocol::types::{LeaderEpoch, TopicId};
@@ -33,7 +35,7 @@ pub struct DeadLetter {
     pub original: Option<ConsumerRecord>,
     /// `true` if the dead letter or the original record is beyond the bounds of the reader.
     pub is_too_large: bool,
-    /// `true` if the user has no right at all on the source. Any member can add its own topics to a group.
+    /// `true` if the user has no right at all on the source.
     pub(super) is_foreign: bool,
     /// `true` if the source has a record at the offset, but it is unknown whether that is the original.
     pub is_unverified: bool,
@@ -126,6 +128,13 @@ impl DeadLetter {
             return if is_equal { Identity::Same } else { Identity::Other };
         }
 
+        // Many records can have the same timestamp, so it only rules a record out.
+        if let Some(stored) = self.letter.headers.last_value(ORIGIN_TIMESTAMP)
+            && stored != record.timestamp.0.to_string().as_bytes()
+        {
+            return Identity::Other;
+        }
+
         let is_same = match self.letter.headers.last_value(ORIGIN_TOPIC_ID) {
             Some(stored) => stored == topic_id.to_string().as_bytes(),
             // Apache Kafka writes no id. A record that is newer than its dead letter is either another one,
@@ -177,6 +186,15 @@ mod tests {
                 .collect();
             assert_eq!(candidates.map(|(record, id)| dead.identify(record, id)), expected);
         }
+        assert_eq!(dead.identify(&later, own_id), Other, "the offset was reused");
+
+        // A dead letter without a copy has the record's timestamp instead of the checksum.
+        let origin = [(ORIGIN_TOPIC_ID, own_id.to_string()), (ORIGIN_TIMESTAMP, "9".to_owned())];
+        dead.letter.headers = origin
+            .iter()
+            .map(|(key, value)| RecordHeader { key: key.as_bytes(), value: Some(value.as_bytes()) })
+            .collect();
+        assert_eq!(candidates.map(|(record, id)| dead.identify(record, id)), [Same, Unknown, Other]);
         assert_eq!(dead.identify(&later, own_id), Other, "the offset was reused");
     }
 }

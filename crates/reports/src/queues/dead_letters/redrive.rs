@@ -24,6 +24,7 @@ use super::intent::{self, Intent, STAMP};
 use super::range_reader::size_of_copy;
 use super::{DeadLetter, DeadLetterError, DeadLetters, progress_group, ranges};
 use crate::format;
+use crate::queues::readers_by_topic;
 
 /// Maximum number of dead letters that are read at once.
 const PAGE_LENGTH: usize = 500;
@@ -51,8 +52,7 @@ pub struct RedriveOptions {
 pub struct Redriven {
     /// Number of records that were sent back.
     pub sent: u64,
-    /// Number of dead letters that could not be sent back, and were skipped on request, or because the user
-    /// has no right on their topic.
+    /// Number of dead letters that could not be sent back, and were skipped on request.
     pub skipped: u64,
 }
 
@@ -62,8 +62,7 @@ impl DeadLetters {
     /// unknown, and the batch is not found in its partition.
     ///
     /// Errors: a dead letter cannot be sent back, and may not be skipped. It then stays the first of the
-    /// remaining. One from a topic on which the user has no right is always skipped. Or another redrive of
-    /// the group does not end in time.
+    /// remaining. Or another group reads its topic, or another redrive of the group does not end in time.
     pub async fn redrive(
         self,
         options: RedriveOptions,
@@ -134,6 +133,19 @@ impl DeadLetters {
         result.map(|()| Redriven { skipped: redrive.done.skipped + redrive.passed_count, ..redrive.done })
     }
 
+    /// Returns one group for each topic that any other than this group reads, unless such groups are allowed.
+    async fn other_readers(&self) -> Result<BTreeMap<Arc<str>, String>, Error> {
+        if self.may_reach_other_groups {
+            return Ok(BTreeMap::new());
+        }
+
+        let admin = self.client.admin();
+        let mut groups = admin.list_groups().await?;
+        groups.retain(|group| group.id != self.group && group.id != progress_group(&self.group));
+        let readers = readers_by_topic(&admin, &groups).await?;
+        Ok(readers.into_iter().filter_map(|(topic, mut ids)| Some((topic, ids.pop_first()?))).collect_map())
+    }
+
     /// Errors: the dead-letter topic is a mirror's copy, whose progress follows the source. That is not
     /// checked for a user who may not describe the topic's configs.
     async fn check_not_mirrored(&self) -> Result<(), DeadLetterError> {
@@ -174,13 +186,16 @@ struct Redrive<'a> {
     topics: BTreeMap<Arc<str>, i32>,
     /// The `message.timestamp.type` of those whose configs the user may describe.
     timestamp_types: BTreeMap<String, String>,
+    /// For each topic, another group that reads it. It is empty if such groups may get the records again.
+    other_readers: BTreeMap<Arc<str>, String>,
     plain: Producer,
     /// The producer for a record that fits into its topic only with compression.
     compressing: Producer,
     /// The first offset that is not handled yet, by partition of the dead-letter topic.
     positions: BTreeMap<i32, Offset>,
-    /// The first dead letter of each partition that was *passed* for a lack of rights. It remains for a user
-    /// with more rights, unless a later one of its partition is sent.
+    /// The first dead letter of each partition that was *passed*: skipped on request, because the user may
+    /// not write to its topic. It remains for a user with more rights, unless a later one of its partition is
+    /// sent.
     first_passed: BTreeMap<i32, Offset>,
     /// Number of dead letters that were passed. They do not count toward `count_max`.
     passed_count: u64,
@@ -201,6 +216,7 @@ impl<'a> Redrive<'a> {
         let cluster = letters.client.refresh(&names, AutoCreate::Forbidden).await?;
         let timestamp_types =
             letters.client.admin().describe_topic_config(&names, "message.timestamp.type").await?;
+        let other_readers = letters.other_readers().await?;
         let topics = names.iter().filter_map(|&name| cluster.topics.get(name));
 
         // Only a flush ends a batch: neither its size nor its age does.
@@ -222,6 +238,7 @@ impl<'a> Redrive<'a> {
             lock,
             topics: topics.map(|topic| (Arc::clone(&topic.name), topic.partition_count())).collect_map(),
             timestamp_types,
+            other_readers,
             plain: start_producer(Compression::None),
             compressing: start_producer(Compression::Zstd),
             positions: first_unread(&letters),
@@ -262,6 +279,10 @@ impl<'a> Redrive<'a> {
                 return Err(self.failure(&"the time is up; repeat the redrive to continue"));
             }
 
+            if self.obstacle(first).is_none() {
+                self.check_only_reader(&first.source.topic)?;
+            }
+
             let length = self.batch_length(page).min(length_max);
             if length <= 1 {
                 self.send_one(first).await?;
@@ -288,6 +309,16 @@ impl<'a> Redrive<'a> {
         Ok(())
     }
 
+    /// Errors: another group would get the records that are appended to `topic` a second time.
+    fn check_only_reader(&self, topic: &str) -> Result<(), DeadLetterError> {
+        let Some(other) = self.other_readers.get(topic) else { return Ok(()) };
+        Err(DeadLetterError::Invalid(format!(
+            "stopped after {} records: the group {other} also reads {topic}, and would get the records a second \
+             time. To accept that, run `ottla queue redrive {} --to-all-groups`",
+            self.done.sent, self.letters.group
+        )))
+    }
+
     /// Returns the number of the first `letters` whose records can be sent in one batch.
     fn batch_length(&self, letters: &[DeadLetter]) -> usize {
         let first = &letters[0];
@@ -306,11 +337,6 @@ impl<'a> Redrive<'a> {
 
     /// Sends, passes or skips one dead letter.
     async fn send_one(&mut self, letter: &DeadLetter) -> Result<(), DeadLetterError> {
-        // A user with more rights may be able to send it, so it is not given up unless that was requested.
-        if letter.is_foreign && !self.options.may_skip {
-            self.pass(letter);
-            return Ok(());
-        }
         if let Some(reason) = self.obstacle(letter) {
             return self.skip_or_stop(letter, reason);
         }
@@ -412,6 +438,7 @@ impl<'a> Redrive<'a> {
     /// Returns the reason why `letter` has no record that may be sent, if so.
     fn obstacle(&self, letter: &DeadLetter) -> Option<&'static str> {
         Some(match letter.contents() {
+            _ if letter.is_foreign => "you have no right on its topic (a user with that right can send it)",
             None if letter.is_too_large => {
                 "it or its batch is too large (the command reads larger ones than the console)"
             }
@@ -424,7 +451,7 @@ impl<'a> Redrive<'a> {
                 "it is deleted or not readable, and any producer to the dead-letter topic could have forged its \
                  copy (the command sends that with --trust-copies)"
             }
-            Some(_) if letter.is_foreign || !self.topics.contains_key(&letter.source.topic) => {
+            Some(_) if !self.topics.contains_key(&letter.source.topic) => {
                 "the group has no position in that topic"
             }
             Some(_) => return None,

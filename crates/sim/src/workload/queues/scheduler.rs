@@ -338,7 +338,7 @@ impl Host {
     }
 
     /// Commits the checkpoint and writes the copies in one transaction. Errors: the transaction has failed.
-    async fn commit(&mut self, Transaction { offset, writes }: Transaction) -> Result<(), ErrorCode> {
+    async fn commit(&mut self, Transaction { offset, writes, .. }: Transaction) -> Result<(), ErrorCode> {
         let sim = self.context.sim.clone();
         let now = self.now().wall.0;
         let [forwarded_count, due_count] = writes.each_ref().map(|write| write.copies.len());

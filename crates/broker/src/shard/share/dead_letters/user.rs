@@ -1,6 +1,7 @@
 //! The rights and the quota with which a group's dead letters are written (docs/design/security.md#flows).
 
-use ottla_metadata::config::flows::{FLOW_USER, Flow, FlowUser, MissingRight};
+use ottla_metadata::config::DEAD_LETTER_TOPIC;
+use ottla_metadata::config::flows::{FLOW_USER, Flow, FlowUser, MissingRight, lacks_user};
 use ottla_metadata::image::ConfigResource;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::time::Monotonic;
@@ -12,12 +13,20 @@ use crate::shard::context::ShardContext;
 /// The client id by which the user's quotas are looked up.
 const CLIENT_ID: &str = "ottla-dead-letters";
 
-/// The user who has named a group's dead-letter topic. Without a stored one, the node acts for itself.
+/// The user who has named a group's dead-letter topic. Without one, the node acts for itself.
 pub(super) struct DeadLetterUser(Option<FlowUser>);
 
 impl DeadLetterUser {
-    pub fn of(cx: &ShardContext, group: &str) -> Self {
-        Self(FlowUser::of(&cx.image.configs, &ConfigResource::group(group)))
+    /// Errors: the cluster has an authorizer, and the group has no stored user, with the remedy.
+    pub fn of(cx: &ShardContext, group: &str) -> Result<Self, String> {
+        let resource = ConfigResource::group(group);
+        if lacks_user(&cx.config.authorizer, &cx.image.configs, &resource) {
+            return Err(format!(
+                "no user's rights were checked for it: set {DEAD_LETTER_TOPIC} again, as the user whose rights \
+                 should apply"
+            ));
+        }
+        Ok(Self(FlowUser::of(&cx.image.configs, &resource)))
     }
 
     /// Returns `true` if the dead letters in `target` may have any contents of the records of `source`.

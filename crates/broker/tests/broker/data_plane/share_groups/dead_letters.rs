@@ -9,7 +9,7 @@ use ottla_protocol::messages::delete_records_request::{
 };
 use ottla_protocol::record::reader::HEADER_COUNT_MAX;
 use ottla_protocol::record::records::OwnedRecord;
-use ottla_protocol::record::{BatchBuilder, BatchOptions, Compression, RecordHeader, batches};
+use ottla_protocol::record::{BatchBuilder, BatchOptions, Compression, RecordHeader, batches, records};
 use ottla_protocol::types::{TopicId, Uuid};
 
 use super::*;
@@ -62,7 +62,9 @@ fn dead_letters(host: &mut BrokerHost) -> Vec<OwnedRecord> {
     if host.image.topics.by_name(QUEUE.name).is_some() {
         let response = host.call(&fetch_from(QUEUE, &[(0, 0)], 0, 0));
         for batch in batches(fetched(&response).records.as_deref().unwrap_or_default()).map(Result::unwrap) {
-            found.extend(batch.records().map(|record| OwnedRecord::of(&record.unwrap(), batch.header())));
+            let bytes = batch.uncompressed_records(1 << 20).unwrap();
+            let stored = records(&bytes, batch.header().record_count);
+            found.extend(stored.map(|record| OwnedRecord::of(&record.unwrap(), batch.header())));
         }
     }
     found
@@ -138,12 +140,12 @@ fn copy_has_the_own_headers_of_its_record_except_forged_and_excessive_ones() {
     let own = ["trace", "__dlq.errors.topic", "ottla-origin-checksum", "ottla-expected-offset", "trace"]
         .map(header);
     let excessive = vec![header(""); HEADER_COUNT_MAX];
-    let origin = "ottla-origin-topic-id ottla-origin-checksum";
 
+    // A checksum without the copy would allow guessing the record.
     for (copies, headers, expected) in [
-        ("true", &own[..], format!("job: {origin} trace trace")),
-        ("false", &own[..], format!("null: {origin}")),
-        ("true", &excessive[..], format!("null: {origin}")),
+        ("true", &own[..], "job: ottla-origin-topic-id ottla-origin-checksum trace trace"),
+        ("false", &own[..], "null: ottla-origin-topic-id ottla-origin-timestamp"),
+        ("true", &excessive[..], "null: ottla-origin-topic-id ottla-origin-timestamp"),
     ] {
         let mut host = start_without_topic();
         create_queue(&mut host);
