@@ -145,8 +145,8 @@ impl Node {
 
         let directories = open_directories(&disk, setup, &config, now, &mut random)?;
         let origin = directories.of_metadata().origin;
-        let last_start_on_copy = restored::last_start_on_copy(&*disk, &directories, now.wall)?;
         let mut control = QuorumController::open(&disk, setup, &config, &directories, now, &mut random)?;
+        let last_start_on_copy = restored::last_start_on_copy(&*disk, &directories, &control, now.wall)?;
 
         // The check is repeated, because the metadata log has added the dynamic configs.
         check_startup(&control.layers(&control.committed_image()))?;

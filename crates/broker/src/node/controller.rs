@@ -235,6 +235,11 @@ impl QuorumController {
         self.is_active
     }
 
+    /// Returns `true` if the metadata log is a copy, and this node has not been the active controller on it.
+    pub(super) fn is_on_copy(&self) -> bool {
+        self.copied_at.is_some()
+    }
+
     /// Returns `true` if a broker other than `own` is registered.
     pub(super) fn has_other_brokers(&self, own: BrokerId) -> bool {
         self.committed.latest().cluster.brokers.keys().any(|id| *id != own)

@@ -345,7 +345,12 @@ async fn node_on_a_backup_reuses_no_id_even_after_another_restart() {
 
     node.stop(Signal::TERM).await;
     std::fs::remove_dir_all(node.path("data")).unwrap();
-    copy_dir(&node.path("backup"), &node.path("data"));
+    // This copy keeps no times of files.
+    let copied = std::process::Command::new("cp")
+        .arg("-r")
+        .args(["backup", "data"].map(|name| node.path(name)))
+        .status();
+    assert!(copied.unwrap().success());
     node.start().await;
     node.stop(Signal::TERM).await;
     node.start().await;

@@ -8,7 +8,8 @@ use ottla_storage::io::{Disk, FileOrigin, read_file, replace_file};
 use ottla_storage::layout::{INCARNATION, START_ON_COPY};
 use ottla_storage::origin::{CHANGING_FILES, DirectoryOrigin};
 
-use super::directories::Directories;
+use super::directories::{Directories, Directory};
+use crate::node::controller::QuorumController;
 
 /// Maximum size in bytes of the file [`START_ON_COPY`].
 const FILE_SIZE_MAX: u64 = 4 << 10;
@@ -20,10 +21,11 @@ const FILE_SIZE_MAX: u64 = 4 << 10;
 pub(super) fn last_start_on_copy(
     disk: &dyn Disk,
     directories: &Directories,
+    control: &QuorumController,
     now: Timestamp,
 ) -> Result<Option<Timestamp>, StorageError> {
     let path = directories.of_metadata().dir.path().join(START_ON_COPY);
-    let is_copy = directories.online.iter().any(|directory| directory.incarnation_origin.is_copy());
+    let is_copy = control.is_on_copy() || directories.online.iter().any(Directory::is_new_copy);
 
     if !is_copy {
         let Some(content) = read_file(disk, &path, FILE_SIZE_MAX)? else { return Ok(None) };
