@@ -158,8 +158,8 @@ def test_output_is_that_recorded_with_kafka(options, checks, tmp_path):
             output, line = runner.run(case), f"{case.tool} {' '.join(case.arguments)}"
             with open(file_of(case)) as file:
                 expected = file.read()
-            # Kafka's tool exits with 0 after it has lost a record.
-            if "ERROR Error when sending message" in expected:
+            # Kafka's tool exits with 0 after it has lost a record, or cannot consume.
+            if "ERROR Error when sending message" in expected or "Invalid topics: [" in expected:
                 expected = expected.replace("exit 0", "exit 1", 1)
             diff = differences(line, *(it.split("stderr:\n")[0] for it in (expected, output)))
             # No tool here deletes the records that those cases miss.

@@ -85,7 +85,8 @@ pub fn or_broken_pipe(result: anyhow::Result<ExitCode>) -> anyhow::Result<ExitCo
     }
 }
 
-fn is_broken_pipe(error: &anyhow::Error) -> bool {
+/// Returns `true` if the cause is that the reader of the output has exited.
+pub fn is_broken_pipe(error: &anyhow::Error) -> bool {
     error
         .chain()
         .filter_map(|cause| cause.downcast_ref::<io::Error>())

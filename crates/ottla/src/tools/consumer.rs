@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
 use clap::{ArgGroup, Args};
 use ottla_client::{
@@ -23,6 +23,7 @@ use super::connection::{Brokers, connect};
 use super::{java, topic_pattern};
 use crate::cli::KeyValue;
 use crate::commands::connection::properties::Properties;
+use crate::commands::output::is_broken_pipe;
 use crate::commands::terminal;
 
 const POLL_WAIT: Duration = Duration::from_millis(50);
@@ -92,8 +93,8 @@ fn parse_offset(text: &str) -> Result<StartOffset, &'static str> {
     }
 }
 
-/// Runs the tool. As in Kafka, it exits with 0 after any failure while consuming, except an undecodable
-/// record.
+/// Runs the tool. As in Kafka, it exits with 0 after `--timeout-ms`. Unlike there, it exits with 1 after a
+/// failure, because its output is then incomplete.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let mut session = Session::new(&options)?;
 
@@ -110,12 +111,12 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         let _ = timeout(CLOSE_TIMEOUT, consumer.close()).await;
     }
 
-    let is_unprintable = result.as_ref().is_err_and(|error| error.is::<Undecodable>());
+    let has_failed = result.as_ref().is_err_and(|error| !error.is::<IdleTimeout>() && !is_broken_pipe(error));
     if let Err(error) = result {
         eprintln!("error: {error:#}");
     }
     eprintln!("Processed a total of {} messages", session.count);
-    Ok(ExitCode::from(if is_unprintable { 1 } else { code }))
+    Ok(ExitCode::from(if has_failed { 1 } else { code }))
 }
 
 struct Session<'a> {
@@ -257,10 +258,9 @@ impl<'a> Session<'a> {
             if !records.is_empty() {
                 active_at = Instant::now();
             }
-            ensure!(
-                !records.is_empty() || active_at.elapsed() < idle_max,
-                "no record has arrived within --timeout-ms (TimeoutException)"
-            );
+            if records.is_empty() && active_at.elapsed() >= idle_max {
+                return Err(IdleTimeout.into());
+            }
         }
         Ok(())
     }
@@ -297,7 +297,19 @@ fn deserializer(class: Option<&str>) -> anyhow::Result<Deserializer> {
     })
 }
 
-/// A record that a deserializer rejects. It is the only failure for which Kafka's tool exits with 1.
+/// The end of `--timeout-ms`, with which scripts read a topic to its end.
+#[derive(Debug)]
+struct IdleTimeout;
+
+impl std::fmt::Display for IdleTimeout {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("no record has arrived within --timeout-ms (TimeoutException)")
+    }
+}
+
+impl std::error::Error for IdleTimeout {}
+
+/// A record that a deserializer rejects.
 #[derive(Debug)]
 struct Undecodable(TopicPartition, Offset);
 

@@ -134,3 +134,16 @@ async fn isolation_level_of_the_client_properties_hides_aborted_records() {
     assert_eq!(cluster.run(&consume), "");
     assert_eq!(cluster.run(&format!("{consume} --isolation-level read_uncommitted")), "aborted\n");
 }
+
+#[tokio::test]
+async fn console_consumer_succeeds_after_its_timeout_but_not_after_a_failure() {
+    let cluster = start().await;
+    let address = cluster.nodes[0].address();
+    let tool = format!("kafka-console-consumer --bootstrap-server {address} --topic t --partition 0");
+
+    cluster.prints(&format!("{tool} --timeout-ms 3000"), "TimeoutException");
+    cluster.shell.fails(
+        &format!("{tool} --offset 99 --consumer-property auto.offset.reset=none --timeout-ms 30000"),
+        "Processed a total of 0 messages",
+    );
+}
