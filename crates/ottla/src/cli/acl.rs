@@ -114,7 +114,7 @@ Examples:
         /// The resources.
         #[command(flatten)]
         resources: ResourceOptions,
-        /// IP address of the client [default: one that no ACL names]
+        /// IP address of the client; required if an ACL of the principal and the resource names a host
         #[arg(long, value_name = "IP")]
         host: Option<IpAddr>,
     },

@@ -153,7 +153,7 @@ async fn commands_manage_users_acls_and_quotas() {
     admin.run("acl add * --deny -o write --topic app-audit --host ::1", "").unwrap();
     admin.prints("acl list --topic app-audit", "", "0:0:0:0:0:0:0:1").await;
     admin.prints("acl explain bob --topic app-x", "", "implied by ALLOW User:bob").await;
-    admin.prints("acl explain bob -o write --topic app-audit", "", "use --host").await;
+    admin.fails("acl explain bob -o write --topic app-audit", "use --host");
     admin.prints("acl explain admin --topic app-x", "", "the principal is in super.users").await;
     admin.fails("acl explain bob -o write --topic app-audit --host ::1", "DENY User:*");
     admin.fails("acl explain bob --producer --topic other", "no ACL allows it");

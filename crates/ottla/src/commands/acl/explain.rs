@@ -92,6 +92,12 @@ impl Acls {
             }
         }
 
+        // The decision for an arbitrary address could be the opposite of that for the client.
+        ensure!(
+            host.is_some() || !depends_on_host,
+            "some ACLs of {principal} apply only to certain hosts; use --host with the client's address"
+        );
+
         if self.is_json {
             print_json(&Value::Array(list))?;
         } else {
@@ -100,9 +106,6 @@ impl Acls {
 
         for key in unknown_keys {
             eprintln!("warning: the broker does not reveal {key}, which may allow more than is shown");
-        }
-        if depends_on_host && host.is_none() {
-            eprintln!("warning: some ACLs of {principal} apply only to certain hosts; use --host");
         }
 
         Ok(if is_selective && is_any_denied { ExitCode::FAILURE } else { ExitCode::SUCCESS })
