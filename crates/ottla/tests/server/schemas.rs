@@ -360,6 +360,16 @@ async fn node_on_a_backup_reuses_no_id_even_after_another_restart() {
     node.stop(Signal::TERM).await;
     node.start().await;
     assert_eq!(register(node, "Fee").await, skipped + 1);
+
+    // The same backup again, with a tool that keeps no times.
+    node.stop(Signal::TERM).await;
+    std::fs::remove_dir_all(node.path("data")).unwrap();
+    let copied =
+        std::process::Command::new("cp").arg("-r").args([node.path("backup"), node.path("data")]).status();
+    assert!(copied.unwrap().success());
+    node.start().await;
+    let again = register(node, "Tip").await;
+    assert!(![1, skipped, skipped + 1].contains(&again), "{again}");
 }
 
 #[tokio::test]
