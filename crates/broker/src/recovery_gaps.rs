@@ -9,17 +9,15 @@ use ottla_protocol::types::{Offset, ProducerId};
 pub(crate) const OFFSET_GAP: i64 = 1_000_000_000;
 /// Number of producer ids that are skipped.
 pub(crate) const PRODUCER_ID_GAP: i64 = 1_000_000_000;
-/// Lower bound of the producer ids after `ottla restore`, which begin at the Unix time in microseconds.
-const RESTORED_PRODUCER_ID_MIN: i64 = 1_000_000_000_000_000;
 
 /// Returns the number of times that the cluster may have gone back in time: one for each recovery of its
-/// quorum, and one if it was restored from a bucket. A billion metadata records count as one too.
+/// quorum, and one more if it has ever skipped producer ids. A recovery, a restore from a bucket and a start
+/// on a copied directory do that. A billion metadata records or producer ids count as one too.
 #[must_use]
 pub fn recovery_count(image: &MetadataImage) -> i64 {
     let quorum_count = image.provenance.last_contained_offset.next().0 / OFFSET_GAP;
-    let is_restored =
-        image.producer_ids.next_producer_id.is_some_and(|next| next.0 >= RESTORED_PRODUCER_ID_MIN);
-    quorum_count + i64::from(is_restored)
+    let has_skipped = image.producer_ids.next_producer_id.is_some_and(|next| next.0 >= PRODUCER_ID_GAP);
+    quorum_count + i64::from(has_skipped)
 }
 
 /// Returns `true` if the metadata offsets `earlier` and `current` are as far apart as after a recovery.
@@ -51,11 +49,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_recovery_and_a_restore_count_once() {
+    fn each_recovery_and_the_first_skip_of_producer_ids_count_once() {
         let restored = 1_790_000_000_000_000;
         for (offset, next_producer_id, count) in [
             (70, 1_000, 0),
-            (70 + OFFSET_GAP, PRODUCER_ID_GAP, 1),
+            (70, PRODUCER_ID_GAP, 1),
+            (70 + OFFSET_GAP, PRODUCER_ID_GAP, 2),
             (70, restored, 1),
             (70 + 2 * OFFSET_GAP, restored, 3),
         ] {
