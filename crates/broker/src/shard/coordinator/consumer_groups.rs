@@ -91,7 +91,7 @@ impl CoordinatorRuntime {
         }
 
         if let Some(group) = resolved.incomplete_group() {
-            tracing::warn!(group, "subscription regex is too expensive to match; it selects no topics");
+            tracing::warn!(group, "subscription regex is too expensive to match; its members get an error");
         }
 
         if let Some(coordinator) = self.groups.coordinator_of(partition) {

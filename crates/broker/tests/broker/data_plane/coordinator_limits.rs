@@ -223,6 +223,24 @@ fn subscription_regex_accepts_re2_syntax() {
 }
 
 #[test]
+fn subscriber_of_a_regex_that_is_too_expensive_gets_an_error() {
+    let mut host = start(&[]);
+    host.publish(&metadata::create(Topic { name: "x".repeat(249).leak(), ..ORDERS_AGAIN }));
+    let join = consumer_join("group", &"(?:.?){1000}".repeat(120));
+    let joined = host.call_deferred(&join);
+    assert_eq!(joined.error_code, 0, "{joined:?}");
+
+    let heartbeat = ConsumerGroupHeartbeatRequest { member_epoch: joined.member_epoch, ..join };
+    let refused = host.call_deferred(&heartbeat);
+    assert_eq!(ErrorCode(refused.error_code), ErrorCode::INVALID_REGULAR_EXPRESSION);
+    assert!(refused.error_message.unwrap().contains("too expensive"));
+
+    let simpler =
+        ConsumerGroupHeartbeatRequest { subscribed_topic_regex: Some("x+".to_owned()), ..heartbeat };
+    assert_eq!(host.call_deferred(&simpler).error_code, 0);
+}
+
+#[test]
 fn shard_runs_one_regex_job_at_time() {
     let mut host = start(&[]);
     let groups = ["a", "b", "c"];

@@ -360,6 +360,9 @@ impl Decision<'_> {
         let after = self.group.members.get(member_id).and_then(Member::regex).map(str::to_owned);
         let regex =
             self.update_regex(shared, topics, context, refreshed, before.regex(), after.as_deref())?;
+        if let Some(after) = &after {
+            self.group.check_resolution(after)?;
+        }
 
         // An unresolved expression does not bump the epoch yet: its resolution will.
         let is_changed = have_names_changed || regex == RegexUpdate::Resolved;

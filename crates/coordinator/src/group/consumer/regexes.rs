@@ -21,6 +21,10 @@ use crate::messages::ErrorCode;
 
 /// Minimum interval between two resolutions of a group's expressions, in milliseconds.
 const REFRESH_INTERVAL_MS_MIN: i64 = 10_000;
+/// The version of a resolution that has exceeded a limit of its job, and so has no topics. It is stored, so
+/// that a new coordinator rejects the subscription too. It is below every metadata offset, so Kafka resolves
+/// the expression again.
+const FAILED_VERSION: i64 = i64::MIN;
 
 /// A job for another thread that resolves a group's regular expressions to topics.
 #[derive(Clone, Debug, PartialEq)]
@@ -73,6 +77,7 @@ impl RegexJob {
         let resolved = self.regexes.iter().map(|regex| {
             let topics = self.matching_topics(regex, &is_visible);
             is_incomplete |= topics.is_none();
+            let version = if topics.is_some() { version } else { FAILED_VERSION };
             let topics = topics.unwrap_or_default();
             (Arc::clone(regex), Arc::new(ResolvedRegex { topics, version, timestamp_ms: self.started_ms }))
         });
@@ -123,6 +128,18 @@ impl ConsumerGroup {
             at_ms: resolved.timestamp_ms,
             version: resolved.version,
         })
+    }
+
+    /// Checks that the last resolution of `regex`, if there is one, has found all of its topics.
+    pub(super) fn check_resolution(&self, regex: &str) -> Result<(), ApiError> {
+        if self.regexes.get(regex).is_none_or(|resolved| resolved.version != FAILED_VERSION) {
+            return Ok(());
+        }
+        Err(ApiError::new(
+            ErrorCode::INVALID_REGULAR_EXPRESSION,
+            "SubscribedTopicRegex is too expensive to match against the topics of this cluster. Simplify it, \
+             use fewer different expressions in the group, or subscribe by name.",
+        ))
     }
 }
 
