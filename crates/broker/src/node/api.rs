@@ -322,7 +322,11 @@ impl Node {
             }
             NodeApi::CreatePartitions => {
                 let timeout = |request: &CreatePartitionsRequest| request.timeout_ms;
-                self.decide_within(request, timeout, Controller::create_partitions)
+                let has_passed_broker = is_from_client || request.envelope.is_some();
+                self.decide_within(request, timeout, |controller, request, context| {
+                    context.is_forwarded = has_passed_broker;
+                    controller.create_partitions(request, context)
+                })
             }
             NodeApi::ElectLeaders => {
                 let timeout = |request: &ElectLeadersRequest| request.timeout_ms;

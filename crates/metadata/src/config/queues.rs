@@ -63,6 +63,14 @@ pub fn needs_ottla(kind: ConfigResourceType, key: &str, value: &str) -> bool {
     def.and_then(|def| def.default_text()).is_some_and(|default| !value.trim().eq_ignore_ascii_case(default))
 }
 
+/// Returns `true` if a group with these configs has per-key order.
+#[must_use]
+pub fn is_ordered(configs: &ConfigMap) -> bool {
+    configs
+        .get(SHARE_ORDERING)
+        .is_some_and(|value| needs_ottla(ConfigResourceType::Group, SHARE_ORDERING, value))
+}
+
 /// Returns `true` if a topic with these configs may grow to `total` partitions, whichever keys that moves.
 #[must_use]
 pub fn may_move_keys(configs: &ConfigMap, total: i32) -> bool {

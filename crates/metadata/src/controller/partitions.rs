@@ -22,6 +22,9 @@ use crate::policy::{Checker, Policies};
 use crate::snapshot::partition_record;
 use crate::topic_name;
 
+const ORDER_IS_UNCHECKED: &str = "a share group may read it with per-key order, which is checked only if you \
+                                  send the request to a broker";
+
 impl Controller {
     /// Handles a CreatePartitions request. Each topic succeeds or fails independently, and all records form
     /// one batch.
@@ -116,7 +119,7 @@ impl Controller {
         topic_name::validate_partition_count(&request.name, total)
             .map_err(|reason| ApiError::new(ErrorCode::INVALID_PARTITIONS, reason))?;
         policies::check_growth(&request.name, total, context.access, checker)?;
-        let used_permission = self.check_moved_keys(request)?;
+        let used_permission = self.check_moved_keys(request, context)?;
         context.quota.charge(additional).map_err(quota_exceeded)?;
 
         let replica_lists = match &request.assignments {
@@ -156,13 +159,22 @@ impl Controller {
     /// permission to move keys. Returns the record that deletes a permission which the request uses up.
     ///
     /// The metadata does not show the topics of a group, so the broker checks per-key order before it
-    /// forwards the request.
-    fn check_moved_keys(&self, request: &CreatePartitionsTopic) -> Result<Option<MetadataRecord>, ApiError> {
+    /// forwards the request. If no broker has seen the request, any group with that order may read the topic.
+    fn check_moved_keys(
+        &self,
+        request: &CreatePartitionsTopic,
+        context: &RequestContext<'_>,
+    ) -> Result<Option<MetadataRecord>, ApiError> {
         let CreatePartitionsTopic { name, count, .. } = request;
         let configs = self.latest.configs.get_or_empty(&ConfigResource::topic(name));
 
+        let mut groups = self.latest.configs.groups();
+        let is_order_unchecked = !context.is_forwarded && groups.any(|(_, group)| queues::is_ordered(group));
+        let consequence =
+            queues::consequence_of_moved_keys(&configs).or(is_order_unchecked.then_some(ORDER_IS_UNCHECKED));
+
         // The keys of a mirror topic have moved at its source already.
-        if let Some(consequence) = queues::consequence_of_moved_keys(&configs)
+        if let Some(consequence) = consequence
             && !queues::may_move_keys(&configs, *count)
             && !self.latest.configs.mirror_topics().contains_key(name.as_str())
         {

@@ -1,9 +1,10 @@
 //! The queue features through the command line and the console, and their limits for other users.
 
 use ottla_client::{
-    Acks, CommittedOffset, Compression, GroupLock, Header, Headers, Offset, ProduceError, Producer, Record,
-    Timestamp, TopicFetch, TopicPartition, partition_for_key,
+    Acks, Address, CommittedOffset, Compression, Connection, ConnectionOptions, GroupLock, Header, Headers,
+    Offset, ProduceError, Producer, Record, Timestamp, TopicFetch, TopicPartition, partition_for_key,
 };
+use ottla_protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use ottla_protocol::record::dead_letter;
 use ottla_protocol::record::reader::{HEADER_COUNT_MAX, StoredRecord};
 use ottla_protocol::types::LeaderEpoch;
@@ -489,6 +490,27 @@ async fn partitions_that_would_move_keys_need_a_permission_for_each_growth() {
         assert!(cluster.admin.create_partitions(topic, 5).await.is_err());
         cluster.admin.create_partitions(topic, 4).await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn controller_listener_adds_no_partitions_that_could_break_per_key_order() {
+    let cluster = start().await;
+    cluster.create("plain", "--partitions 1").await;
+    let address = Address::new("127.0.0.1", cluster.nodes[0].port + 1);
+    let controller = Connection::connect(&address, ConnectionOptions::default()).await.unwrap();
+    let grow = async |name: &str, count: i32| {
+        let topics = vec![CreatePartitionsTopic { name: name.to_owned(), count, assignments: None }];
+        let request = CreatePartitionsRequest { topics, timeout_ms: 30_000, validate_only: false };
+        controller.send(&request).await.unwrap().results.remove(0)
+    };
+    assert_eq!(grow("plain", 2).await.error_code, 0);
+
+    cluster.run("queue create ordered --partitions 1 --ordered");
+    assert!(grow("ordered", 2).await.error_message.unwrap().contains("per-key order"));
+    cluster.admin.create_partitions("plain", 3).await.unwrap();
+
+    cluster.run("topic alter ordered --set ottla.move.keys.up.to.partitions=2");
+    assert_eq!(grow("ordered", 2).await.error_code, 0);
 }
 
 #[tokio::test]

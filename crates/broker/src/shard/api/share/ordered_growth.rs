@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use ottla_coordinator::share_state::{Operation, SharePartitionKey, ShareStateRequest, ShareStateResponse};
 use ottla_metadata::authorizer::{AclOperation, ResourceType};
-use ottla_metadata::config::queues::{SHARE_ORDERING, may_move_keys, moved_keys_refusal, needs_ottla};
-use ottla_metadata::image::{ConfigResource, ConfigResourceType};
+use ottla_metadata::config::queues::{is_ordered, may_move_keys, moved_keys_refusal};
+use ottla_metadata::image::ConfigResource;
 use ottla_metadata::topic_name::SHARE_GROUP_STATE;
 use ottla_protocol::api::Listener;
 use ottla_protocol::error::ErrorCode;
@@ -66,10 +66,7 @@ pub(crate) fn maybe_delay(apis: &mut Apis<'_>, origin: &RequestOrigin, body: &[u
 
     let mut requests = Vec::new();
     for (group, configs) in cx.image.configs.groups() {
-        let ordering = configs.get(SHARE_ORDERING);
-        let is_ordered =
-            ordering.is_some_and(|value| needs_ottla(ConfigResourceType::Group, SHARE_ORDERING, value));
-        if is_ordered && requests.len() <= CHECKS_MAX {
+        if is_ordered(configs) && requests.len() <= CHECKS_MAX {
             // A group gets state for all partitions of a topic together, so the first one is enough.
             requests.extend(checked.keys().map(|&topic_id| ShareStateRequest {
                 key: SharePartitionKey { group: Arc::clone(group), topic_id, partition: 0 },
