@@ -175,6 +175,9 @@ pub struct Node {
     published: Arc<MetadataImage>,
     /// The authorizer. It gets the ACLs of `published` once that image has reached the high watermark.
     authorizer: Authorizer,
+    /// `true` if the node must stop in case that the cluster has ACLs, until it has caught up and checked
+    /// that.
+    must_check_acls: bool,
     tls_validations: TlsValidations,
     /// Responses that wait for their records to commit, ordered by the offset that they wait for.
     delayed: VecDeque<DelayedResponse>,
@@ -258,6 +261,7 @@ impl Node {
             log_dirs: Vec::new(),
             published,
             authorizer,
+            must_check_acls: boot::forbids_acls(&config),
             tls_validations: TlsValidations::default(),
             delayed: VecDeque::new(),
             phase,
@@ -785,6 +789,7 @@ impl Node {
             self.publish(committed)?;
         }
 
+        self.maybe_check_acls()?;
         self.maybe_load_authorizer();
 
         // Some responses wait only for a control record, such as the first record of an epoch.

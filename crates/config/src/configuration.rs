@@ -44,7 +44,8 @@ const ZERO_CONFIGURATION: [(&str, &str); 12] = [
 ];
 /// The defaults of a partial configuration that concern security. With Kafka's files, a node admits the
 /// clients that Kafka admits, and its console adds no way to change the cluster without a login.
-const SECURITY_DEFAULTS: [(&str, &str); 4] = [
+const SECURITY_DEFAULTS: [(&str, &str); 5] = [
+    ("ottla.authorizer.ignore.acls", "false"),
     ("ottla.http.read.only", "auto"),
     ("ottla.ssl.strict.trust.enable", "true"),
     ("sasl.oauthbearer.allow.unverified.audience", "false"),

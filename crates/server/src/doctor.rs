@@ -47,6 +47,11 @@ pub fn diagnose_directories(
     if !paths.is_empty() {
         let paths: Vec<_> = paths.iter().map(|path| path.to_string_lossy()).collect();
         options.data_dir = Some(paths.join(",").into());
+
+        // The directories alone do not show whether their node runs with an authorizer.
+        if options.config.is_none() {
+            options.set.insert(0, "ottla.authorizer.ignore.acls=true".to_owned());
+        }
     }
 
     // The given directories are examined even if the configuration is invalid. Its error becomes a finding.

@@ -103,6 +103,7 @@ fn path_and_remedy(error: &BootError, metadata_dir: &Path) -> (PathBuf, &'static
     let log = metadata_dir.join(CLUSTER_METADATA_DIR);
     match error {
         BootError::Config(_) => (dir, "correct or remove that config"),
+        BootError::IgnoredAcls => (dir, "pass the complete configuration of the node"),
         BootError::LogDir(error) => (dir, log_dir_remedy(error)),
         BootError::NotFormatted(path) => {
             (path.clone(), "mount its disk; or, if it is new, format it with `ottla storage format`")

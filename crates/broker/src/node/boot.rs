@@ -148,8 +148,7 @@ impl Node {
         let mut control = QuorumController::open(&disk, setup, &config, &directories, now, &mut random)?;
         let last_start_on_copy = restored::last_start_on_copy(&*disk, &directories, &control, now.wall)?;
 
-        // The check is repeated, because the metadata log has added the dynamic configs.
-        check_startup(&control.layers(&control.committed_image()))?;
+        check_stored_metadata(&config, &control)?;
         control.start(now)?;
 
         // Reading a clean shutdown marker also removes it, so that it cannot describe this run after a crash.
@@ -259,6 +258,21 @@ impl Node {
             is_cluster_mode: !is_single_node,
         })
     }
+}
+
+/// Returns `true` if a node with `config` must not start in a cluster that has ACLs.
+pub(super) fn forbids_acls(config: &BrokerConfig) -> bool {
+    !config.authorizer.is_enabled && !config.authorizer.may_ignore_acls
+}
+
+/// Checks that the node honors the dynamic configs and the ACLs of its metadata log.
+fn check_stored_metadata(config: &BrokerConfig, control: &QuorumController) -> Result<(), BootError> {
+    check_startup(&control.layers(&control.committed_image()))?;
+
+    if forbids_acls(config) && control.local_acls().is_some_and(|acls| !acls.by_id().is_empty()) {
+        return Err(BootError::IgnoredAcls);
+    }
+    Ok(())
 }
 
 pub(super) fn lifecycle_config(config: &BrokerConfig) -> LifecycleConfig {

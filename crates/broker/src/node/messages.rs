@@ -137,7 +137,8 @@ pub enum NodeFailure {
     /// The metadata log or one of its snapshots cannot be read.
     #[error("the metadata log failed: {0}")]
     Read(MetadataReadError),
-    /// The log directories cannot be used.
+    /// A check of the startup that needs the cluster's metadata has failed, such as that of the log
+    /// directories.
     #[error(transparent)]
     LogDirs(#[from] Box<BootError>),
     /// The quorum has lost committed records.

@@ -438,6 +438,7 @@ section! {
             => if is_enabled { resolve::super_users(&listed)? } else { BTreeSet::new() }
         };
         allows_if_no_acl_found: bool = internal("allow.everyone.if.no.acl.found", Boolean, Text("false"), Any, ReadOnly, "allow every operation on a resource that no ACL covers", Implemented);
+        may_ignore_acls: bool = key("ottla.authorizer.ignore.acls", Boolean, Text("true"), Any, ReadOnly, "a node without authorizer.class.name starts although the cluster has ACLs, and gives every client full access; false by default without a Kafka configuration", Implemented);
         has_node_acls: bool = key("ottla.authorizer.node.acls.enable", Boolean, Text("false"), Any, ReadOnly, "a principal with ClusterAction on the cluster can run a node without being a super user: it may change the voters and the broker configs, and elections are authorized with the ACLs of the local metadata log; the default with zookeeper.connect", Implemented);
         /// `ottla.registry.group.id`, or `None` if the schema registry is off on this node.
         registry_group_id: Option<String> {

@@ -560,13 +560,14 @@ fn url_of_the_object_store_with_a_secret_is_rejected_by_the_loading() {
 fn only_a_configuration_without_kafkas_roles_gets_the_strict_security_defaults() {
     check(
         "num.partitions=2",
-        "ottla.http.read.only=auto\nottla.ssl.strict.trust.enable=true\n\
+        "ottla.authorizer.ignore.acls=false\nottla.http.read.only=auto\nottla.ssl.strict.trust.enable=true\n\
          sasl.oauthbearer.allow.unverified.issuer=false",
     );
     check(
         "process.roles=controller\nnode.id=1\ncontroller.listener.names=C\nlisteners=C://localhost:9093\n\
          listener.security.protocol.map=C:PLAINTEXT\ncontroller.quorum.voters=1@localhost:9093\n\
          log.dirs=DIR/data\nCLUSTER_ID=5L6g3nShT-eMCtK--X86sw",
-        "!ottla.http.read.only\n!ottla.ssl.strict.trust.enable\n!sasl.oauthbearer.allow.unverified.issuer",
+        "!ottla.authorizer.ignore.acls\n!ottla.http.read.only\n!ottla.ssl.strict.trust.enable\n\
+         !sasl.oauthbearer.allow.unverified.issuer",
     );
 }

@@ -17,7 +17,7 @@ use ottla_protocol::api::Listener;
 use ottla_protocol::error::ErrorCode;
 
 use crate::message::NodeRequest;
-use crate::node::{Node, NodeEffect};
+use crate::node::{BootError, Node, NodeEffect, NodeFailure};
 use crate::request::RequestContext;
 use crate::request::route::route;
 use crate::security::Principal;
@@ -29,15 +29,35 @@ impl Node {
     /// Loads the ACLs once the published image has reached the high watermark. An older image may lack a
     /// DENY, so until then only super users are served (KAFKA-13649).
     pub(in crate::node) fn maybe_load_authorizer(&mut self) {
-        if self.authorizer.is_loaded()
-            || (self.controller_channel.is_some() && !self.control().metadata_log.quorum().is_caught_up())
-        {
+        if self.authorizer.is_loaded() || !self.has_current_acls() {
             return;
         }
 
         self.authorizer.update(&self.published);
         let changes = Arc::new(MetadataChanges { caught_up: true, ..Default::default() });
         self.effects.push_back(NodeEffect::Publish { image: Arc::clone(&self.published), changes });
+    }
+
+    /// Repeats the boot's check for ACLs once the node has caught up, because a new node has no metadata at
+    /// its boot.
+    ///
+    /// Errors: the cluster has ACLs, and this node may not ignore them.
+    pub(in crate::node) fn maybe_check_acls(&mut self) -> Result<(), NodeFailure> {
+        if !self.must_check_acls || !self.has_current_acls() {
+            return Ok(());
+        }
+
+        self.must_check_acls = false;
+        if self.published.acls.by_id().is_empty() {
+            Ok(())
+        } else {
+            Err(Box::new(BootError::IgnoredAcls).into())
+        }
+    }
+
+    /// Returns `true` if the published image has reached the high watermark.
+    fn has_current_acls(&mut self) -> bool {
+        self.controller_channel.is_none() || self.control().metadata_log.quorum().is_caught_up()
     }
 
     /// Checks a request whose API needs a permission on the cluster and nothing else. The handlers of the

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use ottla_metadata::api_error::ApiError;
+use ottla_metadata::authorizer::STANDARD_AUTHORIZER;
 use ottla_metadata::config::StaticConfigError;
 use ottla_metadata::delta::DeltaError;
 use ottla_metadata::features::VersionRange;
@@ -22,6 +23,12 @@ pub enum BootError {
     /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] StaticConfigError),
+    /// The cluster has ACLs, and this node would not enforce them.
+    #[error(
+        "the cluster has ACLs, but this node has no authorizer, so every client would have full access: set \
+         authorizer.class.name={STANDARD_AUTHORIZER}, or accept that with ottla.authorizer.ignore.acls=true"
+    )]
+    IgnoredAcls,
     /// A log directory is locked, or its `meta.properties` cannot be read.
     #[error(transparent)]
     LogDir(#[from] LogDirError),
