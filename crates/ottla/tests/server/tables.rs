@@ -99,6 +99,26 @@ async fn table_is_started_shown_stopped_and_continued() {
 }
 
 #[tokio::test]
+async fn table_from_before_the_authorizer_waits_for_a_user() {
+    let mut cluster = start().await;
+    cluster.run(START);
+    cluster.nodes[0].stop(Signal::TERM).await;
+    let authorizer = format!("authorizer.class.name={}", ottla_metadata::authorizer::STANDARD_AUTHORIZER);
+    let arguments = ["--set", authorizer.as_str(), "--set", "super.users=User:ANONYMOUS"];
+    cluster.nodes[0].arguments.extend(arguments.map(String::from));
+    cluster.nodes[0].start().await;
+
+    cluster.shell.run("produce orders", "3\n").unwrap();
+    let waits = async || {
+        json_of(&cluster.shell, "table status orders").to_string().find("no user's rights were checked")
+    };
+    eventually("the table waits for a user", waits).await;
+
+    cluster.run(START);
+    wait_for_rows(&cluster.shell, 3).await;
+}
+
+#[tokio::test]
 async fn error_row_is_in_the_metrics_the_diagnosis_and_the_console() {
     let cluster = start().await;
     cluster.shell.run("produce orders", "not JSON\n").unwrap();
