@@ -12,6 +12,7 @@ mod delays;
 mod ends;
 mod epoch;
 mod group_configs;
+mod group_defaults;
 mod host;
 mod limits;
 mod links;

@@ -13,7 +13,6 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail};
 use ottla_client::{ApiError, ConfigChange, ConfigResource};
 use ottla_metadata::config::mirrors::{self, MirrorState, group_id};
-use ottla_metadata::config::protection::DELETE_PROTECTION;
 use ottla_metadata::image::ConfigResourceType;
 use ottla_metadata::inventory::StateKind;
 use ottla_metadata::pattern::{JOB_STEPS_MAX, Pattern};
@@ -146,15 +145,6 @@ impl Control<'_> {
             bail!("some configs may not have followed: {reason}");
         }
         Ok(())
-    }
-
-    /// Protects the promoted topics `names` of `mirror` against deletion.
-    pub async fn protect(&self, mirror: &Mirror, names: &[String]) -> anyhow::Result<()> {
-        let topics: Vec<_> = mirror.topics.iter().filter(|topic| names.contains(&topic.name)).collect();
-        let result = self.alter_topics(&topics, |_| vec![(DELETE_PROTECTION, true.to_string())]).await;
-        result.with_context(|| {
-            format!("set {DELETE_PROTECTION}=true, as at the source, for {}", list_partitions(names))
-        })
     }
 
     /// Sets the `configs` of each of `topics`, apart from those that are being promoted.

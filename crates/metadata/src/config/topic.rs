@@ -135,6 +135,7 @@ topic_config! {
     mirror_link_scope: String = internal("ottla.mirror.link.scope", String, Text(""), Any, OnResource, "the mirror whose dead-letter links apply to this promoted topic; set by the nodes", Implemented);
     /// It is empty unless this is a mirror topic.
     mirror_name: String = key("ottla.mirror.name", String, Text(""), Any, OnResource, "the mirror of which this topic is a read-only copy; set by the nodes", Implemented);
+    mirror_protected: bool = internal("ottla.mirror.protected", Boolean, Text("false"), Any, OnResource, "whether the source of this copy has ottla.delete.protection, which the promotion then sets", Implemented);
     mirror_retention_held: bool = internal("ottla.mirror.retention.held", Boolean, Text("false"), Any, OnResource, "whether this copy has held back a lower retention of its source; set by the nodes", Implemented);
     mirror_skip_gap: bool = key("ottla.mirror.skip.gap", Boolean, Text("false"), Any, OnResource, "set by `ottla mirror resume --skip-gap`: failed partitions continue without the records that their source no longer has", Implemented);
     mirror_source: String = key("ottla.mirror.source", String, Text(""), Any, OnResource, "ids of the source cluster and of the topic there; set by the nodes", Implemented);

@@ -11,9 +11,11 @@ use super::{Controller, RequestContext};
 use crate::api_error::ApiError;
 use crate::config::followed::LINK_SCOPE;
 use crate::config::mirrors::{
-    EPOCH, EXCLUSIONS, FOLLOWED_KEYS, MIRROR_ID_PREFIX, MirrorSettings, MirrorState, NAME, SOURCE, STATE,
-    STOPPED, TOPIC_KEYS, synchronizer_epoch,
+    EPOCH, EXCLUSIONS, FOLLOWED_KEYS, MIRROR_ID_PREFIX, MirrorSettings, MirrorState, NAME, PROTECTED, SOURCE,
+    STATE, STOPPED, TOPIC_KEYS, synchronizer_epoch,
 };
+use crate::config::protection::DELETE_PROTECTION;
+use crate::config::validate::is_true;
 use crate::image::{ConfigMap, ConfigResource};
 
 fn violation(reason: String) -> ApiError {
@@ -128,6 +130,11 @@ impl Controller {
 
         let keys = TOPIC_KEYS.into_iter().filter(|key| existing.contains_key(*key));
         let mut changes: NewValues = keys.map(|key| (key.to_owned(), None)).collect_map();
+
+        // A protected topic needs its own retention and cleanup policy. Both are among the `FOLLOWED_KEYS`.
+        if existing.get(PROTECTED).is_some_and(|value| is_true(value)) {
+            changes.insert(DELETE_PROTECTION.to_owned(), Some(true.to_string()));
+        }
 
         // The links of the mirror still apply to the topic. Without any, it keeps no key that Kafka lacks.
         if let Some(mirror) = existing.get(NAME)

@@ -64,8 +64,8 @@ inventory! {
         name: "topic configs",
         mirror: Follows("Those that concern records, their durability and queues, unless `--config` replaces \
             them. A lower retention waits for a day. `ottla mirror check` names the others."),
-        promotion: Follows("The links of delay topics become active. A planned promotion copies the delete \
-            protection."),
+        promotion: Follows("The links of delay topics become active. A topic gets the delete protection of \
+            its source."),
         backup: Follows(""),
         restore: Follows(""),
         topic_deletion: Follows(""),

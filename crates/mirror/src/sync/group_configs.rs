@@ -27,6 +27,7 @@ use ottla_protocol::messages::api_versions_request::ApiVersionsRequest;
 use ottla_protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
 
 use super::cluster::{Cluster, To};
+use super::group_defaults;
 use super::host::{check, code_of};
 use super::links::{self, Values};
 use super::round::{Extent, Round, select};
@@ -76,6 +77,15 @@ pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<()> {
 async fn read(round: &mut Round<'_>) -> anyhow::Result<Vec<(String, Values)>> {
     let Some(mut ids) = list(round).await? else { return Ok(Vec::new()) };
 
+    // If the brokers' defaults differ, a share group without configs at the source needs some here.
+    let defaults = group_defaults::differing(round).await?;
+    let mut share_groups = BTreeSet::new();
+    if !defaults.is_empty() {
+        let listed = round.source.list_groups().await?;
+        share_groups.extend(listed.into_iter().filter(|group| group.is_share_group).map(|group| group.id));
+    }
+    ids.extend(share_groups.iter().cloned());
+
     // Only the source's own description shows that the configs of a group were deleted.
     let local = round.image.configs.iter().filter(|(resource, _)| resource.kind == ConfigResourceType::Group);
     let local_ids = local.map(|(resource, _)| resource.name.to_string()).collect_set();
@@ -94,6 +104,11 @@ async fn read(round: &mut Round<'_>) -> anyhow::Result<Vec<(String, Values)>> {
             Ok(entries) => {
                 let mut values = links::set_values(entries, ConfigSource::Group, &round.options.principals);
                 values.retain(|key, _| !key.starts_with(MIRROR_KEY_PREFIX));
+                if share_groups.contains(&id) || group_defaults::has_share_configs(&values) {
+                    for (key, value) in &defaults {
+                        values.entry(key.clone()).or_insert_with(|| value.clone());
+                    }
+                }
                 if !values.is_empty() || local_ids.contains(&id) {
                     groups.push((id, values));
                 }

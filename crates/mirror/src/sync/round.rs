@@ -28,6 +28,10 @@ pub struct Options {
     pub cluster_id: String,
     /// The group of the local schema registry.
     pub registry_group: String,
+    /// The local `group.share.delivery.count.limit`.
+    pub delivery_count_limit: i32,
+    /// The local `group.share.record.lock.duration.ms`.
+    pub record_lock_duration_ms: i32,
     /// The time between two complete rounds (`mirror.refresh.interval.ms`).
     pub refresh_interval: Duration,
     /// Maximum number of partitions of all copies together (`mirror.partitions.max`).
@@ -75,8 +79,6 @@ pub struct Report {
     /// The copies that may keep records on purpose after their source has deleted them. Only a promotion
     /// looks for them.
     pub outliving_topics: Vec<String>,
-    /// The copies whose source has `ottla.delete.protection`. Only a promotion looks for them.
-    pub protected_topics: Vec<String>,
     /// The verdict on each kind of state, apart from records and log start offsets.
     pub verdicts: Verdicts,
 }

@@ -1,4 +1,4 @@
-//! The topic configs of durability, delays, dead letters, conditional append and validation
+//! The topic configs of durability, protection, delays, dead letters, conditional append and validation
 //! (docs/design/copies.md#mirrored-queues).
 //!
 //! They are written apart from the configs of retention, so that a refusal of either does not hold up the
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use ottla_metadata::config::flows::FLOW_USER;
 use ottla_metadata::config::followed::Followed;
-use ottla_metadata::config::mirrors::MirrorState;
+use ottla_metadata::config::mirrors::{MirrorState, PROTECTED};
 use ottla_metadata::config::protection::DELETE_PROTECTION;
 use ottla_metadata::config::queues::{
     CONDITIONAL_APPEND, DELAY_DEFAULT_MS, DELAY_MAX_MS, DELAY_PAUSED, DELAY_RETENTION_MS, DELAY_SOURCE,
@@ -24,10 +24,10 @@ use ottla_protocol::error::ErrorCode;
 use super::delays::DelayLink;
 use super::links::{self, Values};
 use super::min_isr;
-use super::round::{Extent, Round};
+use super::round::Round;
 
 /// The configs that follow if they are set on the source's topic. [`min_isr`] has a rule of its own.
-pub(super) const KEYS: [&str; 18] = [
+pub(super) const KEYS: [&str; 19] = [
     "ack.durability",
     "confluent.key.schema.validation",
     "confluent.key.subject.name.strategy",
@@ -46,6 +46,7 @@ pub(super) const KEYS: [&str; 18] = [
     DELAY_SOURCE,
     DELAY_TARGET,
     FLOW_USER,
+    PROTECTED,
 ];
 /// Those that only a delay topic may have.
 const DELAY_KEYS: [&str; 5] = [DELAY_DEFAULT_MS, DELAY_MAX_MS, DELAY_RETENTION_MS, DELAY_TARGET, FLOW_USER];
@@ -68,10 +69,11 @@ pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<Vec<Del
                 wanted.remove(min_isr::KEY);
                 wanted.extend(min_isr.map(|value| (min_isr::KEY.to_owned(), value)));
 
-                // A copy cannot be protected, so the command sets that config after the promotion.
-                let is_protected = wanted.get(DELETE_PROTECTION).is_some_and(|value| value == "true");
-                if is_protected && round.extent == Extent::Everything {
-                    round.report.protected_topics.push(name.clone());
+                if wanted
+                    .get(DELETE_PROTECTION)
+                    .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+                {
+                    wanted.insert(PROTECTED.to_owned(), true.to_string());
                 }
 
                 if let Some(sources) = wanted.get(DELAY_SOURCE) {

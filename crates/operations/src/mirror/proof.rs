@@ -27,8 +27,6 @@ pub struct Comparison {
     pub verdicts: Verdicts,
     /// The source's log start offsets of the copies whose earlier records the promotion must delete.
     pub starts: Starts,
-    /// The copies that must be protected against deletion after the promotion.
-    pub protected_topics: Vec<String>,
 }
 
 /// The operator's decisions on differences between the copies and their source.
@@ -135,7 +133,7 @@ impl Control<'_> {
         if !sync.is_complete && verdicts.obstacles().is_empty() {
             verdicts.differs(StateKind::Topics, "the source has new topics or partitions");
         }
-        Ok(Comparison { ranges, verdicts, starts: required_starts, protected_topics: sync.protected_topics })
+        Ok(Comparison { ranges, verdicts, starts: required_starts })
     }
 
     /// Checks after a promotion that the source still ends where the comparison of `mirror` found it, apart

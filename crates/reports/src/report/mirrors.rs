@@ -147,9 +147,6 @@ pub struct MirrorSync {
     /// looks for them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outliving_topics: Vec<String>,
-    /// The copies whose source has `ottla.delete.protection`. Only a promotion looks for them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub protected_topics: Vec<String>,
 }
 
 /// Records that a copy has deleted, and that are beyond the retention of its source too.

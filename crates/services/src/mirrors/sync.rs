@@ -111,6 +111,8 @@ fn options(mirror: &Mirror, order: Order) -> anyhow::Result<Options> {
         name: mirror.name.clone(),
         cluster_id: sources.cluster_id.clone(),
         registry_group: sources.config.registry.group_id.clone(),
+        delivery_count_limit: sources.config.share_groups.delivery_count_limit.default,
+        record_lock_duration_ms: sources.config.share_groups.record_lock_duration_ms.default,
         refresh_interval: definition.refresh_interval,
         partition_count_max: definition.partition_count_max,
         follows_log_start: definition.follows_log_start,
@@ -147,6 +149,5 @@ fn convert(report: Report) -> MirrorSync {
         verdicts: StateVerdict::encode(&report.verdicts),
         expiries: expiries.collect(),
         outliving_topics: report.outliving_topics,
-        protected_topics: report.protected_topics,
     }
 }

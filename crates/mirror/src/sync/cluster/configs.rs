@@ -30,6 +30,17 @@ impl Cluster<'_> {
         names: &[&str],
         keys: Option<&[&str]>,
     ) -> anyhow::Result<BTreeMap<String, Result<Vec<DescribeConfigsResourceResult>, ErrorCode>>> {
+        self.describe_configs_at(To::Any, kind, names, keys).await
+    }
+
+    /// Like [`Self::describe_configs`], with a chosen broker. Only a broker itself describes its configs.
+    pub async fn describe_configs_at(
+        self,
+        to: To<'_>,
+        kind: ConfigResourceType,
+        names: &[&str],
+        keys: Option<&[&str]>,
+    ) -> anyhow::Result<BTreeMap<String, Result<Vec<DescribeConfigsResourceResult>, ErrorCode>>> {
         let mut all = BTreeMap::new();
         let mut size = 0;
         for names in names.chunks(RESOURCES_MAX) {
@@ -43,7 +54,7 @@ impl Cluster<'_> {
                 ottla_include_state: true,
                 ..Default::default()
             };
-            let results = self.call(To::Any, request, Ok).await?.results;
+            let results = self.call(to, request, Ok).await?.results;
 
             // A resource that the response omits keeps this error.
             all.extend(names.iter().map(|name| ((*name).to_owned(), Err(ErrorCode::UNKNOWN_SERVER_ERROR))));

@@ -149,8 +149,8 @@ fn deletion_note(proof: &Comparison) -> Option<String> {
     ))
 }
 
-/// Protects the topics of a planned promotion, and compares them with the source once more. Adds each problem
-/// to `errors`, and returns the warning about groups that have moved, if the operator has accepted that.
+/// Compares the topics of a planned promotion with the source once more. Adds each problem to `errors`, and
+/// returns the warning about groups that have moved, if the operator has accepted that.
 async fn finish_planned(
     control: &Control<'_>,
     mirror: &Mirror,
@@ -160,7 +160,6 @@ async fn finish_planned(
 ) -> Option<String> {
     let pattern = options.topics.topic.as_deref();
     let results = [
-        control.protect(mirror, &proof.protected_topics).await,
         control.check_starts(&proof.starts).await,
         // The source may have received records between the comparison and the promotion.
         control.check_late_writes(mirror, pattern, &proof.ranges).await,

@@ -3,6 +3,7 @@
 use std::fs;
 
 use ottla_client::{ConfigResource, Offset, ShareConsumer, TopicPartition};
+use rustix::process::Signal;
 
 use super::{CAUGHT_UP, PROMOTE, start, with_mirror, with_registry};
 use crate::admin::{Cluster, node};
@@ -49,6 +50,55 @@ async fn planned_promotion_follows_deletions_and_the_protection() {
     copy.prints(PROMOTE, "is complete");
     assert_eq!(copy.run(ORDERS), "c\n");
     copy.shell.fails("topic delete orders --yes", "protect");
+}
+
+#[tokio::test]
+async fn forced_promotion_protects_the_topics_that_the_lost_source_has_protected() {
+    let (mut source, copy) = start(node()).await;
+    source.create("clicks", "-c ottla.delete.protection=true").await;
+    wait_for_config(&copy, "clicks", "cleanup.policy", "delete").await;
+    source.run("topic alter orders --set ottla.delete.protection=true --yes");
+    copy.run(&format!("{DRY_RUN} --wait 40s"));
+
+    source.run("topic alter clicks --set ottla.delete.protection=false --yes");
+    copy.run(&format!("{DRY_RUN} --wait 40s"));
+    source.nodes[0].stop(Signal::KILL).await;
+
+    copy.run("mirror promote prod --force --yes");
+    copy.shell.fails("topic delete orders --yes", "protect");
+    copy.run("topic delete clicks --yes");
+}
+
+#[tokio::test]
+async fn share_group_keeps_the_defaults_of_the_brokers_of_its_source() {
+    const LIMIT: &str = "share.delivery.count.limit";
+    const LOCK: &str = "share.record.lock.duration.ms";
+    let source = node().set(&format!("group.{LIMIT}"), "8").set(&format!("group.{LOCK}"), "50000");
+    let source = Cluster::start([source]).await;
+    source.create("orders", "--partitions 1").await;
+    source.shell.run("produce orders", "a\n").unwrap();
+    source.run("consume orders --share-group plain --from beginning --count 1");
+    source.run(&format!("group alter orders --set {LIMIT}=3"));
+
+    let copy = mirror_of(&source).await;
+    copy.run("mirror start prod --topic orders");
+    copy.run(&format!("{PROMOTE} --wait 40s"));
+
+    for (group, key, expected) in [("plain", LIMIT, "8"), ("plain", LOCK, "50000"), ("orders", LIMIT, "3")] {
+        let value = config(&copy, &ConfigResource::Group(group.to_owned()), key).await;
+        assert_eq!(value.as_deref(), Some(expected), "{key} of {group}");
+    }
+}
+
+#[tokio::test]
+async fn delay_topic_that_is_not_mirrored_holds_up_the_promotion_of_its_target() {
+    let source = Cluster::start([node().set("transaction.state.log.num.partitions", "1")]).await;
+    source.run("queue delay jobs");
+    let copy = mirror_of(&source).await;
+    copy.run("mirror start prod --topic jobs");
+
+    wait_for_refusal(&copy, "delay topics that are not mirrored: jobs.later").await;
+    copy.run(&format!("{PROMOTE} --accept delay-checkpoints"));
 }
 
 #[tokio::test]

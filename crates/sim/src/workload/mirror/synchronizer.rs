@@ -80,6 +80,8 @@ fn options(mirror: &Mirror) -> Options {
         name: NAME.to_owned(),
         cluster_id: mirror.target.sim.cluster_id().to_owned(),
         registry_group: "schema-registry".to_owned(),
+        delivery_count_limit: 5,
+        record_lock_duration_ms: 30_000,
         refresh_interval: REFRESH_INTERVAL,
         partition_count_max: 100,
         follows_log_start: true,
