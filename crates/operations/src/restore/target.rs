@@ -11,6 +11,7 @@ use ottla_client::{
 };
 use ottla_metadata::config::DEAD_LETTER_TOPIC;
 use ottla_metadata::config::flows::{FLOW_USER, UNSET_FLOW_USER};
+use ottla_metadata::config::min_isr::{MIN_INSYNC_REPLICAS, MIN_ISR_AUTOMATIC};
 use ottla_metadata::restore::RestoredTopic;
 use ottla_metadata::topic_name::{CONSUMER_OFFSETS, REMOTE_LOG_METADATA};
 use ottla_protocol::collect::CollectTree;
@@ -112,7 +113,8 @@ impl Target {
 
         let groups = plan.backup.group_configs.iter();
         let groups = groups.map(|(group, configs)| (ConfigResource::Group(group.clone()), configs));
-        let brokers = (ConfigResource::BrokerDefault, &plan.backup.broker_configs);
+        let broker_configs = without_default_min_isr(&plan.backup.broker_configs);
+        let brokers = (ConfigResource::BrokerDefault, &broker_configs);
         for (resource, configs) in [brokers].into_iter().chain(groups) {
             plan.warnings.extend(self.set_configs(&resource, configs).await?);
         }
@@ -426,6 +428,17 @@ fn acl(acl: &AclBackup) -> Acl {
         operation: AclOperation(acl.operation),
         permission: AclPermission(acl.permission_type),
     }
+}
+
+/// Removes the `min.insync.replicas` of 1 that the old cluster has stored by itself. Setting it would count
+/// as an operator's choice, and end the new cluster's default of two copies.
+fn without_default_min_isr(broker_configs: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let mut configs = broker_configs.clone();
+    let is_one = configs.get(MIN_INSYNC_REPLICAS).is_some_and(|value| value.trim() == "1");
+    if is_one && !configs.contains_key(MIN_ISR_AUTOMATIC) {
+        configs.remove(MIN_INSYNC_REPLICAS);
+    }
+    configs
 }
 
 /// Returns the changes that restore each config. A dead-letter topic is set together with its user, because

@@ -299,6 +299,13 @@ async fn protected_topic_is_restored_with_its_log_start_offset_and_protection() 
     let new = start(tiered(Server::new(2), &url).set(RESTORE_ENABLE, "true")).await;
     restore(&shell(&new), &url).unwrap();
     shell(&new).fails("topic delete orders --yes", "is protected");
+
+    // The restore has not chosen the minimum ISR size that the old cluster had by default.
+    let defaults =
+        new.client().await.admin().describe_configs(&ottla_client::ConfigResource::BrokerDefault).await;
+    let keys: Vec<_> = defaults.unwrap().into_iter().map(|config| config.name).collect();
+    assert!(keys.contains(&"min.insync.replicas".to_owned()), "{keys:?}");
+    assert!(!keys.contains(&"ottla.min.insync.replicas.automatic".to_owned()), "{keys:?}");
     ledger.truncate(&[(2, end)]);
     ledger.verify(&new.client().await).await;
 }
