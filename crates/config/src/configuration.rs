@@ -187,6 +187,8 @@ impl Configuration {
         // Kafka ignores unknown keys, and a configuration that works there must start.
         if !is_kafka_configuration && !has_zookeeper {
             rejected.extend(review::misspelled_safety_keys(&settings, &warnings));
+            rejected.extend(review::misplaced_variables(&settings));
+            rejected.extend(review::misread_directories(&settings));
         }
 
         let declared_topics = declared_topics::parse(environment, &mut warnings);

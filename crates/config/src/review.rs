@@ -1,6 +1,7 @@
 //! The review of the merged settings: invalid values, keys without effect, and suggestions for typos.
 
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::anyhow;
@@ -13,6 +14,7 @@ use ottla_protocol::passwords::hide_passwords;
 
 use super::listeners;
 use super::settings::{Setting, Settings, Source};
+use super::variable_names::key_of;
 use crate::remote_storage::PluginKeys;
 use crate::translation::old_key;
 
@@ -164,6 +166,50 @@ pub(super) fn misspelled_safety_keys(settings: &Settings, warnings: &[Warning]) 
             error: anyhow!("{warning}\n  Correct or remove it."),
         })
         .collect()
+}
+
+/// Returns the settings that are written as environment variables, such as the line `KAFKA_LOG_DIRS=/data`.
+pub(super) fn misplaced_variables(settings: &Settings) -> Vec<Rejected> {
+    let names = listeners::known_names(settings);
+    let mut rejected = Vec::new();
+
+    let no_keys = settings.iter().filter(|(key, _)| !is_known(key) && !resembles_key(key));
+    for (key, Setting { value, source, .. }) in no_keys {
+        // In `export KAFKA_LOG_DIRS=/data`, the key is `export`.
+        let assigned = value.split(['=', ':', ' ']).next().unwrap_or_default();
+        let is_variable = |name: &&str| name.starts_with("KAFKA_") || name.starts_with("OTTLA_");
+        let Some(name) = [key, assigned].into_iter().find(is_variable) else { continue };
+
+        let intended = key_of(name.trim_start_matches("KAFKA_").trim_start_matches("CFG_"), &names);
+        let alternative = if is_known(&intended) { format!(", or write {intended}") } else { String::new() };
+        let error = anyhow!(
+            "{source}: {name} is an environment variable, and has no effect as a key: set it in the \
+             environment{alternative}"
+        );
+        rejected.push(Rejected { key: key.to_owned(), error });
+    }
+    rejected
+}
+
+/// Returns the settings that would create a directory with a shell's syntax in its name. A directory that
+/// exists is accepted, because it may hold data.
+pub(super) fn misread_directories(settings: &Settings) -> Vec<Rejected> {
+    let misread = |key: &str| {
+        let source = settings.source(key).filter(|source| !source.is_default())?;
+        let dir = settings.list(key).find(|dir| has_shell_syntax(dir) && !Path::new(dir).exists())?;
+        let error = anyhow!(
+            "{source}: {key} names the directory `{dir}`, because quotes, comments, `~` and `$` are part \
+             of a value: write only the path, or create the directory if you mean that name"
+        );
+        Some(Rejected { key: key.to_owned(), error })
+    };
+    ["log.dir", "log.dirs", "metadata.log.dir"].into_iter().filter_map(misread).collect()
+}
+
+/// Returns `true` if `path` has quotes, a comment, a variable or the `~` of a home directory.
+fn has_shell_syntax(path: &str) -> bool {
+    let has_comment = path.split_whitespace().any(|word| word.starts_with('#'));
+    has_comment || path.starts_with(['\'', '~']) || path.contains(['"', '$'])
 }
 
 /// Returns `true` if `key` can be part of the static configuration.

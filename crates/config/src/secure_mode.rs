@@ -23,7 +23,7 @@ use ottla_metadata::config::{BrokerConfig, StaticConfig};
 use ottla_protocol::collect::CollectTree;
 use ottla_security::jaas::SCRAM_MODULE;
 use ottla_security::text_file;
-use ottla_storage::layout::{CLUSTER_METADATA_DIR, META_PROPERTIES};
+use ottla_storage::layout::{BOOTSTRAP_CHECKPOINT, CLUSTER_METADATA_DIR, META_PROPERTIES};
 
 use crate::hosts::{advertised_host, configured_hosts, host_name};
 
@@ -35,6 +35,15 @@ const JOIN_FILE: &str = "ottla-join.pem";
 const NODE_FILE: &str = "ottla-node.pem";
 /// A file that only records the mode, so that the loss of the keys does not disable it.
 const MARKER_FILE: &str = "ottla-secure";
+/// The entries of a data directory that hold keys, passwords or credentials.
+const SECRETS: [&str; 6] = [
+    JOIN_FILE,
+    NODE_FILE,
+    admin::CLIENT_FILE,
+    admin::LIBRDKAFKA_FILE,
+    BOOTSTRAP_CHECKPOINT,
+    CLUSTER_METADATA_DIR,
+];
 
 /// The listener for clients.
 pub(crate) const CLIENT_LISTENER: &str = "CLIENT";
@@ -179,7 +188,7 @@ impl SecureMode {
         for dir in node.log_dirs.iter().chain([&node.metadata_log_dir]).map(Path::new) {
             // A directory that is missing at a later start may be a disk that is not mounted.
             if self.is_new || dir.exists() {
-                files::create_private_dir(dir)?;
+                files::create_private_dir(dir, &SECRETS)?;
             }
         }
 

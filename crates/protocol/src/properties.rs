@@ -32,6 +32,12 @@ pub enum EncodingError {
          instead save it as UTF-8 with a byte order mark"
     )]
     Ambiguous(usize),
+    /// The file has another encoding from this line on.
+    #[error(
+        "line {0} does not start with a key, as if text in another encoding had been appended; save the \
+         whole file in one encoding, with a byte order mark at most at its start"
+    )]
+    Mixed(usize),
 }
 
 /// Decodes the bytes of a properties file. Without a byte order mark they are ISO 8859-1, as in Kafka's
@@ -40,14 +46,19 @@ pub enum EncodingError {
 /// Errors: [`EncodingError`].
 pub fn properties_text(bytes: &[u8]) -> Result<String, EncodingError> {
     let text = text::decode(bytes, Encoding::Latin1)?;
-    if text::has_byte_order_mark(bytes) {
-        return Ok(text);
-    }
+    let has_mark = text::has_byte_order_mark(bytes);
 
-    match logical_lines(&text).into_iter().find(|(_, line)| is_ambiguous(line)) {
-        Some((number, _)) => Err(EncodingError::Ambiguous(number)),
-        None => Ok(text),
+    for (number, line) in logical_lines(&text) {
+        // Keys are ASCII. A mark that is read as ISO 8859-1 is not, and neither is ASCII read as UTF-16.
+        let has_key = line.starts_with(|first: char| first.is_ascii());
+        if !has_key && (has_mark || is_ambiguous(&line)) {
+            return Err(EncodingError::Mixed(number));
+        }
+        if !has_mark && is_ambiguous(&line) {
+            return Err(EncodingError::Ambiguous(number));
+        }
     }
+    Ok(text)
 }
 
 /// Returns `true` if the bytes of `line` were probably not saved as ISO 8859-1. For example, Kafka reads a
@@ -221,14 +232,20 @@ mod tests {
     }
 
     #[test]
+    fn joined_files_are_read_whole_or_rejected() {
+        let text = properties_text("\u{feff}a=1\r\n\u{feff}b=2".as_bytes()).unwrap();
+        assert_eq!(parsed(&text), [pair("a", "1"), pair("b", "2")]);
+
+        for bytes in ["a=1\n\u{feff}b=2".as_bytes(), b"\xff\xfea\0\n\0b=2\n"] {
+            assert_eq!(properties_text(bytes), Err(EncodingError::Mixed(2)));
+        }
+    }
+
+    #[test]
     fn property_that_kafka_would_misread_is_rejected() {
-        for bytes in [
-            "a=1\nrack=Zürich".as_bytes(),
-            "a=1\nusers=a,\\\n  Öz".as_bytes(),
-            // Two files were concatenated.
-            "a=1\n\u{feff}log.dirs=/data".as_bytes(),
-            b"a=1\npassword=5\x80",
-        ] {
+        for bytes in
+            ["a=1\nrack=Zürich".as_bytes(), "a=1\nusers=a,\\\n  Öz".as_bytes(), b"a=1\npassword=5\x80"]
+        {
             assert_eq!(properties_text(bytes), Err(EncodingError::Ambiguous(2)));
         }
     }

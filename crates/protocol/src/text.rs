@@ -8,6 +8,9 @@ use std::io;
 use bytes::Bytes;
 use encoding_rs::CoderResult;
 
+/// The byte order mark, as a character.
+pub const MARK: &str = "\u{feff}";
+
 /// The encoding that a format has if the input starts without a byte order mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
@@ -42,7 +45,7 @@ pub fn decode(bytes: &[u8], encoding: Encoding) -> Result<String, TextError> {
 }
 
 /// Decodes a whole input, with U+FFFD for invalid bytes. It is for formats that allow any bytes in comments.
-/// The caller must not accept that character in a value.
+/// The caller must not accept a login with a password that has this character.
 #[must_use]
 pub fn decode_lossy(bytes: &[u8], encoding: Encoding) -> String {
     Decoder::new(encoding).convert(bytes, Position::End).0
@@ -63,17 +66,23 @@ pub enum Position {
     End,
 }
 
-/// A decoder of an input that arrives in chunks.
-pub struct Decoder(encoding_rs::Decoder);
+/// A decoder of an input that arrives in chunks. The input may consist of joined files, so a byte order mark
+/// at the start of any line is not part of the text.
+pub struct Decoder {
+    decoder: encoding_rs::Decoder,
+    /// `true` if the next character is the first of a line.
+    is_line_start: bool,
+}
 
 impl Decoder {
     /// Creates a decoder for the start of an input.
     #[must_use]
     pub fn new(encoding: Encoding) -> Self {
-        Self(match encoding {
+        let decoder = match encoding {
             Encoding::Utf8 => encoding_rs::UTF_8.new_decoder(),
             Encoding::Latin1 => encoding_rs::WINDOWS_1252.new_decoder(),
-        })
+        };
+        Self { decoder, is_line_start: true }
     }
 
     /// Returns the text of the next chunk. It must not be called again after [`Position::End`].
@@ -85,18 +94,28 @@ impl Decoder {
             return Err(TextError::ZeroBytes);
         }
         if is_malformed {
-            return Err(TextError::Malformed(self.0.encoding().name()));
+            return Err(TextError::Malformed(self.decoder.encoding().name()));
         }
         Ok(text)
     }
 
     /// Returns the text of the next chunk, and `true` if it has U+FFFD for invalid bytes.
     fn convert(&mut self, chunk: &[u8], position: Position) -> (String, bool) {
-        let size_max = self.0.max_utf8_buffer_length(chunk.len()).expect("a chunk is far below `usize::MAX`");
+        let size_max =
+            self.decoder.max_utf8_buffer_length(chunk.len()).expect("a chunk is far below `usize::MAX`");
         let mut text = String::with_capacity(size_max);
 
-        let (result, _, is_malformed) = self.0.decode_to_string(chunk, &mut text, position == Position::End);
+        let (result, _, is_malformed) =
+            self.decoder.decode_to_string(chunk, &mut text, position == Position::End);
         assert_eq!(result, CoderResult::InputEmpty);
+
+        text.retain(|character| {
+            if self.is_line_start && MARK.starts_with(character) {
+                return false;
+            }
+            self.is_line_start = matches!(character, '\n' | '\r');
+            true
+        });
         (text, is_malformed)
     }
 }
@@ -158,6 +177,15 @@ mod tests {
         }
         assert_eq!(decode(TEXT.as_bytes(), Encoding::Utf8).unwrap(), TEXT);
         assert_eq!(decode(b"Z\xfcrich", Encoding::Latin1).unwrap(), "Zürich");
+    }
+
+    #[test]
+    fn joined_files_are_decoded_without_their_marks() {
+        for bytes in marked() {
+            assert_eq!(decode(&bytes.repeat(2), Encoding::Utf8).unwrap(), TEXT.repeat(2));
+            assert_eq!(transcode(&[&bytes, &bytes]).unwrap(), TEXT.repeat(2).as_bytes());
+        }
+        assert_eq!(decode("a\n\u{feff}b\u{feff}".as_bytes(), Encoding::Utf8).unwrap(), "a\nb\u{feff}");
     }
 
     #[test]

@@ -171,7 +171,6 @@ mod tests {
             ("a.B required password=;", 1, "expected a value"),
             ("a.B required password=secret!;", 1, "must be quoted"),
             ("a.B required password=\"secret\n\";", 1, "not closed"),
-            ("a.B required /* \u{fffd} */\npassword=\"secret\u{fffd}\";", 2, "not valid UTF-8"),
             ("a.B required /* secret", 1, "not closed"),
             ("a.B required; c.D required;", 1, "exactly one entry"),
         ] {

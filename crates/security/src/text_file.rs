@@ -20,8 +20,7 @@ pub fn read_properties(path: impl AsRef<Path>) -> io::Result<String> {
     properties_text(&std::fs::read(path)?).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
-/// Reads a JAAS file. As in Java, it is UTF-8, but its comments may be in another encoding, such as Latin-1.
-/// The parser rejects invalid bytes elsewhere.
+/// Reads a JAAS file. As in Java, it is UTF-8, and invalid bytes, such as those of Latin-1, become U+FFFD.
 ///
 /// Errors: the file is unreadable, or is not text.
 pub fn read_jaas(path: impl AsRef<Path>) -> io::Result<String> {

@@ -42,6 +42,8 @@ pub struct PlannedOffset {
     pub requested: Offset,
     /// `requested`, limited to the range of the log.
     pub new: Offset,
+    /// The log start offset.
+    pub start: Offset,
     /// The high watermark.
     pub end: Offset,
 }
@@ -187,7 +189,7 @@ impl GroupReset {
                     ResetTo::Time(_) => at_time.get(partition).copied().unwrap_or(end),
                 };
                 let new = requested.max(start).min(end);
-                Ok(PlannedOffset { partition: partition.clone(), old, requested, new, end })
+                Ok(PlannedOffset { partition: partition.clone(), old, requested, new, start, end })
             };
 
             targets.iter().map(plan).collect()

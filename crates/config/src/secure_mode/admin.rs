@@ -14,8 +14,8 @@ use super::{CA_FILE, CLIENT_LISTENER, INTERNAL_LISTENER, JOIN_FILE, NODE_FILE, S
 
 /// The user name of the admin.
 pub(super) const NAME: &str = "admin";
-const CLIENT_FILE: &str = "client.properties";
-const LIBRDKAFKA_FILE: &str = "librdkafka.conf";
+pub(super) const CLIENT_FILE: &str = "client.properties";
+pub(super) const LIBRDKAFKA_FILE: &str = "librdkafka.conf";
 const MECHANISM: ScramMechanism = ScramMechanism::Sha512;
 
 /// The admin user of a cluster that is about to be formed.

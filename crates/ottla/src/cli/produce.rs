@@ -31,7 +31,7 @@ pub struct ProduceOptions {
     /// Read from a file instead of standard input; repeatable
     #[arg(long, short, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub file: Vec<PathBuf>,
-    /// Input format [default: lines, or binary with --delimiter]
+    /// Input format [default: lines, or binary with a --delimiter other than \n]
     #[arg(long, short, value_enum)]
     pub input: Option<InputFormat>,
     /// Delimiter between records (escapes: \n \r \t \0 \\) [default: \n]
@@ -109,7 +109,7 @@ fn reject_record(_: &str) -> Result<String, &'static str> {
 /// The input format of `ottla produce`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum InputFormat {
-    /// Text: a line may end with CR LF, and a byte order mark selects UTF-8 or UTF-16.
+    /// Text: a line may end with CR LF or CR, and a byte order mark selects UTF-8 or UTF-16.
     Lines,
     /// Records with every byte that is not part of a delimiter.
     Binary,
@@ -120,8 +120,8 @@ pub enum InputFormat {
 impl ProduceOptions {
     /// Returns the format of `--input`, or its default.
     pub fn input_format(&self) -> InputFormat {
-        let default = if self.delimiter.is_some() { InputFormat::Binary } else { InputFormat::Lines };
-        self.input.unwrap_or(default)
+        let has_lines = self.delimiter.as_ref().is_none_or(|delimiter| delimiter.0 == b"\n");
+        self.input.unwrap_or(if has_lines { InputFormat::Lines } else { InputFormat::Binary })
     }
 }
 

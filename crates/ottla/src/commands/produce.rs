@@ -253,14 +253,9 @@ impl RecordSender<'_> {
 
             let Some(chunk) = chunk else { return Ok(()) };
             progress.inc(chunk.len() as u64);
-            splitter.add(&chunk);
 
             // An empty chunk marks the end of a file, whose last record need not end with a delimiter.
-            let mut texts: Vec<_> = std::iter::from_fn(|| splitter.next_record()).collect();
-            let is_end = chunk.is_empty();
-            if is_end {
-                texts.extend(splitter.finish());
-            }
+            let texts = if chunk.is_empty() { splitter.finish() } else { splitter.add(&chunk) };
 
             let parsed = texts.into_iter().filter_map(|text| parser.parse(text).transpose());
             self.encode_and_send(parsed.collect()).await?;

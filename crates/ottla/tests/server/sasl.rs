@@ -175,6 +175,22 @@ async fn mechanism_without_a_module_in_the_section_of_its_listener_is_not_offere
 }
 
 #[tokio::test]
+async fn password_in_latin_1_disables_only_its_user() {
+    let (mut server, port) = with_sasl("PLAIN");
+    let path = server.path("jaas.conf");
+    let start = format!("KafkaServer {{ {PLAIN_MODULE} required user_alice=alice-secret");
+    fs::write(&path, [start.as_bytes(), b" user_bob=\"gr\xfcn\"; };"].concat()).unwrap();
+    let options = format!("-Djava.security.auth.login.config={}", path.display());
+    server.environment.push(("KAFKA_OPTS".into(), options));
+
+    server.start().await;
+
+    assert_eq!(Socket::begin(port, "PLAIN").token(ALICE).error_code, 0);
+    assert_eq!(Socket::begin(port, "PLAIN").token("\0bob\0gr\u{fffd}n").error_code, 58);
+    assert!(server.output().contains("user bob cannot log in"));
+}
+
+#[tokio::test]
 async fn jaas_file_of_kafka_opts_is_read_by_section() {
     let (server, port) = with_sasl("PLAIN");
     let mut server = server.set("listener.name.client.plain.connections.max.reauth.ms", "3600000");

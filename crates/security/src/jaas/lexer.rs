@@ -38,17 +38,6 @@ impl<'a> Lexer<'a> {
     /// Consumes the next token, and the white space and comments before it.
     pub fn next_token(&mut self) -> Result<Token, JaasError> {
         self.skip_space_and_comments()?;
-
-        // Java keeps the replacement of an invalid byte, and so silently has another password.
-        match self.token()? {
-            Token::Text(text) if text.contains(char::REPLACEMENT_CHARACTER) => {
-                Err(self.error("a value is not valid UTF-8; save the file as UTF-8"))
-            }
-            token => Ok(token),
-        }
-    }
-
-    fn token(&mut self) -> Result<Token, JaasError> {
         match self.rest.chars().next() {
             None => Ok(Token::End),
             Some(symbol @ ('=' | ';' | '{' | '}')) => {

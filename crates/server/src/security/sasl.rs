@@ -153,7 +153,7 @@ fn enable(
     let mechanism = match (name, ScramMechanism::from_name(name)) {
         ("PLAIN", _) => {
             configs.callback_handler(&["plain.internals.PlainServerCallbackHandler"])?;
-            plain(&entry()?)
+            plain(&entry()?, differences)
         }
         (_, Some(scram)) => {
             configs.callback_handler(&["scram.internals.ScramServerCallbackHandler"])?;
@@ -184,13 +184,24 @@ fn enable(
     Ok(EnabledMechanism { mechanism, session_lifetime_max, frame_size_max })
 }
 
-fn plain(entry: &JaasEntry) -> Mechanism {
+fn plain(entry: &JaasEntry, differences: &mut Vec<(String, String)>) -> Mechanism {
     let options = entry.module.options.iter();
     let users = options.filter_map(|(key, password)| Some((key.strip_prefix("user_")?, password.as_str())));
     if users.clone().next().is_none() {
         tracing::warn!(source = entry.source, "PLAIN has no users: add user_<name>=\"password\" options");
     }
-    Mechanism::Plain(users.collect())
+
+    // Invalid bytes have all become the same character, so a password in another alphabet would have no
+    // secret but its length.
+    let (damaged, intact): (Vec<_>, Vec<_>) =
+        users.partition(|(_, password)| password.contains(char::REPLACEMENT_CHARACTER));
+    for (user, _) in damaged {
+        let reason = format!(
+            "user {user} cannot log in, because the password is not valid UTF-8: save the file as UTF-8"
+        );
+        differences.push((entry.source.clone(), reason));
+    }
+    Mechanism::Plain(intact.into_iter().collect())
 }
 
 /// Returns the items of a comma-separated list.

@@ -288,6 +288,28 @@ fn misspelled_safety_key_is_rejected_unless_kafka_runs_with_the_configuration() 
 }
 
 #[test]
+fn syntax_of_a_shell_is_rejected_unless_kafka_runs_with_the_configuration() {
+    for (input, remedy) in [
+        ("--set KAFKA_LOG_DIRS=DIR/data", "set it in the environment, or write log.dirs"),
+        ("num.partitions=1\nexport KAFKA_CFG_LOG_DIRS=DIR/data", "or write log.dirs"),
+        ("num.partitions=1\nexport OTTLA_SECURE=true", "OTTLA_SECURE is an environment variable"),
+        ("log.dirs=\"DIR/data\"", "write only the path"),
+        ("log.dirs=DIR/data # data", "write only the path"),
+        ("KAFKA_METADATA_LOG_DIR=~/data", "write only the path"),
+    ] {
+        let partial = report(input);
+        assert!(partial.starts_with("\nerror:") && partial.contains(remedy), "{partial}");
+
+        let of_kafka = report(&format!("process.roles=broker,controller\nnode.id=1\n{input}"));
+        assert!(!of_kafka.contains(remedy), "{of_kafka}");
+    }
+
+    let existing = tempfile::Builder::new().suffix(" # data").tempdir().unwrap();
+    let accepted = report(&format!("log.dirs={}", existing.path().display()));
+    assert!(accepted.contains("\nlog.dirs="), "{accepted}");
+}
+
+#[test]
 fn unreadable_trust_store_of_the_jvm_is_not_replaced_by_public_cas() {
     check(
         "KAFKA_OPTS=-Djavax.net.ssl.trustStore=DIR/missing",

@@ -39,11 +39,7 @@ impl Groups {
         }
 
         let plan = reset.plan(&targets(self.admin.client(), &reset, options).await?).await?;
-        for PlannedOffset { partition, requested, new, .. } in &plan {
-            if new != requested {
-                eprintln!("warning: offset {requested} of {partition} is out of range: using {new}");
-            }
-        }
+        check_range(&plan, options)?;
 
         if options.export {
             let mut out = terminal::stdout();
@@ -129,6 +125,29 @@ impl Groups {
         print_table(&offsets_table(done))?;
         Ok(exit)
     }
+}
+
+/// Reports each offset that `plan` has moved into the range of its log, which skips no record.
+///
+/// Errors: the user has given an offset beyond the end. Moving it there would skip all unread records.
+fn check_range(plan: &[PlannedOffset], options: &ResetOptions) -> anyhow::Result<()> {
+    let ResetOptions { scope, target, .. } = options;
+    let is_given = scope.from_file.is_some() || target.to_offset.is_some() || target.shift_by.is_some();
+
+    for PlannedOffset { partition, requested, start, end, .. } in plan {
+        ensure!(
+            !is_given || requested <= end,
+            "offset {requested} is beyond the end of {partition}, whose valid offsets are {start} to \
+             {end}\n  Nothing was reset. To skip all of its records, use --to-latest."
+        );
+    }
+
+    for PlannedOffset { partition, requested, new, .. } in plan {
+        if new != requested {
+            eprintln!("note: offset {requested} of {partition} is not in the log: using {new}");
+        }
+    }
+    Ok(())
 }
 
 fn offsets_table<'a>(plan: impl IntoIterator<Item = &'a PlannedOffset>) -> Table {

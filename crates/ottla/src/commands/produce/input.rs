@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use bytes::{Bytes, BytesMut};
 use ottla_client::{Header, Record};
-use ottla_protocol::text::{Encoding, decode};
+use ottla_protocol::text::{Encoding, MARK, decode, has_byte_order_mark};
 
 use super::topic_of;
 use crate::cli::{InputFormat, ProduceOptions};
@@ -18,6 +18,8 @@ pub struct Splitter {
     delimiter: Vec<u8>,
     /// `true` if the records are lines of text, whose last carriage return belongs to the line end.
     has_text_lines: bool,
+    /// `true` if a carriage return alone also ends a line of text, as in Kafka's console producer.
+    splits_at_carriage_return: bool,
     buffer: BytesMut,
     /// Position in `buffer` before which no delimiter starts.
     searched: usize,
@@ -32,16 +34,35 @@ impl Splitter {
             _ => b"\n".to_vec(),
         };
         let has_text_lines = format != InputFormat::Binary && delimiter == b"\n";
-        Self { delimiter, has_text_lines, buffer: BytesMut::new(), searched: 0 }
+        let splits_at_carriage_return = has_text_lines && options.delimiter.is_none();
+        Self { delimiter, has_text_lines, splits_at_carriage_return, buffer: BytesMut::new(), searched: 0 }
     }
 
-    /// Appends a chunk of input.
-    pub fn add(&mut self, chunk: &[u8]) {
+    /// Appends a chunk of input, and returns the records that it completes.
+    pub fn add(&mut self, chunk: &[u8]) -> Vec<Bytes> {
         self.buffer.extend_from_slice(chunk);
+
+        let mut records = Vec::new();
+        while let Some(part) = self.next_part() {
+            self.push_records(part, &mut records);
+        }
+        records
     }
 
-    /// Returns the next record that is terminated by a delimiter.
-    pub fn next_record(&mut self) -> Option<Bytes> {
+    /// Returns the records after the last delimiter of a file.
+    pub fn finish(&mut self) -> Vec<Bytes> {
+        self.searched = 0;
+        let rest = self.buffer.split().freeze();
+
+        let mut records = Vec::new();
+        if !rest.is_empty() {
+            self.push_records(rest, &mut records);
+        }
+        records
+    }
+
+    /// Returns the input up to the next delimiter.
+    fn next_part(&mut self) -> Option<Bytes> {
         let Some(at) = find(&self.buffer[self.searched..], &self.delimiter) else {
             // The last bytes may be the start of a delimiter that the next chunk completes, so they will be
             // searched again.
@@ -49,25 +70,43 @@ impl Splitter {
             return None;
         };
 
-        let record = self.buffer.split_to(self.searched + at).freeze();
+        let part = self.buffer.split_to(self.searched + at).freeze();
         let _delimiter = self.buffer.split_to(self.delimiter.len());
         self.searched = 0;
-        Some(self.without_carriage_return(record))
+        Some(part)
     }
 
-    /// Returns the unterminated record at the end of a file, if any.
-    pub fn finish(&mut self) -> Option<Bytes> {
-        self.searched = 0;
-        let rest = self.buffer.split().freeze();
-        if rest.is_empty() { None } else { Some(self.without_carriage_return(rest)) }
-    }
-
-    fn without_carriage_return(&self, mut record: Bytes) -> Bytes {
-        if self.has_text_lines && record.ends_with(b"\r") {
-            record.truncate(record.len() - 1);
+    /// Adds the records of `part`, which is the input between two delimiters.
+    fn push_records(&self, mut part: Bytes, records: &mut Vec<Bytes>) {
+        if self.has_text_lines && part.ends_with(b"\r") {
+            part.truncate(part.len() - 1);
         }
-        record
+
+        if self.splits_at_carriage_return && part.contains(&b'\r') && !is_binary(&part) {
+            records.extend(part.split(|&byte| byte == b'\r').map(|line| part.slice_ref(line)));
+        } else {
+            records.push(part);
+        }
     }
+}
+
+/// Returns `true` if `bytes` have a control character that text does not have, such as the zero byte with
+/// which a value with a schema starts.
+fn is_binary(bytes: &[u8]) -> bool {
+    bytes.iter().any(|byte| byte.is_ascii_control() && !byte.is_ascii_whitespace())
+}
+
+/// Removes the byte order mark with which an appended file starts, if the input itself has none.
+///
+/// Errors: the mark is that of UTF-16.
+fn without_mark(text: &Bytes) -> anyhow::Result<Bytes> {
+    let rest = text.strip_prefix(MARK.as_bytes()).unwrap_or(text);
+    ensure!(
+        !has_byte_order_mark(rest),
+        "it starts with a byte order mark, as if a file in another encoding had been appended: pass each \
+         file with --file, or add `--input binary` to keep every byte"
+    );
+    Ok(text.slice_ref(rest))
 }
 
 /// Returns the position of `needle`, which must not be empty, in `bytes`.
@@ -112,6 +151,7 @@ impl Parser {
 
     /// Parses `text` as a record. Returns `None` for a blank line that cannot be one.
     pub fn parse(&self, text: Bytes) -> anyhow::Result<Option<Record>> {
+        let text = if self.input == InputFormat::Binary { text } else { without_mark(&text)? };
         if self.skips_blank_lines() && text.trim_ascii().is_empty() && !self.has_separator(&text) {
             return Ok(None);
         }
@@ -208,10 +248,7 @@ mod tests {
         let mut splitter = Splitter::new(&options(arguments));
         let mut records = Vec::new();
         for chunk in chunks {
-            splitter.add(chunk.as_bytes());
-            while let Some(record) = splitter.next_record() {
-                records.push(record);
-            }
+            records.extend(splitter.add(chunk.as_bytes()));
         }
         records.extend(splitter.finish());
         records
@@ -231,9 +268,21 @@ mod tests {
     #[test]
     fn carriage_return_ends_a_line_of_text_but_stays_in_binary_input() {
         let chunks = ["a\r", "\n\r\nb\rc\r"];
-        assert_eq!(split(&[], &chunks), ["a", "", "b\rc"]);
+        assert_eq!(split(&[], &chunks), ["a", "", "b", "c"]);
+        assert_eq!(split(&[], &["a\r\rb\r", "\r\n"]), ["a", "", "b", ""]);
+        assert_eq!(split(&[], &["\0\0\0\0\rb\n"]), ["\0\0\0\0\rb"]);
         assert_eq!(split(&["--input", "binary"], &chunks), ["a\r", "\r", "b\rc\r"]);
-        assert_eq!(split(&["--delimiter", "\\n"], &chunks), ["a\r", "\r", "b\rc\r"]);
+        assert_eq!(split(&["--delimiter", "\\n"], &chunks), ["a", "", "b\rc"]);
+    }
+
+    #[test]
+    fn mark_of_an_appended_file_is_not_part_of_a_record() {
+        let record = |arguments: &[&str]| parse(arguments, "\u{feff}a:1").unwrap().unwrap();
+        assert_eq!(record(&["-K", ":"]), Record::new("t").key("a").value("1"));
+        assert_eq!(record(&["-i", "binary"]), Record::new("t").value("\u{feff}a:1"));
+
+        let error = Parser::of(&options(&[])).parse(Bytes::from_static(b"\xff\xfea\0")).unwrap_err();
+        assert!(error.to_string().contains("another encoding"), "{error}");
     }
 
     #[test]

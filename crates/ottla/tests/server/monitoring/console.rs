@@ -251,9 +251,19 @@ async fn reset_commits_exactly_the_previewed_offsets() {
     assert_eq!(committed(&client, "billing").await, [10, 10]);
 
     let shell = Shell::default().with("OTTLA_BOOTSTRAP", server.address());
-    let output = shell.run("group reset billing --all-topics --shift-by 5", "").unwrap();
-    assert!(output.contains("offset 15 of orders-0 is out of range: using 12"), "{output}");
+    let file = server.path("offsets.csv");
+    std::fs::write(&file, "orders,0,1\norders,1,13\n").unwrap();
+    let from_file = format!("--from-file {}", file.display());
+    for target in ["--all-topics --shift-by 5", "--all-topics --to-offset 13", &from_file] {
+        let error = shell.run(&format!("group reset billing {target}"), "").unwrap_err();
+        assert!(error.contains("valid offsets are 0 to 12") && error.contains("--to-latest"), "{error}");
+    }
+    assert_eq!(committed(&client, "billing").await, [10, 10]);
+
+    shell.run("group reset billing --all-topics --shift-by 2", "").unwrap();
     assert_eq!(committed(&client, "billing").await, [12, 12]);
+    shell.run("group reset billing --all-topics --shift-by -20", "").unwrap();
+    assert_eq!(committed(&client, "billing").await, [0, 0]);
 }
 
 #[tokio::test]
