@@ -201,6 +201,7 @@ fn run_api(input: &[u8]) -> bool {
         now: Timestamp(0),
         memory_max: 1 << 20,
         read_only_reason: &|| None,
+        validates_payloads: &|_| true,
     };
     let workers = Workers::new(&POOL, Tenant::Unknown);
 

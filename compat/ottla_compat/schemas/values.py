@@ -137,6 +137,16 @@ class Avro:
                 return json.dumps(value.decode("latin-1"))
         return json.dumps(value, default=str)
 
+    def dump_standard(self, record):
+        """Restores the escapes without which the bytes of a decimal are refused as a number."""
+        members = []
+        for (kind, _), (name, value) in zip(AVRO_FIELDS, record.items(), strict=True):
+            written = json.dumps(value)
+            if isinstance(kind, dict) and kind.get("logicalType") == "decimal":
+                written = '"' + "".join(f"\\u{ord(byte):04x}" for byte in value) + '"'
+            members.append(f'"{name}": {written}')
+        return "{" + ", ".join(members) + "}"
+
     def check_printed(self, value, plain, standard):
         raw = next(fastavro.json_reader(io.StringIO(standard), self.schema))
         shown = json.loads(plain)
@@ -269,7 +279,8 @@ def main(ottla, broker, registry, http, name, topic, seed, count):
 
     post("binary", [f'"{base64.b64encode(prefix + library.serialize(value)).decode()}"' for value in values])
     plain = command("consume", topic)
-    standard = [json.dumps(value) for value in read(name, len(values))]
+    dump = library.dump_standard if name == "avro" else json.dumps
+    standard = [dump(value) for value in read(name, len(values))]
     for value, *texts in zip(values, plain, standard, strict=True):
         library.check_printed(value, *texts)
 

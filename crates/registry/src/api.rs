@@ -64,6 +64,8 @@ pub struct Caller<'a> {
     pub memory_max: usize,
     /// Returns the reason why the node accepts no changes, with its remedy, or `None` if it accepts them.
     pub read_only_reason: &'a dyn Fn() -> Option<String>,
+    /// Returns `true` if the topic of this name has the validation level `payload` for a part of its records.
+    pub validates_payloads: &'a dyn Fn(&str) -> bool,
 }
 
 /// The result of a request.

@@ -337,6 +337,15 @@ impl Decoder {
         Ok(schema.source)
     }
 
+    /// Returns `true` if this decoder uses the schema `id` for the `part` of the records of `topic`.
+    ///
+    /// Errors: the registry neither confirms nor denies that.
+    pub async fn uses_schema(&self, id: i32, topic: &str, part: Part) -> Result<bool, RegistryError> {
+        let subjects =
+            TopicSubjects { topic: topic.to_owned(), part, strategy: SubjectStrategy::TopicRecord };
+        self.may_use(SchemaId::Number(id), &subjects).await
+    }
+
     /// Returns `true` if the schema `id` may decode the fields to which `subjects` apply by default.
     async fn may_use(&self, id: SchemaId, subjects: &TopicSubjects) -> Result<bool, RegistryError> {
         if self.accepts_any_subject || subjects.have_schema(id, &self.registry).await? {

@@ -247,6 +247,11 @@ impl Parsed {
         if let Format::Protobuf(schema) = &self.0 { Some(schema.serialized(position)) } else { None }
     }
 
+    /// Errors: a pattern of a JSON schema is invalid or too large.
+    pub(crate) fn check_patterns(&self) -> Result<(), Fault> {
+        if let Format::Json(schema) = &self.0 { schema.check_patterns() } else { Ok(()) }
+    }
+
     /// Errors: a default of Avro does not fit its field.
     pub fn check_defaults(&self) -> Result<(), Fault> {
         if let Format::Avro(schema) = &self.0 { schema.check_defaults() } else { Ok(()) }

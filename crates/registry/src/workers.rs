@@ -154,6 +154,11 @@ impl Workers {
         self.run_on_schemas(Operation::CheckNew, &[schema])
     }
 
+    /// Errors: a pattern of a JSON schema is invalid or too large.
+    pub(crate) fn check_patterns(&self, schema: &HashedSource) -> Result<(), WorkError> {
+        self.run_on_schemas(Operation::CheckPatterns, &[schema])
+    }
+
     /// Errors: a default of Avro does not fit its field.
     pub(crate) fn check_defaults(&self, schema: &HashedSource) -> Result<(), WorkError> {
         self.run_on_schemas(Operation::CheckDefaults, &[schema])

@@ -12,6 +12,7 @@ mod copied_directory;
 mod reader;
 mod writer;
 
+use ottla_broker::config::source::EffectiveTopicConfig;
 use ottla_broker::recovery_gaps::recovery_count;
 use ottla_metadata::inventory::StateKind;
 use ottla_registry::turns::{self, Turns};
@@ -29,7 +30,7 @@ use ottla_broker::schemas::{Refresh, SchemaValidator};
 use ottla_client::{BoxFuture, Client};
 use ottla_metadata::authorizer;
 use ottla_metadata::config::BrokerConfig;
-use ottla_metadata::config::schemas::{SchemaRules, Verdict};
+use ottla_metadata::config::schemas::{SchemaRules, ValidationLevel, Verdict};
 use ottla_monitor::{Monitor, Route};
 use ottla_protocol::budget::{Reservation, Tenant};
 use ottla_protocol::record::RecordView;
@@ -518,6 +519,11 @@ impl Service {
             now: sources.host.now().wall,
             memory_max,
             read_only_reason: &|| self.check_cluster(&image).err(),
+            validates_payloads: &|topic| {
+                let config = EffectiveTopicConfig::of_topic(topic, &image, &sources.config).topic;
+                [config.key_schema_validation, config.value_schema_validation]
+                    .contains(&ValidationLevel::Payload)
+            },
         })
     }
 

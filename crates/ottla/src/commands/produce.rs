@@ -15,10 +15,10 @@ use bytes::Bytes;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use ottla_client::{AutoCreate, Client, Delivery, ProduceError, Producer, ProducerOptions, Record};
 use ottla_protocol::error::ErrorCode;
-use ottla_registry::Encoder;
 use ottla_registry::framing::Part;
 use ottla_registry::schema::{JsonStyle, SchemaType};
 use ottla_registry::workers::{WorkError, Workers};
+use ottla_registry::{Decoder, Encoder, Entry, Guessing, Registry, RequestPath};
 use ottla_reports::format::counted;
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -163,7 +163,7 @@ async fn encoders(client: &Client, options: &ProduceOptions) -> anyhow::Result<[
         let topic_subject = part.subject(&options.topic);
         let subject = if subject.is_empty() { &topic_subject } else { subject };
 
-        let entry = schema::find(&registry, subject, version).await?;
+        let mut entry = schema::find(&registry, subject, version).await?;
         let message = if part == Part::Value { options.message.clone() } else { None };
         ensure!(
             message.is_none() || entry.schema_type == SchemaType::Protobuf,
@@ -174,11 +174,52 @@ async fn encoders(client: &Client, options: &ProduceOptions) -> anyhow::Result<[
         registry.check_writable(subject).await?;
         if subject != topic_subject {
             registry.check_writable(&topic_subject).await?;
+            entry.id = readable_id(client, &registry, options, part, &entry).await?;
         }
 
         slot.insert(Encoder::new(&registry, &entry, JsonStyle::Plain).await?).message = message;
     }
     Ok(encoders)
+}
+
+/// Returns the id under which the topic's readers decode `entry`, which is a version of another subject.
+///
+/// Readers use only the topic's subjects. So if the topic has none, this registers the schema there, as a
+/// serializer does. An existing subject is left alone, because its latest version would change.
+async fn readable_id(
+    client: &Client,
+    registry: &Registry,
+    options: &ProduceOptions,
+    part: Part,
+    entry: &Entry,
+) -> anyhow::Result<i32> {
+    let decoder = Decoder::new(registry.clone(), schema::workers(), Guessing::Off, JsonStyle::Plain);
+    if decoder.with_topic_configs(client).uses_schema(entry.id, &options.topic, part).await? {
+        return Ok(entry.id);
+    }
+
+    let subject = part.subject(&options.topic);
+    let refusal = format!(
+        "readers would not decode the records, because the schema {} is no version of {subject}: register it \
+         there with `ottla schema register`",
+        entry.id
+    );
+    entry.check_writable()?;
+    ensure!(!registry.has_subject(&subject).await?, refusal);
+
+    let body = json!({
+        "schemaType": entry.schema_type,
+        "schema": entry.schema,
+        "references": entry.references,
+        "metadata": entry.metadata,
+        "ruleSet": entry.rule_set,
+    });
+    let path = RequestPath::new(&["subjects", &subject, "versions"]);
+    let registered: Entry = registry.call("POST", &path, &body).await.context(refusal)?;
+    if !options.quiet {
+        eprintln!("note: registered the schema under {subject}, where the topic's readers look for it");
+    }
+    Ok(registered.id)
 }
 
 /// Checks that the topic exists, or has the broker create it.

@@ -316,6 +316,53 @@ async fn http_producer_refuses_a_quoted_decimal_if_the_request_names_avro() {
 }
 
 #[tokio::test]
+async fn http_producer_deletes_a_key_only_for_an_explicit_null() {
+    let cluster = Cluster::start([with_listeners(node())]).await;
+    cluster.create("prices", "--partitions 1 -c cleanup.policy=compact").await;
+    cluster.create("events", "--partitions 1").await;
+    let rest = listener(&cluster.nodes[0], "rest");
+
+    let only_key = json!({ "records": [{ "key": "a" }] });
+    assert_eq!(post(&rest, "/topics/prices", "json", &only_key).await.status, 422);
+    assert_eq!(post(&rest, "/topics/events", "json", &only_key).await.status, 200);
+    let null = json!({ "records": [{ "key": "a", "value": null }] });
+    assert_eq!(post(&rest, "/topics/prices", "json", &null).await.status, 200);
+
+    for (value, status) in [
+        (json!({}), 422),
+        (json!({ "type": "JSON" }), 422),
+        (json!(null), 200),
+        (json!({ "data": null }), 200),
+    ] {
+        let record = json!({ "key": { "data": "a" }, "value": value });
+        assert_eq!(post_v3(&rest, "prices", &record).await.status, status, "{record}");
+    }
+    assert_eq!(cluster.run("consume prices --json").matches(r#""value":null"#).count(), 3);
+}
+
+#[tokio::test]
+async fn records_with_the_schema_of_another_subject_are_readable_or_refused() {
+    let cluster = Cluster::start([with_listeners(node())]).await;
+    cluster.shell.run(REGISTER, r#""int""#).unwrap();
+    cluster.shell.run("schema register names-value - --type avro", r#""string""#).unwrap();
+    cluster.create("copy", "--partitions 1").await;
+
+    cluster.shell.run("produce copy --schema=orders-value", "7\n").unwrap();
+    let error = cluster.shell.run("produce copy --schema=names-value", "\"a\"\n").unwrap_err();
+    assert!(error.contains("no version of copy-value"), "{error}");
+    assert_eq!(cluster.run("consume copy"), "7\n");
+}
+
+#[tokio::test]
+async fn invalid_pattern_is_not_registered_for_a_topic_that_validates_payloads() {
+    let cluster = Cluster::start([with_listeners(node())]).await;
+    cluster.create("orders", "-c ottla.value.schema.validation=payload").await;
+
+    let error = cluster.shell.run("schema register orders-value - --type json", r#"{"pattern":"("}"#);
+    assert!(error.unwrap_err().contains("without the pattern"));
+}
+
+#[tokio::test]
 async fn misspelled_subject_fails_a_check_and_gets_no_level() {
     let cluster = Cluster::start([with_listeners(node())]).await;
     cluster.shell.run(REGISTER, ORDER).unwrap();

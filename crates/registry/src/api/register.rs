@@ -251,6 +251,12 @@ impl<'a> Call<'a> {
         let same = self.find_or_check(subject, candidate, &schema, config)?;
         self.check_keeps_validation(subject, &schema, config)?;
 
+        // Elsewhere, a pattern need only suit the engine of the serializers, such as Java's.
+        let is_enforced = subject::topic_of(subject).is_some_and(self.caller.validates_payloads);
+        if is_enforced && schema.schema_type == SchemaType::Json {
+            self.workers.check_patterns(candidate.source()?)?;
+        }
+
         let problems = if self.target.is_set("force") {
             // Skipping the check needs the same right as setting the level NONE.
             self.caller.check(AclOperation::AlterConfigs, subject)?;

@@ -12,7 +12,7 @@ mod parse;
 mod rows;
 mod text;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use self::logical::Logical;
 pub(super) use self::logical::format_decimal;
@@ -35,6 +35,8 @@ pub(super) struct Avro {
     /// The members of a type's object that the specification does not reserve, in their written order.
     properties: BTreeMap<NodeId, Vec<Member>>,
     logical_types: BTreeMap<NodeId, Logical>,
+    /// The nodes that are declared as decimals, even with an invalid precision or scale.
+    decimals: BTreeSet<NodeId>,
     /// The first reason why this is not valid as a new schema.
     violation: Option<Fault>,
     /// The texts that were parsed.

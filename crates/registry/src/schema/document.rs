@@ -10,7 +10,6 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::{DEPTH_MAX, Fault, PAYLOAD_SIZE_MAX};
-use crate::decimal::Decimal;
 
 /// A JSON value.
 #[derive(Clone)]
@@ -105,14 +104,20 @@ pub(super) fn parse_finite<T: FromStr + Into<f64> + Copy>(text: &str) -> Option<
     if number.into().is_finite() { Some(number) } else { None }
 }
 
-/// Returns `true` if a person would take `text` for a number, such as `20.00`, `20,00` or `1 000`.
+/// Returns `true` if a person may have meant `text` as a number, such as `20.00`, `$1'000` or `NaN`.
 pub(super) fn reads_as_number(text: &str) -> bool {
-    Decimal::parse(&text.replace([' ', ','], "")).is_some()
+    // Arbitrary bytes usually include a control character, or a letter beyond ASCII.
+    let is_typed = |character: char| {
+        let is_sign = !character.is_control() && !character.is_alphabetic();
+        is_sign || character.is_ascii_alphabetic() || character.is_ascii_whitespace()
+    };
+    let has_digit = text.bytes().any(|byte| byte.is_ascii_digit());
+    (has_digit && text.chars().all(is_typed)) || text.trim().parse::<f64>().is_ok()
 }
 
-/// Returns the JSON of an ASCII string, with a `\u` escape for each character.
+/// Returns the JSON of a string, with a `\u` escape for each character.
 pub(super) fn escaped(text: &str) -> String {
-    let escapes: Vec<_> = text.bytes().map(|byte| format!("\\u{byte:04x}")).collect();
+    let escapes: Vec<_> = text.encode_utf16().map(|unit| format!("\\u{unit:04x}")).collect();
     format!("\"{}\"", escapes.concat())
 }
 
@@ -276,8 +281,8 @@ impl Reader<'_> {
         let size_before = self.rest.len();
         let text = self.string()?;
 
-        // No other spelling of an ASCII character is as long as its `\u` escape.
-        let escaped_size = r#""""#.len() + r"\u0000".len() * text.len();
+        // No other spelling of a character is as long as its `\u` escape.
+        let escaped_size = r#""""#.len() + r"\u0000".len() * text.encode_utf16().count();
         let is_escaped = size_before - self.rest.len() == escaped_size;
 
         if self.mode == Mode::AvroData && is_escaped && reads_as_number(&text) {

@@ -86,6 +86,16 @@ impl JsonSchema {
         validation::validate(self.python_graph(), &self.formats, &Json::parse_payload(text)?)
     }
 
+    /// Errors: a pattern is invalid or too large.
+    pub fn check_patterns(&self) -> Result<(), Fault> {
+        for node in &self.python_graph().nodes {
+            for pattern in node.pattern.iter().chain(node.pattern_properties.iter().map(|(name, _)| name)) {
+                pattern.regex()?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the schema as Python's serializer reads it.
     fn python_graph(&self) -> &Graph {
         self.mixed_graph.get_or_init(|| self.compile_mixed()).as_ref().unwrap_or(&self.graph)

@@ -217,6 +217,7 @@ fn run(operation: &Operation, schemas: &[&Parsed], input: &[u8]) -> Result<Vec<u
         Operation::Serialize(position) => Ok(to_json(&schema.serialized_with(*position))),
         Operation::Resolve => Ok(to_json(&schema.resolved_text()?)),
         Operation::CheckNew => schema.check_new().map(|()| to_json(&())),
+        Operation::CheckPatterns => schema.check_patterns().map(|()| to_json(&())),
         Operation::CheckDefaults => schema.check_defaults().map(|()| to_json(&())),
         Operation::Compare(policy) => Ok(to_json(&schema.read_problems(schemas[1], *policy)?)),
         Operation::RecordNames { indexes } => {

@@ -47,6 +47,7 @@ pub(super) enum Operation {
     Resolve,
     CheckNew,
     CheckDefaults,
+    CheckPatterns,
     Compare(Policy),
     RecordNames { indexes: Vec<usize> },
     Validate { indexes: Vec<usize> },

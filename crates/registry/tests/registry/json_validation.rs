@@ -79,8 +79,39 @@ fn patterns_have_the_meaning_of_ecmascript() {
         {"pattern":"^[^\\0\\b]\\cA$"} | "b\u0001" | "\b\u0001"
         {"pattern":"(?i)^\\<a\\p{Punct}\\>$"} | "<A$>" | "<aa>"
         {"pattern":"(?x)^a b$"} | "ab" | "a b"
+        {"pattern":"^a((?i)b|c)d$"} | "aCd" | "aCD"
+        {"pattern":"\\A(?P<n>\\pL)[\\u{e9}-\\x{eb}]\\z"} | "aê" | "ae"
+        {"pattern":"^[^\\u0000-\\u001F\\uD800-\\uDFFF]*$"} | "a😀" | "a\n"
+        {"pattern":"^[\\000-\\177]*$"} | "a" | "é"
+        {"pattern":"^[\\p{L} ]{1,1000}\\.$"} | "é ." | "1."
+        {"pattern":"^[\\_+-\\p{Lu}-]+$"} | "_+-É" | ","
+        {"pattern":"^(.|\\n){0,65535}$"} | "a\n" | "\r"
+        {"pattern":"^([\"'])?abc\\1$"} | "abc" | "'abc"
+        {"pattern":"^[--/]+$"} | "." | "a"
+        {"pattern":"^[^--/]+$"} | "a" | "a."
+        {"$ref":"http://json-schema.org/draft-07/schema#"} | {"items":{"pattern":"^(?!a)b"}} | {"pattern":"("}
+        {"$ref":"http://json-schema.org/draft-07/schema#"} | {"patternProperties":{"(?!a)":{}}} | {"pattern":"(?!a)","type":1}
     "#,
     );
+}
+
+#[test]
+fn pattern_is_found_in_a_long_text() {
+    let words = "a ".repeat(300_000);
+    check(&format!(r#"{{"pattern":"\\bfoo\\b"}} | "{words}foo" | "{words}food""#));
+}
+
+#[test]
+fn invalid_pattern_is_refused_for_a_topic_that_validates_payloads() {
+    let mut registry = Registry::new();
+    for text in [r#"{"items":{"pattern":"("}}"#, r#"{"patternProperties":{"\\p{Unknown name}":{}}}"#] {
+        let body = json!({ "schemaType": "JSON", "schema": text });
+        assert_eq!(registry.register("validated-value", &body), 42201, "{text}");
+    }
+
+    let body = json!({ "schemaType": "JSON", "schema": r#"{"pattern":"a*+"}"# });
+    assert_eq!(registry.register("other-value", &body), 1);
+    assert_eq!(registry.register("validated-value", &body), 42201);
 }
 
 #[test]

@@ -85,6 +85,7 @@ impl Registry {
             now: self.now,
             memory_max: self.memory_max,
             read_only_reason: &|| self.read_only_reason.map(str::to_owned),
+            validates_payloads: &|topic| topic == "validated",
         };
         decide(
             &self.state,

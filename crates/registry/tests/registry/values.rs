@@ -81,6 +81,9 @@ fn quoted_decimal_in_avro_style_is_refused() {
     for (schema, text) in [
         (DECIMAL, r#""20.00""#),
         (DECIMAL, r#""2""#),
+        (DECIMAL, r#""\t20.00\n""#),
+        (DECIMAL, r#""1.234.567""#),
+        (DECIMAL, r#""$1'000\u00a0000 USD""#),
         (DECIMAL, r#"" -1,000.5""#),
         (DECIMAL, r#""1e\u002B5""#),
         (r#"{"type":"bytes","logicalType":"big-decimal"}"#, r#""20""#),
@@ -92,6 +95,20 @@ fn quoted_decimal_in_avro_style_is_refused() {
         let error = encode_as_avro(&avro(schema), text).expect_err(text);
         assert!(error.contains("without quotes") && error.contains(r"\u003"), "{schema} {text}: {error}");
     }
+}
+
+#[test]
+fn number_is_never_stored_as_the_bytes_of_a_decimal() {
+    assert!(encode_as_avro(&avro(DECIMAL), r#""NaN""#).is_err());
+
+    let field = format!(r#"{{"name":"fee","type":{DECIMAL},"default":"0.00"}}"#);
+    let record = avro(&format!(r#"{{"type":"record","name":"R","fields":[{field}]}}"#));
+    assert_eq!(record.check_defaults(), Ok(()));
+    check(&record, "{} => error: give the field a value\n{\"fee\":\"0.00\"}");
+
+    let without_precision = logical("bytes", "decimal");
+    check(&without_precision, r#""20.00" => error: a valid `precision`"#);
+    check(&without_precision, r#""\u0032\u00a0""#);
 }
 
 #[test]

@@ -241,6 +241,12 @@ impl Call<'_> {
         BATCH_SIZE_MAX.min(config.max_message_bytes).min(config.segment_bytes).max(0) as usize
     }
 
+    /// Returns `true` if a record without a value deletes its key from `topic`.
+    pub(super) fn is_compacted(&self, topic: &str) -> bool {
+        let sources = &self.service.monitor.sources;
+        EffectiveTopicConfig::of_topic(topic, &sources.image(), &sources.config).topic.cleanup_policy.compact
+    }
+
     /// Returns the result of each record, in the order of the request.
     pub(super) async fn deliver(
         &self,

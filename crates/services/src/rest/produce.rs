@@ -48,6 +48,7 @@ struct BodyV2 {
 #[serde(deny_unknown_fields, expecting = "an object with a `key` or a `value`")]
 struct RecordV2 {
     key: Option<Box<RawValue>>,
+    #[serde(default, deserialize_with = "present")]
     value: Option<Box<RawValue>>,
     partition: Option<i32>,
     #[serde(default, deserialize_with = "bounded")]
@@ -58,6 +59,7 @@ struct RecordV2 {
 #[serde(deny_unknown_fields, expecting = "an object with a `key` or a `value`")]
 struct RecordV3 {
     key: Option<FieldV3>,
+    #[serde(default, deserialize_with = "present_field")]
     value: Option<FieldV3>,
     partition_id: Option<i32>,
     #[serde(default, deserialize_with = "bounded")]
@@ -66,11 +68,12 @@ struct RecordV3 {
     timestamp: Option<String>,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object with the key or the value in `data`")]
 struct FieldV3 {
     #[serde(rename = "type")]
     kind: Option<String>,
+    #[serde(default, deserialize_with = "present")]
     data: Option<Box<RawValue>>,
     subject: Option<String>,
     subject_name_strategy: Option<String>,
@@ -108,6 +111,8 @@ struct Encoding {
 struct Draft {
     /// The key and the value, each with the index of its [`Encoding`].
     fields: [Option<(usize, Box<RawValue>)>; 2],
+    /// `true` if the value is absent, rather than an explicit null.
+    omits_value: bool,
     partition: Option<i32>,
     headers: Vec<NewHeader>,
     timestamp: Option<Timestamp>,
@@ -169,7 +174,8 @@ impl Call<'_> {
             text,
         });
         let drafts = body.records.into_iter().map(|record| Draft {
-            fields: [record.key.map(|raw| (0, raw)), record.value.map(|raw| (1, raw))],
+            omits_value: record.value.is_none(),
+            fields: [record.key.map(|raw| (0, raw)), unless_null(record.value).map(|raw| (1, raw))],
             partition: partition.or(record.partition),
             headers: record.headers,
             timestamp: None,
@@ -332,6 +338,7 @@ impl Call<'_> {
     ) -> Result<(Vec<(i32, Vec<Batch>)>, BatchMemory), Refusal> {
         let now = self.service.monitor.sources.host.now().wall;
         let batch_size_max = self.batch_size_max(&topic.name);
+        let is_compacted = self.is_compacted(&topic.name);
         let memory = BatchMemory::new(self, estimated_size);
         let topic = Arc::clone(topic);
         let workers = self.workers();
@@ -353,7 +360,7 @@ impl Call<'_> {
             let mut batches = Batches::new(&topic, batch_size_max, now, memory);
             let mut invalid = InvalidRecords::new(search);
             for (index, draft) in drafts.iter().enumerate() {
-                match draft.encode(&topic, &mut fields) {
+                match draft.encode(&topic, is_compacted, &mut fields) {
                     Ok(record) if invalid.is_empty() => batches.add(&record)?,
                     // The batches will not be sent.
                     Ok(_) => {}
@@ -507,6 +514,7 @@ impl Draft {
     /// Converts a record of version 3. It adds those of its encodings that `encodings` lacks.
     fn from_v3(record: RecordV3, topic: &str, encodings: &mut Vec<Encoding>) -> Result<Self, ApiError> {
         let timestamp = record.timestamp.as_deref().map(parse_timestamp).transpose()?;
+        let omits_value = record.value.as_ref().is_none_or(|value| value.data.is_none());
 
         let mut fields = [None, None];
         for (slot, (part, field)) in
@@ -523,7 +531,7 @@ impl Draft {
             *slot = Some((index, data));
         }
 
-        Ok(Self { fields, partition: record.partition_id, headers: record.headers, timestamp })
+        Ok(Self { fields, omits_value, partition: record.partition_id, headers: record.headers, timestamp })
     }
 
     fn has_encoding(&self, index: usize) -> bool {
@@ -531,7 +539,12 @@ impl Draft {
     }
 
     /// `fields` has, for each [`Encoding`], the fields of this record and of the later ones.
-    fn encode(&self, topic: &Topic, fields: &mut [Fields<'_>]) -> Result<Record, ApiError> {
+    fn encode(
+        &self,
+        topic: &Topic,
+        is_compacted: bool,
+        fields: &mut [Fields<'_>],
+    ) -> Result<Record, ApiError> {
         let mut take = |what, field: &Option<(usize, Box<RawValue>)>| {
             field.as_ref().map(|(index, raw)| fields[*index].next_field(what, raw)).transpose()
         };
@@ -539,6 +552,11 @@ impl Draft {
         // Both are taken before an error is returned, or the next record would get this one's value.
         let key = take("key", &self.fields[0]);
         let value = take("value", &self.fields[1]);
+        if is_compacted && self.omits_value {
+            let reason = "it is missing, which would delete the key from this compacted topic: send a value, \
+                          or `\"value\": null` to delete the key";
+            return Err(invalid("value", reason));
+        }
 
         let header = |header: &NewHeader| {
             Ok(Header {
@@ -635,8 +653,23 @@ impl FieldV3 {
             version: self.schema_version,
             text: self.schema,
         };
-        Ok((encoding, self.data))
+        Ok((encoding, unless_null(self.data)))
     }
+}
+
+/// Reads a member that is present. Unlike the default for an option, this keeps a null.
+fn present<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    Box::<RawValue>::deserialize(deserializer).map(Some)
+}
+
+/// Like [`present`], for version 3. A null becomes a field whose data is null.
+fn present_field<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<FieldV3>, D::Error> {
+    let null = || FieldV3 { data: Some(RawValue::NULL.to_owned()), ..FieldV3::default() };
+    Ok(Some(Option::<FieldV3>::deserialize(deserializer)?.unwrap_or_else(null)))
+}
+
+fn unless_null(data: Option<Box<RawValue>>) -> Option<Box<RawValue>> {
+    data.filter(|raw| raw.get() != "null")
 }
 
 /// Reads a list of at most [`RECORD_COUNT_MAX`] items, or null.

@@ -305,7 +305,7 @@ impl<'a> Decoder<'a> {
 
         // The one byte of 0.50 is the character `2`. With escapes, the encoder does not take it for two.
         let text: String = bytes.iter().copied().map(char::from).collect();
-        if decimal.is_some() && reads_as_number(&text) {
+        if self.schema.decimals.contains(&node) && reads_as_number(&text) {
             self.push(&escaped(&text));
         } else {
             self.print(text);

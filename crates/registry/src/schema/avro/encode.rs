@@ -166,6 +166,13 @@ impl Encoder<'_> {
 
     /// Returns the content of bytes or of a fixed.
     fn bytes(&mut self, id: NodeId, value: &Document, input: Input) -> Result<Vec<u8>, Fault> {
+        if let Document::String(text) = value
+            && self.schema.decimals.contains(&id)
+            && reads_as_number(text)
+        {
+            self.check_quoted_decimal(id, text, input)?;
+        }
+
         let Some(Logical::Binary(binary_type)) = self.schema.logical_types.get(&id).copied() else {
             return characters(value);
         };
@@ -176,25 +183,38 @@ impl Encoder<'_> {
         };
 
         // A string is either the logical type's text, or has one character for each byte. It can be both:
-        // "12" is twelve in the plain style, and 0x3132 in Avro's. People write and copy the plain form
-        // into requests of both styles, so Avro's refuses it.
+        // "12" is twelve in the plain style, and 0x3132 in Avro's.
         match input {
             Input::Data(JsonStyle::Plain) => binary_type.parse(value),
             Input::Data(JsonStyle::Avro) => match binary_type {
                 // The text of a UUID is too long to be its bytes.
                 BinaryType::Uuid if text.chars().count() != size_of::<u128>() => binary_type.parse(value),
-                _ if binary_type.is_decimal() && reads_as_number(text) => {
-                    self.has_quoted_decimal = true;
-                    Err(Fault::new(format!(
-                        "Avro's JSON encoding takes the string {text:?} for the bytes of another decimal: write \
-                         the number without quotes, or if you mean those bytes, write {}",
-                        escaped(text)
-                    )))
-                }
                 _ => characters(value),
             },
             Input::Default | Input::CheckedDefault => characters(value),
         }
+    }
+
+    /// Errors: `text`, which reads as a number, would be stored as the bytes of the decimal `id`.
+    fn check_quoted_decimal(&mut self, id: NodeId, text: &str, input: Input) -> Result<(), Fault> {
+        let remedy = match input {
+            Input::CheckedDefault => return Ok(()),
+            Input::Default => {
+                "give the field a value, and correct its default in the schema, where zero is \"\\u0000\""
+                    .to_owned()
+            }
+            Input::Data(style) => {
+                let advice = match (self.schema.logical_types.contains_key(&id), style) {
+                    (true, JsonStyle::Plain) => return Ok(()),
+                    (true, JsonStyle::Avro) => "write the number without quotes",
+                    (false, _) => "give the decimal a valid `precision` and `scale` in the schema",
+                };
+                format!("{advice}, or if you mean those bytes, write {}", escaped(text))
+            }
+        };
+
+        self.has_quoted_decimal = true;
+        Err(Fault::new(format!("Avro takes the string {text:?} for the bytes of another decimal: {remedy}")))
     }
 
     /// Raises `self.rounding` to `rounding` if `stored` is not the number that `value` has.

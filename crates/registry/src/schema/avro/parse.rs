@@ -260,6 +260,9 @@ impl Parser {
         if let Some(logical) = Logical::parse(node, object) {
             self.schema.logical_types.insert(id, logical);
         }
+        if matches!(object.get("logicalType").and_then(Document::as_str), Some("decimal" | "big-decimal")) {
+            self.schema.decimals.insert(id);
+        }
 
         let mut properties = properties(object, &TYPE_KEYS);
         if matches!(node, Node::Enum { .. }) {

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use boon::{Compiler, SchemaIndex, Schemas, SchemeUrlLoader};
+use boon::{Compiler, ErrorKind, SchemaIndex, Schemas, SchemeUrlLoader, ValidationError};
 use regex::Regex;
 use serde_json::{Value, json};
 
@@ -28,7 +28,7 @@ impl Formats {
     /// Returns `true` if `text` has `format`. A name that JSON Schema does not define requires nothing.
     pub fn has_format(&self, text: &str, format: &str) -> Result<bool, Fault> {
         match format {
-            // `boon` would compile each record's pattern, and refuses lookahead and a template's operators.
+            // `boon` refuses lookahead and a template's operators.
             "regex" => Ok(pattern::is_well_formed(text)),
             "uri-template" => Ok(is_uri_template(text)),
             // `boon` allows an address without a local part.
@@ -56,7 +56,17 @@ impl Formats {
         let validator = entry.or_insert_with_key(|(_, argument)| compile(json!({ keyword: argument })));
 
         let (schemas, root) = validator.as_ref().map_err(Fault::clone)?;
-        Ok(schemas.validate(value, *root).is_ok())
+        Ok(schemas.validate(value, *root).err().is_none_or(|error| is_about_valid_patterns(&error)))
+    }
+}
+
+/// Returns `true` if a value fails only because `boon` refuses valid patterns, as in a meta-schema's
+/// `pattern`.
+fn is_about_valid_patterns(error: &ValidationError<'_, '_>) -> bool {
+    match &error.kind {
+        ErrorKind::Format { got, want: "regex", .. } => got.as_str().is_some_and(pattern::is_well_formed),
+        ErrorKind::AnyOf => error.causes.iter().any(is_about_valid_patterns),
+        _ => !error.causes.is_empty() && error.causes.iter().all(is_about_valid_patterns),
     }
 }
 

@@ -1,39 +1,26 @@
 //! The regular expressions of `pattern` and `patternProperties`.
 //!
-//! A pattern has the meaning of ECMA-262, as JSON Schema specifies. It may also use what other languages add,
-//! such as `(?i)` and `\p{Punct}`. It is compiled on first use, so registering costs nothing.
+//! A pattern has the meaning of ECMA-262 with its annex B, and matches code points. It may also use the most
+//! common additions of other languages, such as `(?i)` and `\p{Punct}`. It is compiled on first use.
 
 use std::cell::OnceCell;
 
-use fancy_regex::{Expr, Regex, RegexBuilder};
-use regex_syntax::ast::{self, AssertionKind, Ast, ClassAsciiKind, RepetitionKind, RepetitionRange};
+use regex_syntax::ast::ClassAsciiKind;
+use regex_syntax::hir::{Class, HirKind};
+use regress::{BudgetedMatch, Regex};
 
-use super::graph::Counts;
 use crate::schema::Fault;
 
-/// Maximum size in bytes of each compiled part of a pattern.
-const COMPILED_SIZE_MAX: usize = 32 << 20;
-/// The escapes of classes, with their meaning in ECMA-262. The engine would apply Unicode's.
-const CLASSES: [(&str, &str); 6] = [
-    (r"\d", "[0-9]"),
-    (r"\D", "[^0-9]"),
-    (r"\s", r"[\t-\r\p{Z}\uFEFF]"),
-    (r"\S", r"[^\t-\r\p{Z}\uFEFF]"),
-    (r"\w", "[A-Za-z0-9_]"),
-    (r"\W", "[^A-Za-z0-9_]"),
-];
-/// The meaning of `\b`, with `\w` for ASCII.
-const WORD_BOUNDARY: &str = "(?:(?<=[A-Za-z0-9_])(?![A-Za-z0-9_])|(?<![A-Za-z0-9_])(?=[A-Za-z0-9_]))";
+/// Maximum size in bytes of a pattern whose classes are written out.
+const TRANSLATED_SIZE_MAX: usize = 1 << 20;
+/// Number of times that any search may backtrack.
+const BACKTRACK_COUNT_BASE: u64 = 1_000_000;
+/// Number of further times for each byte of the text, so that a search in linear time always ends.
+const BACKTRACK_COUNT_PER_BYTE: u64 = 16;
 
 pub(super) struct Pattern {
     pub text: String,
-    compiled: OnceCell<Result<Compiled, Fault>>,
-}
-
-struct Compiled {
-    regex: Regex,
-    /// The numbers of characters that a text must have besides. See [`split_off_count`].
-    lengths: Option<Counts>,
+    compiled: OnceCell<Result<Regex, Fault>>,
 }
 
 impl Pattern {
@@ -41,17 +28,29 @@ impl Pattern {
         Self { text: text.to_owned(), compiled: OnceCell::new() }
     }
 
+    /// Errors: the pattern is invalid or too large.
+    pub fn regex(&self) -> Result<&Regex, Fault> {
+        let text = &self.text;
+        let unusable = |reason| {
+            Fault::new(format!(
+                "it cannot be checked, so register a schema without the pattern {text:.200}: {reason}"
+            ))
+        };
+        self.compiled.get_or_init(|| compile(text).map_err(unusable)).as_ref().map_err(Fault::clone)
+    }
+
     /// Returns `true` if the pattern occurs in `text`.
     ///
     /// Errors: the pattern is invalid or too large, or the search needs too much backtracking.
     pub fn occurs_in(&self, text: &str) -> Result<bool, Fault> {
-        let compiled = self.compiled.get_or_init(|| compile(&self.text));
-        let Compiled { regex, lengths } = compiled.as_ref().map_err(Fault::clone)?;
-
-        if lengths.is_some_and(|Counts { min, max }| !(min..=max).contains(&text.chars().count())) {
-            return Ok(false);
+        let budget = BACKTRACK_COUNT_BASE + BACKTRACK_COUNT_PER_BYTE * text.len() as u64;
+        match self.regex()?.find_from_budgeted(text, 0, budget) {
+            BudgetedMatch::Match(_) => Ok(true),
+            BudgetedMatch::NoMatch => Ok(false),
+            BudgetedMatch::BudgetExhausted => {
+                Err(Fault::limit(format!("the pattern {:.200} needs too much backtracking", self.text)))
+            }
         }
-        regex.is_match(text).map_err(|error| Fault::limit(format!("the pattern {:.200}: {error}", self.text)))
     }
 
     /// Like [`Self::occurs_in`], with `None` for an error.
@@ -87,126 +86,112 @@ impl PartialEq for Pattern {
 
 impl Eq for Pattern {}
 
-/// Returns `true` if `text` has the syntax of a pattern. It compiles nothing.
+/// Returns `true` if `text` is a valid pattern.
 pub(super) fn is_well_formed(text: &str) -> bool {
-    Expr::parse_tree(&translate(text)).is_ok()
+    compile(text).is_ok()
 }
 
-fn compile(pattern: &str) -> Result<Compiled, Fault> {
-    let translated = translate(pattern);
-    let split = split_off_count(&translated);
-    let text = split.as_ref().map_or(&translated, |(text, _)| text);
-
-    // With `crlf`, a dot matches neither `\n` nor `\r`.
-    let built = RegexBuilder::new(text).crlf(true).delegate_size_limit(COMPILED_SIZE_MAX).build();
-    let regex = built.map_err(|error| {
-        Fault::new(format!(
-            "it cannot be checked, so register a schema without the pattern {pattern:.200}: {error}"
-        ))
-    })?;
-    Ok(Compiled { regex, lengths: split.map(|(_, lengths)| lengths) })
+fn compile(pattern: &str) -> Result<Regex, String> {
+    Regex::new(&translate(pattern)?).map_err(|error| error.to_string())
 }
 
-/// Returns a pattern in the syntax of the engine. Source: ECMA-262, annex B.1.2.
-fn translate(pattern: &str) -> String {
-    let is_class =
-        |token: &str| CLASSES.iter().any(|(escape, _)| *escape == token) || token.starts_with(r"\p");
-
+/// Replaces what ECMA-262 lacks without the flag `u`. That flag would forbid common forms, such as `[\w-.]`.
+fn translate(pattern: &str) -> Result<String, String> {
     let mut out = String::new();
     let mut rest = pattern;
-    let mut previous = "";
     let mut is_in_brackets = false;
+    let mut is_verbose = false;
+    // A flag such as `(?i)` applies up to the end of its group, so it becomes a group `(?i:` around each
+    // later alternative. These are the starts of such groups, and those of the enclosing groups.
+    let mut flag_groups: Vec<String> = Vec::new();
+    let mut outer_flag_groups = Vec::new();
 
     while !rest.is_empty() {
         let token = first_token(rest, is_in_brackets);
         rest = &rest[token.len()..];
 
-        match token {
-            "[]" => out += r"[^\s\S]",
-            "[^]" => out += r"[\s\S]",
-            // The engine has nested sets, and operators such as `&&` for them.
-            "[" | "&" | "~" if is_in_brackets => out += &format!(r"\{token}"),
-            "[" | "]" => {
+        match token.as_bytes() {
+            [b'\\', b'p' | b'P', _, ..] | [b'\\', b'u' | b'x', b'{', ..] => {
+                let members = members_of(token).ok_or_else(|| format!("{token:.80} is unknown"))?;
+                out += &if is_in_brackets { members } else { format!("[{members}]") };
+            }
+            br"\a" => out += r"\x07",
+            b"[" | b"]" => {
                 is_in_brackets = token == "[";
                 out += token;
             }
-            // These are literal in `[\w-.]`, `[+--]` and `^{[a-z]+}$`.
-            "-" if is_class(previous) || is_class(first_token(rest, is_in_brackets)) => out += r"\-",
-            "-" if previous == "-" || previous == "[" => out += r"\-",
-            "{" if !starts_with_count(rest) => out += r"\{",
-            r"\b" if is_in_brackets => out += r"\x08",
-            r"\b" => out += WORD_BOUNDARY,
-            r"\B" => out += &format!("(?!{WORD_BOUNDARY})"),
-            _ => out += &translate_escape(token).unwrap_or_else(|| token.to_owned()),
+            // A class cannot end a range.
+            b"-" if rest.starts_with(r"\p") || rest.starts_with(r"\P") => out += r"\-",
+            _ if is_in_brackets => out += token,
+
+            br"\A" => out += "(?-m:^)",
+            br"\z" => out += "(?-m:$)",
+            br"\Z" => out += r"(?=\n?(?-m:$))",
+            b"#" if is_verbose => rest = rest.split_once('\n').map_or("", |(_, next_line)| next_line),
+            [space] if is_verbose && space.is_ascii_whitespace() => {}
+
+            [b'(', b'?', .., b')'] => {
+                let flags = &token[2..token.len() - 1];
+                is_verbose |= flags.contains('x');
+                let start = format!("(?{}:", flags.replace(['u', 'x'], ""));
+                out += &start;
+                flag_groups.push(start);
+            }
+            b"(" => {
+                outer_flag_groups.push(std::mem::take(&mut flag_groups));
+                out += token;
+                if let Some(name) = rest.strip_prefix("?P<") {
+                    out += "?<";
+                    rest = name;
+                }
+            }
+            b"|" => out += &format!("{}|{}", ")".repeat(flag_groups.len()), flag_groups.concat()),
+            b")" => {
+                out += &")".repeat(flag_groups.len() + 1);
+                flag_groups = outer_flag_groups.pop().ok_or("a parenthesis is not opened")?;
+            }
+            _ => out += token,
         }
-        previous = token;
+
+        if out.len() > TRANSLATED_SIZE_MAX {
+            return Err("it is too large".to_owned());
+        }
     }
-    out
+    Ok(out + &")".repeat(flag_groups.len()))
 }
 
-/// Returns `true` if the text after a `{` completes a count, as in `a{2}`, `a{2,}` and `a{2,5}`.
-fn starts_with_count(after_brace: &str) -> bool {
-    let after_count = after_brace.trim_start_matches(|next: char| next.is_ascii_digit() || next == ',');
-    after_brace.starts_with(|first: char| first.is_ascii_digit()) && after_count.starts_with('}')
-}
-
-/// Returns the first character of a pattern, its first escape, such as `\d` or `\p{L}`, or an empty set.
+/// Returns the first character of a pattern, its first escape, such as `\d` or `\p{L}`, or its first flags.
 fn first_token(pattern: &str, is_in_brackets: bool) -> &str {
     let size = match pattern.as_bytes() {
         [b'\\', b'p' | b'P' | b'u' | b'x', b'{', ..] => {
             pattern.find('}').map_or(pattern.len(), |end| end + 1)
         }
-        [b'\\', b'c', ..] => 3,
+        [b'\\', b'p' | b'P', b'A'..=b'Z', ..] => 3,
         [b'\\', ..] => 2,
-        [b'[', b']', ..] if !is_in_brackets => 2,
-        [b'[', b'^', b']', ..] if !is_in_brackets => 3,
+        [b'(', b'?', flags @ ..] if !is_in_brackets => {
+            let count = flags.iter().take_while(|flag| b"imsux-".contains(flag)).count();
+            if count > 0 && flags.get(count) == Some(&b')') { count + "(?)".len() } else { 1 }
+        }
         _ => 1,
     };
     &pattern[..pattern.ceil_char_boundary(size)]
 }
 
-/// Returns the replacement of an escape that the engine would read differently.
-fn translate_escape(token: &str) -> Option<String> {
-    match token.as_bytes() {
-        [b'\\', b'<' | b'>'] => Some(token[1..].to_owned()),
-        [b'\\', b'c', letter] => Some(format!(r"\x{:02x}", letter % 32)),
-        [b'\\', b'0'] => Some(r"\x00".to_owned()),
-        // Java has the classes of POSIX under names such as `\p{Punct}`.
-        [b'\\', letter @ (b'p' | b'P'), b'{', name @ .., b'}'] => {
-            let name = String::from_utf8_lossy(name).to_ascii_lowercase();
-            let negation = if *letter == b'P' { "^" } else { "" };
-            ClassAsciiKind::from_name(&name)?;
-            Some(format!("[[:{negation}{name}:]]"))
+/// Returns the characters of an escape such as `\p{L}` or `\u{e9}`, as the content of brackets.
+fn members_of(escape: &str) -> Option<String> {
+    // Java has the classes of POSIX under names such as `\p{Punct}`.
+    let name = escape[2..].trim_matches(['{', '}']).to_ascii_lowercase();
+    let negation = if escape.starts_with(r"\P") { "^" } else { "" };
+    let posix = ClassAsciiKind::from_name(&name).map(|_| format!("[[:{negation}{name}:]]"));
+
+    let quoted = |member: char| {
+        if member.is_ascii() { format!(r"\x{:02x}", u32::from(member)) } else { member.to_string() }
+    };
+    match regex_syntax::parse(posix.as_deref().unwrap_or(escape)).ok()?.into_kind() {
+        HirKind::Class(Class::Unicode(class)) => {
+            Some(class.iter().map(|range| [range.start(), range.end()].map(quoted).join("-")).collect())
         }
-        _ => CLASSES.iter().find(|(escape, _)| *escape == token).map(|(_, class)| (*class).to_owned()),
+        HirKind::Literal(literal) => Some(str::from_utf8(&literal.0).ok()?.chars().map(quoted).collect()),
+        _ => None,
     }
-}
-
-/// Splits a pattern that only repeats one class of characters, because a large count compiles to megabytes.
-/// For example, `^[a-z]{1,500}$` becomes `^[a-z]*$` and the lengths 1 to 500.
-fn split_off_count(pattern: &str) -> Option<(String, Counts)> {
-    let tree = ast::parse::Parser::new().parse(pattern).ok()?;
-    let Ast::Concat(concat) = &tree else { return None };
-    let [Ast::Assertion(start), Ast::Repetition(repetition), Ast::Assertion(end)] = &*concat.asts else {
-        return None;
-    };
-
-    let (count_min, count_max) = match repetition.op.kind {
-        RepetitionKind::Range(RepetitionRange::Bounded(count_min, count_max)) => (count_min, count_max),
-        RepetitionKind::Range(RepetitionRange::Exactly(count)) => (count, count),
-        RepetitionKind::Range(RepetitionRange::AtLeast(count)) => (count, u32::MAX),
-        _ => return None,
-    };
-
-    let is_anchored = start.kind == AssertionKind::StartLine && end.kind == AssertionKind::EndLine;
-    let is_one_character = matches!(
-        *repetition.ast,
-        Ast::Dot(_) | Ast::ClassBracketed(_) | Ast::ClassPerl(_) | Ast::ClassUnicode(_)
-    );
-    if !is_anchored || !is_one_character {
-        return None;
-    }
-
-    let before_count = &pattern[..repetition.op.span.start.offset];
-    Some((format!("{before_count}*$"), Counts { min: count_min as usize, max: count_max as usize }))
 }
