@@ -26,6 +26,9 @@ pub const CONDITIONAL_APPEND: &str = "ottla.conditional.append.enable";
 /// The topic config with the number of partitions to which a topic may grow, although a queue feature relies
 /// on the partition of each key. The controller deletes it when the topic has that many.
 pub const MOVE_KEYS_UP_TO: &str = "ottla.move.keys.up.to.partitions";
+/// The topic config that is `true` if the topic has the jobs of a queue whose group and dead-letter topic are
+/// named otherwise.
+pub const QUEUE_JOBS: &str = "ottla.queue.jobs";
 /// The group config for per-key order.
 pub const SHARE_ORDERING: &str = "ottla.share.ordering";
 /// The group config for expired records.

@@ -224,7 +224,7 @@ impl Controller {
         let values = self.accept(&resource, &existing, values, context, layers)?;
         self.check_exists(&resource)?;
         self.check_config_policies(&resource, &values, context.access, checker)?;
-        check_deletions_confirmed(&resource, &existing, &changes, &values, context.access)?;
+        self.check_deletions_confirmed(&resource, &existing, &changes, &values, context.access)?;
         Ok(self.change_records(&resource, &existing, values))
     }
 
@@ -247,9 +247,12 @@ impl Controller {
         // The request deletes the keys that it omits, except for those that only an explicit change may
         // remove.
         let existing = self.latest.configs.get_or_empty(resource);
+        let is_kept = |name: &str| {
+            reconcilers::is_feature_key(name) || reconcilers::is_needed(&self.latest, resource, name)
+        };
         let deleted = existing
             .keys()
-            .filter(|name| !requested.contains_key(&***name) && !reconcilers::is_kept(name))
+            .filter(|name| !requested.contains_key(&***name) && !is_kept(name))
             .map(|name| (name.to_string(), None));
         let mut values: NewValues = deleted.collect_map();
 
@@ -264,6 +267,46 @@ impl Controller {
         self.check_exists(resource)?;
         self.check_config_policies(resource, &values, context.access, checker)?;
         Ok(self.change_records(resource, &existing, values))
+    }
+
+    /// Checks that `changes` turn off no feature by accident. A reconciler deletes every config that its file
+    /// lacks, so such a deletion needs the value [`CONFIRMED_DELETION`]. `values` are the accepted changes.
+    fn check_deletions_confirmed(
+        &self,
+        resource: &ConfigResource,
+        existing: &ConfigMap,
+        changes: &[ConfigChange],
+        values: &NewValues,
+        access: &dyn TopicAccess,
+    ) -> Result<(), ApiError> {
+        if access.is_mirror_service() {
+            return Ok(());
+        }
+
+        let is_topic = resource.kind == ConfigResourceType::Topic;
+        for ConfigChange { name, value, .. } in changes {
+            let is_deleted = values.get(name) == Some(&None);
+            if !is_deleted || value.as_deref() == Some(CONFIRMED_DELETION) {
+                continue;
+            }
+
+            let built_in = describe::def_of(resource.kind, name).and_then(|def| def.default_text());
+            let is_feature = is_topic && reconcilers::is_feature_key(name) && built_in.is_some();
+            let is_needed = reconcilers::is_needed(&self.latest, resource, name);
+            if !is_feature && !is_needed {
+                continue;
+            }
+
+            // The brokers may have their own default for a topic config of Kafka.
+            let default =
+                if is_topic && is_needed { self.common_default(name) } else { built_in.map(str::to_owned) };
+            let is_default =
+                |old: &str| default.as_ref().is_some_and(|default| old.trim().eq_ignore_ascii_case(default));
+            if existing.get(name.as_str()).is_some_and(|old| !is_default(old)) {
+                return Err(unconfirmed_deletion(resource, name, default.as_deref()));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the records of a validated change.
@@ -613,42 +656,19 @@ pub fn check_broker_changes(
     Ok(all)
 }
 
-/// Checks that `changes` turn off no feature of a topic by accident. A reconciler deletes every config that
-/// its file lacks, so such a deletion needs the value [`CONFIRMED_DELETION`]. `values` are the accepted
-/// changes.
-fn check_deletions_confirmed(
-    resource: &ConfigResource,
-    existing: &ConfigMap,
-    changes: &[ConfigChange],
-    values: &NewValues,
-    access: &dyn TopicAccess,
-) -> Result<(), ApiError> {
-    if resource.kind != ConfigResourceType::Topic || access.is_mirror_service() {
-        return Ok(());
-    }
-
-    for ConfigChange { name, value, .. } in changes {
-        let is_deleted = values.get(name) == Some(&None);
-        if !is_deleted || !reconcilers::is_kept(name) || value.as_deref() == Some(CONFIRMED_DELETION) {
-            continue;
-        }
-
-        let Some(default) = describe::def_of(resource.kind, name).and_then(|def| def.default_text()) else {
-            continue;
-        };
-        if existing.get(name.as_str()).is_some_and(|old| !old.trim().eq_ignore_ascii_case(default)) {
-            let topic = &resource.name;
-            return Err(ApiError::new(
-                ErrorCode::POLICY_VIOLATION,
-                format!(
-                    "Deleting {name} would change a feature of the topic {topic}. If a tool manages the topic, \
-                     add that config to the tool's file. To delete it, first set it to `{default}`, or run \
-                     `ottla topic alter {topic} --delete {name}`."
-                ),
-            ));
-        }
-    }
-    Ok(())
+/// Returns the refusal to delete the config `key` of a topic or a group. `default` is `None` if it is
+/// unknown.
+fn unconfirmed_deletion(resource: &ConfigResource, key: &str, default: Option<&str>) -> ApiError {
+    let kind = if resource.kind == ConfigResourceType::Topic { "topic" } else { "group" };
+    let name = &resource.name;
+    let reset = default.map(|default| format!("first set it to `{default}`, or ")).unwrap_or_default();
+    ApiError::new(
+        ErrorCode::POLICY_VIOLATION,
+        format!(
+            "Deleting {key} would change a feature of the {kind} {name}. If a tool manages the {kind}, add that \
+             config to the tool's file. To delete it, {reset}run `ottla {kind} alter {name} --delete {key}`."
+        ),
+    )
 }
 
 /// Parses the changes of one resource. Errors: a key is repeated, an operation is unknown, or a value is

@@ -109,7 +109,7 @@ impl Controller {
     }
 
     /// Returns the default of the topic config `key`, or `None` if it is unknown or differs between brokers.
-    fn common_default(&self, key: &str) -> Option<String> {
+    pub(super) fn common_default(&self, key: &str) -> Option<String> {
         let def = topic_def(key)?;
         let static_config = &self.config.static_config;
 

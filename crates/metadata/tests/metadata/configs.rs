@@ -344,6 +344,84 @@ fn deletion_turns_off_a_feature_of_a_topic_only_if_it_is_confirmed() {
     }
 }
 
+/// Sends a legacy AlterConfigs, which must succeed.
+fn replace_configs(scenario: &mut Scenario, resource: &ConfigResource, configs: &[(&str, &str)]) {
+    let config = |(name, value): &(&str, &str)| alter_configs_request::AlterableConfig {
+        name: (*name).into(),
+        value: Some((*value).into()),
+    };
+    let resources = vec![alter_configs_request::AlterConfigsResource {
+        resource_type: resource.kind.id(),
+        resource_name: resource.name.to_string(),
+        configs: configs.iter().map(config).collect(),
+    }];
+    let request = AlterConfigsRequest { resources, validate_only: false };
+    let response = scenario.run(|controller, context| controller.alter_configs(&request, context));
+    assert_eq!(response.responses[0].error_code, 0, "{response:?}");
+}
+
+#[test]
+fn reconciler_removes_no_config_that_a_queue_needs() {
+    let mut scenario = ottla_cluster(&[1], "");
+    for name in ["jobs", "dlq.mail", "eu.sms", "sms", "due", "plain", "_schemas"] {
+        scenario.create_ok(topic(name, 1, 1));
+    }
+    scenario.store_config(&ConfigResource::group("jobs"), DEAD_LETTER_TOPIC, Some("dlq.mail"));
+    scenario.store_config(&ConfigResource::group("senders"), DEAD_LETTER_TOPIC, Some("dead-eu.sms"));
+    scenario.store_config(
+        &ConfigResource::topic("dlq.mail"),
+        "errors.deadletterqueue.group.enable",
+        Some("true"),
+    );
+    scenario.store_config(&ConfigResource::topic("due"), "ottla.delay.source", Some("due.later"));
+
+    for (resource, key, value, is_needed) in [
+        (ConfigResource::topic("jobs"), "retention.ms", "-1", true),
+        (ConfigResource::topic("dlq.mail"), "retention.ms", "-1", true),
+        (ConfigResource::topic("eu.sms"), "retention.bytes", "5000000", true),
+        (ConfigResource::topic("due"), "retention.ms", "2592000000", true),
+        (ConfigResource::topic("_schemas"), "unclean.leader.election.enable", "true", true),
+        (ConfigResource::group("jobs"), "share.isolation.level", "read_committed", true),
+        (ConfigResource::group("senders"), "share.auto.offset.reset", "earliest", true),
+        (ConfigResource::topic("jobs"), "flush.ms", "5", false),
+        (ConfigResource::topic("sms"), "retention.ms", "-1", false),
+        (ConfigResource::topic("plain"), "retention.ms", "-1", false),
+        (ConfigResource::group("plain"), "share.auto.offset.reset", "earliest", false),
+    ] {
+        let is_set = |scenario: &Scenario| scenario.image().configs.get_or_empty(&resource).contains_key(key);
+        let delete = |scenario: &mut Scenario, value| {
+            alter(scenario, resource.kind.id(), &resource.name, &[(key, DELETE, value)]).0
+        };
+
+        scenario.store_config(&resource, key, Some(value));
+        replace_configs(&mut scenario, &resource, &[]);
+        assert_eq!(is_set(&scenario), is_needed, "{key} of {resource:?}");
+
+        scenario.store_config(&resource, key, Some(value));
+        assert_eq!(delete(&mut scenario, None), if is_needed { 44 } else { 0 }, "{key} of {resource:?}");
+        assert_eq!(delete(&mut scenario, Some(CONFIRMED_DELETION)), 0);
+        assert!(!is_set(&scenario), "{key} of {resource:?}");
+    }
+}
+
+#[test]
+fn retention_of_a_queue_takes_a_new_value_and_is_compared_with_the_default_of_the_brokers() {
+    let mut scenario = scenario();
+    scenario.store_config(&ConfigResource::group("a"), DEAD_LETTER_TOPIC, Some("dlq.a"));
+    scenario.store_config(&ConfigResource::topic("a"), "retention.ms", Some("-1"));
+    replace_configs(
+        &mut scenario,
+        &ConfigResource::topic("a"),
+        &[("retention.ms", "5"), ("retention.bytes", "-1")],
+    );
+    assert_eq!(values(&scenario, ConfigResourceType::Topic, "a"), "retention.bytes=-1 retention.ms=5");
+
+    for (default, code) in [("1000", 44), ("-1", 0)] {
+        scenario.store_config(&ConfigResource::cluster_default(), "log.retention.bytes", Some(default));
+        assert_eq!(alter(&mut scenario, TOPIC, "a", &[("retention.bytes", DELETE, None)]).0, code);
+    }
+}
+
 #[test]
 fn state_is_described_only_on_request() {
     let cases = [

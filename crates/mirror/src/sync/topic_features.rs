@@ -12,7 +12,7 @@ use ottla_metadata::config::mirrors::{MirrorState, PROTECTED};
 use ottla_metadata::config::protection::DELETE_PROTECTION;
 use ottla_metadata::config::queues::{
     CONDITIONAL_APPEND, DELAY_DEFAULT_MS, DELAY_MAX_MS, DELAY_PAUSED, DELAY_RETENTION_MS, DELAY_SOURCE,
-    DELAY_TARGET, needs_ottla, topic_names,
+    DELAY_TARGET, QUEUE_JOBS, needs_ottla, topic_names,
 };
 use ottla_metadata::config::{ConfigSource, schemas};
 use ottla_metadata::image::{ConfigResource, ConfigResourceType, MetadataImage};
@@ -27,7 +27,7 @@ use super::min_isr;
 use super::round::Round;
 
 /// The configs that follow if they are set on the source's topic. [`min_isr`] has a rule of its own.
-pub(super) const KEYS: [&str; 19] = [
+pub(super) const KEYS: [&str; 20] = [
     "ack.durability",
     "confluent.key.schema.validation",
     "confluent.key.subject.name.strategy",
@@ -47,6 +47,7 @@ pub(super) const KEYS: [&str; 19] = [
     DELAY_TARGET,
     FLOW_USER,
     PROTECTED,
+    QUEUE_JOBS,
 ];
 /// Those that only a delay topic may have.
 const DELAY_KEYS: [&str; 5] = [DELAY_DEFAULT_MS, DELAY_MAX_MS, DELAY_RETENTION_MS, DELAY_TARGET, FLOW_USER];

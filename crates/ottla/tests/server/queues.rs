@@ -907,3 +907,29 @@ async fn dead_letters_beyond_the_bounds_are_shown_as_such_and_stop_a_redrive() {
     cluster.prints("queue dead-letters workers", "(too large)");
     cluster.prints("queue redrive workers --skip", "skipped 1 dead letter");
 }
+
+#[tokio::test]
+async fn queue_keeps_its_retention_under_a_reconciler_whatever_its_names() {
+    use ottla_protocol::messages::alter_configs_request::{AlterConfigsRequest, AlterConfigsResource};
+
+    let cluster = Cluster::start([node()]).await;
+    cluster.run("queue create jobs --yes");
+    cluster.run("queue create mail --group senders");
+    cluster.run("queue create sms --group texters --dead-letter-topic dlq.failed");
+
+    for topic in ["jobs", "dlq.jobs", "mail", "sms", "dlq.failed"] {
+        let resource =
+            AlterConfigsResource { resource_type: 2, resource_name: topic.into(), configs: Vec::new() };
+        let request = AlterConfigsRequest { resources: vec![resource], validate_only: false };
+        let response = cluster.admin.client().send_to_any(&request).await.unwrap();
+        assert_eq!(response.responses[0].error_code, 0, "{response:?}");
+
+        // A broker that knows this change knows the earlier one too.
+        cluster.run(&format!("topic alter {topic} --set flush.ms=77777"));
+        cluster.shell.prints(&format!("topic describe {topic}"), "", "77777").await;
+        let resource = ottla_client::ConfigResource::Topic(topic.to_owned());
+        let configs = cluster.admin.describe_configs(&resource).await.unwrap();
+        let retention = configs.into_iter().find(|config| config.name == "retention.ms").unwrap();
+        assert_eq!(retention.value.as_deref(), Some("-1"), "{topic}");
+    }
+}

@@ -11,7 +11,7 @@ use ottla_client::{
 };
 use ottla_metadata::config::followed::LINK_SCOPE;
 use ottla_metadata::config::queues::{
-    BACKOFF_MODE, DELAY_DEFAULT_MS, DELAY_MAX_MS, SHARE_EXPIRED, SHARE_ORDERING,
+    BACKOFF_MODE, DELAY_DEFAULT_MS, DELAY_MAX_MS, QUEUE_JOBS, SHARE_EXPIRED, SHARE_ORDERING,
 };
 use ottla_metadata::config::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
 use ottla_metadata::features::SHARE_VERSION;
@@ -235,6 +235,14 @@ async fn plan_topics(
     keep_records(&mut jobs);
     if let Some(Span(retention_ms)) = options.retention {
         jobs.set("retention.ms", &retention_ms.to_string());
+    }
+
+    // The controller keeps the retention of a queue's topic, which it otherwise recognizes by these names.
+    let has_other_group = options.group.as_ref().is_some_and(|group| group != name);
+    let has_other_dead_letters =
+        options.dead_letter_topic.is_some() || !dead_letter_topic.ends_with(name.as_str());
+    if has_other_group && has_other_dead_letters {
+        jobs.set(QUEUE_JOBS, "true");
     }
 
     let mut dead = jobs.find_similar(admin, dead_letter_topic).await?;
