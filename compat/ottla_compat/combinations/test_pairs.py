@@ -141,7 +141,7 @@ def test_delete_records(start):
         for topic, end in ends.items():
             main.run(f"topic delete-records {topic} --before-offset {end} --yes")
     standby.refuses("topic delete-records jobs --all --yes", "mirror")
-    move(application, standby)
+    move(application, standby, "--deleted-records delete")
 
 
 def test_transactions(start):

@@ -23,6 +23,7 @@ mod promotion;
 mod retention;
 mod round;
 mod starts;
+mod surplus;
 mod topic_features;
 pub mod topics;
 
@@ -181,9 +182,10 @@ impl Synchronizer {
         self.synchronize_queues(&mut round).await;
 
         if round.extent == Extent::Everything {
-            round.report.outliving_topics = retention::outliving_copies(&round);
             losses::report_skipped(&mut round);
-            if let Err(error) = losses::report_expired(&mut round).await {
+            let starts = losses::read_starts(&round).await;
+            round.report.disposable_ends = surplus::disposable_ends(&round, &starts).await;
+            if let Err(error) = losses::report_expired(&mut round, &starts).await {
                 round.report.verdicts.unknown(StateKind::LogStartOffsets, error);
             }
         }

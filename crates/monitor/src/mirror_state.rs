@@ -109,7 +109,7 @@ impl MirrorState {
                     );
                     sync.verdicts.iter_mut().for_each(|row| row.remarks.clear());
                     sync.expiries.retain(|expiry| viewer.sees_topic(&expiry.topic));
-                    sync.outliving_topics.retain(|topic| viewer.sees_topic(topic));
+                    sync.disposable_ends.retain(|(topic, ..)| viewer.sees_topic(topic));
                     sync.local_groups.retain(|id| viewer.sees_group(id));
                     sync.active_groups.retain(|id| viewer.sees_group(id));
                 }

@@ -32,15 +32,11 @@ pub const ATTEMPT: &str = "ottla.mirror.attempt";
 pub const SKIP_GAP: &str = "ottla.mirror.skip.gap";
 /// The topic config with the [`MirrorSettings::exclusions_digest`] under which the copy was created.
 pub const EXCLUSIONS: &str = "ottla.mirror.exclusions";
-/// The topic config that is `true` if the copy has not got a lower retention of its source. It stays so if
-/// the source reverts that retention, because the copy may then have the only records from before.
-pub const RETENTION_HELD: &str = "ottla.mirror.retention.held";
 /// The topic config that is `true` if the source is protected against deletion. A copy follows the retention
 /// of its source, so it gets the protection itself only at the end of its promotion.
 pub const PROTECTED: &str = "ottla.mirror.protected";
 /// All topic configs of a mirror topic.
-pub const TOPIC_KEYS: [&str; 9] =
-    [ATTEMPT, EXCLUSIONS, FOLLOWED, NAME, PROTECTED, RETENTION_HELD, SKIP_GAP, SOURCE, STATE];
+pub const TOPIC_KEYS: [&str; 8] = [ATTEMPT, EXCLUSIONS, FOLLOWED, NAME, PROTECTED, SKIP_GAP, SOURCE, STATE];
 /// The key with which a node ends a promotion: the controller then deletes the [`TOPIC_KEYS`]. Its value is
 /// the topic's id, so that a late request cannot affect a new topic of the same name.
 pub const STOPPED: &str = "ottla.mirror.stopped";

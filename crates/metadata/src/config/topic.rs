@@ -136,12 +136,11 @@ topic_config! {
     /// It is empty unless this is a mirror topic.
     mirror_name: String = key("ottla.mirror.name", String, Text(""), Any, OnResource, "the mirror of which this topic is a read-only copy; set by the nodes", Implemented);
     mirror_protected: bool = internal("ottla.mirror.protected", Boolean, Text("false"), Any, OnResource, "whether the source of this copy has ottla.delete.protection, which the promotion then sets", Implemented);
-    mirror_retention_held: bool = internal("ottla.mirror.retention.held", Boolean, Text("false"), Any, OnResource, "whether this copy has held back a lower retention of its source; set by the nodes", Implemented);
     mirror_skip_gap: bool = key("ottla.mirror.skip.gap", Boolean, Text("false"), Any, OnResource, "set by `ottla mirror resume --skip-gap`: failed partitions continue without the records that their source no longer has", Implemented);
     mirror_source: String = key("ottla.mirror.source", String, Text(""), Any, OnResource, "ids of the source cluster and of the topic there; set by the nodes", Implemented);
     mirror_state: MirrorState = key("ottla.mirror.state", String, Text("mirroring"), OneOf(&MirrorState::NAMES), OnResource, "state of a mirror topic; set by `ottla mirror pause`, `resume` and `promote`", Implemented);
-    queue_jobs: bool = internal("ottla.queue.jobs", Boolean, Text("false"), Any, OnResource, "whether the topic has the jobs of a queue whose names do not show that; set by ottla queue create", Implemented);
     move_keys_up_to_partitions: i32 = key("ottla.move.keys.up.to.partitions", Int, Text("0"), AtLeast(0.0), OnResource, "number of partitions to which the topic may grow although it has conditions, delays or per-key order; deleted when it has that many", Implemented);
+    queue_jobs: bool = internal("ottla.queue.jobs", Boolean, Text("false"), Any, OnResource, "whether the topic has the jobs of a queue whose names do not show that; set by ottla queue create", Implemented);
     value_schema_validation: ValidationLevel = key("ottla.value.schema.validation", String, Text("none"), OneOf(&["none", "id", "payload"]), OnResource, "id = reject values that name no registered schema of their subject; payload = also those that do not match it", Implemented);
     preallocate: bool = key("preallocate", Boolean, Text("false"), Any, OnResource, "allocate segment file up front", NotYet(PREALLOCATE));
     remote_copy_lag_bytes: i64 = key("remote.copy.lag.bytes", Long, Text("-1"), AtLeast(-1.0), OnResource, "size of newer local data after which a segment is copied to remote storage; -1 = the local retention size", Implemented);

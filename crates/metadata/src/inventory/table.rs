@@ -53,7 +53,7 @@ inventory! {
         mirror: Follows("A copy begins at its source's start. It then has its own retention, and follows the \
             source's deletions only with `mirror.follow.log.start`."),
         promotion: Follows("A copy that starts after its source is refused. A planned promotion deletes the \
-            records that the source has deleted, or asks for `--deleted-records`."),
+            records that the source has deleted if they have expired, and else asks for `--deleted-records`."),
         backup: Follows(""),
         restore: Follows("Those of tiered topics."),
         topic_deletion: Follows(""),

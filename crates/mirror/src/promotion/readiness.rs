@@ -84,7 +84,7 @@ pub enum Surplus {
     Deleted,
     /// The operator has chosen to keep them.
     Kept,
-    /// The copy may keep them on purpose, so they are an obstacle until the operator chooses.
+    /// The source may have deleted them by mistake, so they are an obstacle until the operator chooses.
     Undecided,
 }
 
@@ -114,6 +114,14 @@ pub fn judge(partitions: &[PartitionEvidence], mut verdicts: Verdicts, later_sta
 
         for Mismatch { cause, offsets } in mismatches {
             let label = match offsets {
+                Some((start, end)) if cause == Cause::UndecidedSurplus => {
+                    format!(
+                        "{} (offsets {start} to {}, {} in all)",
+                        partition.name,
+                        end.0 - 1,
+                        end.0 - start.0
+                    )
+                }
                 Some((start, end)) => format!("{} (offsets {start} to {})", partition.name, end.0 - 1),
                 None => partition.name.clone(),
             };
@@ -238,7 +246,8 @@ fn add_remark(verdicts: &mut Verdicts, cause: Cause, partitions: &str, later_sta
             text("the copy keeps records that the source has deleted, so consumers may read them"),
         ),
         Cause::UndecidedSurplus => {
-            let surplus = text("the copy's longer retention has kept records that the source has deleted");
+            let surplus =
+                text("the source has deleted records that the copy's retention keeps, perhaps by mistake");
             let remedy = "choose `--deleted-records keep` or `--deleted-records delete`";
             verdicts.differs(LogStartOffsets, format!("{surplus}; {remedy}"));
         }

@@ -33,9 +33,12 @@ pub(super) fn report_skipped(round: &mut Round<'_>) {
 
 /// Finds the copies that start after their source, and lack only records that its retention has expired too.
 /// That is normal with equal configs, because each cluster deletes whole segments of its own.
-pub(super) async fn report_expired(round: &mut Round<'_>) -> anyhow::Result<()> {
-    let starts = later_starts(round).await;
-    let partitions: Vec<_> = starts.keys().cloned().collect();
+pub(super) async fn report_expired(
+    round: &mut Round<'_>,
+    starts: &BTreeMap<TopicPartition, Starts>,
+) -> anyhow::Result<()> {
+    let later = starts.iter().filter(|(_, starts)| starts.copy > starts.source);
+    let partitions: Vec<_> = later.map(|(partition, _)| partition.clone()).collect();
     if partitions.is_empty() {
         return Ok(());
     }
@@ -60,7 +63,7 @@ pub(super) async fn report_expired(round: &mut Round<'_>) -> anyhow::Result<()> 
         }
 
         for partition in partitions {
-            let end = starts[partition];
+            let end = starts[partition].copy;
             let first = first_retained.remove(partition).and_then(Result::ok);
             let exceeds_time = first.is_some_and(|first| first == Offset::UNKNOWN || first >= end);
             let exceeds_size =
@@ -75,17 +78,21 @@ pub(super) async fn report_expired(round: &mut Round<'_>) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Returns the log start offsets of the confirmed copies that are known to start after their source.
-async fn later_starts(round: &Round<'_>) -> BTreeMap<TopicPartition, Offset> {
+/// The log start offsets of one partition in both clusters.
+pub(super) struct Starts {
+    pub copy: Offset,
+    pub source: Offset,
+}
+
+/// Returns the log start offsets of the confirmed copies for which both are known.
+pub(super) async fn read_starts(round: &Round<'_>) -> BTreeMap<TopicPartition, Starts> {
     let partitions: Vec<_> = round.ends.keys().cloned().collect();
     let at_source = round.source.list_offsets(&partitions, Position::Start).await;
 
     let mut starts = BTreeMap::new();
     for (partition, start) in round.local.list_offsets(&partitions, Position::Start).await {
-        if let (Ok(start), Some(Ok(source_start))) = (start, at_source.get(&partition))
-            && start > *source_start
-        {
-            starts.insert(partition, start);
+        if let (Ok(copy), Some(Ok(source))) = (start, at_source.get(&partition)) {
+            starts.insert(partition, Starts { copy, source: *source });
         }
     }
     starts

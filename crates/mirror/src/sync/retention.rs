@@ -8,8 +8,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_metadata::config::mirrors::RETENTION_HELD;
-use ottla_metadata::config::queues::DELAY_TARGET;
 use ottla_metadata::image::{ConfigMap, ConfigResource};
 use ottla_metadata::inventory::StateKind;
 use ottla_protocol::time::Monotonic;
@@ -48,11 +46,9 @@ impl Holds {
         }
 
         if round.options.accepts_retention || self.is_due(topic, &held, round.host.now().mono) {
-            wanted.insert(RETENTION_HELD.to_owned(), false.to_string());
             return;
         }
         wanted.retain(|key, _| !held.contains_key(key));
-        wanted.insert(RETENTION_HELD.to_owned(), true.to_string());
 
         let values: Vec<_> = held.iter().map(|(key, value)| format!("{key}={value}")).collect();
         let text = format!(
@@ -74,26 +70,6 @@ impl Holds {
             }
         }
     }
-}
-
-/// Returns the copies that may keep records on purpose after their source has deleted them: those with a
-/// retention of their own, and those that have held back one of the source.
-pub(super) fn outliving_copies(round: &Round<'_>) -> Vec<String> {
-    let overrides = &round.settings.topic_configs;
-    let has_own_retention = LIMITS.into_iter().chain([POLICY]).any(|key| overrides.contains_key(key));
-
-    let mut names = Vec::new();
-    for name in &round.copies {
-        let configs = round.image.configs.get_or_empty(&ConfigResource::topic(name));
-        let has_held = configs.get(RETENTION_HELD).is_some_and(|value| &**value == "true");
-
-        // A promoted delay topic releases none of these records, and has no retention that would keep them.
-        let is_delay_topic = configs.contains_key(DELAY_TARGET);
-        if (has_own_retention || has_held) && !is_delay_topic {
-            names.push(name.to_string());
-        }
-    }
-    names
 }
 
 /// Returns those of the `wanted` values with which a copy would delete records that it keeps with `current`.

@@ -76,9 +76,9 @@ pub struct Report {
     pub schema_count: Option<usize>,
     /// The expired records that the source still has, and a copy does not. Only a promotion looks for them.
     pub expiries: BTreeMap<TopicPartition, Expiry>,
-    /// The copies that may keep records on purpose after their source has deleted them. Only a promotion
-    /// looks for them.
-    pub outliving_topics: Vec<String>,
+    /// The end offsets of the records that a promotion may delete without a question, if the source has
+    /// deleted them. Only a promotion looks for them.
+    pub disposable_ends: BTreeMap<TopicPartition, Offset>,
     /// The verdict on each kind of state, apart from records and log start offsets.
     pub verdicts: Verdicts,
 }

@@ -33,7 +33,7 @@ pub struct Comparison {
 pub struct Choices {
     /// `--accept-expired`.
     pub later_start: LaterStart,
-    /// `--deleted-records`. Without it, they are deleted unless their copy may keep them on purpose.
+    /// `--deleted-records`. Without it, only records that the copy would not keep anyway are deleted.
     pub surplus: Option<Surplus>,
     /// `--accept`: the kinds of state whose harm is no obstacle.
     pub accepted: Vec<StateKind>,
@@ -103,20 +103,27 @@ impl Control<'_> {
             expiries.insert(TopicPartition::new(&*found.topic, found.partition), expiry);
         }
 
-        let outliving = sync.outliving_topics.iter().collect_set();
+        let mut disposable_ends = BTreeMap::new();
+        for (topic, partition, end) in &sync.disposable_ends {
+            disposable_ends.insert(TopicPartition::new(topic.as_str(), *partition), Offset(*end));
+        }
+
         let mut partitions = Vec::new();
         let mut required_starts = Starts::new();
         for topic in topics.into_iter().filter(|topic| topic.status != Status::Stopping) {
-            let default = if outliving.contains(&topic.name) { Surplus::Undecided } else { Surplus::Deleted };
-
             // Either side may have more partitions than the other.
             let id = |index| TopicPartition::new(&*topic.name, index);
             let count = ranges.range(id(0)..=id(i32::MAX)).count().max(topic.partition_count);
             for id in (0..).take(count).map(id) {
+                let source = ranges.get(&id).copied();
+                let is_disposable =
+                    source.zip(disposable_ends.get(&id)).is_some_and(|(source, end)| source.start <= *end);
+                let default = if is_disposable { Surplus::Deleted } else { Surplus::Undecided };
+
                 let evidence = PartitionEvidence {
                     name: id.to_string(),
                     earlier: earlier.get(&id).copied(),
-                    source: ranges.get(&id).copied(),
+                    source,
                     copy: copy_state(topic, id.partition, starts.get(&id).copied()),
                     expiry: expiries.remove(&id),
                     surplus: choices.surplus.unwrap_or(default),

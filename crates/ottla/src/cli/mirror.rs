@@ -207,8 +207,8 @@ pub struct PromoteOptions {
     /// Go ahead although this state would make clients lose or repeat records, as a refusal has described
     #[arg(long, value_name = "STATE", value_delimiter = ',', conflicts_with = "force")]
     pub accept: Vec<AcceptedState>,
-    /// The fate of records that the source has deleted [default: delete, unless the copy's retention is
-    /// longer]
+    /// The fate of records that the source has deleted [default: delete if they are beyond the copy's
+    /// retention, else refuse]
     #[arg(long, value_name = "FATE", conflicts_with = "force")]
     pub deleted_records: Option<DeletedRecords>,
     /// Time for which the source must get no record

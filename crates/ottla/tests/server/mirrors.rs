@@ -209,7 +209,10 @@ async fn mistakes_at_the_source_delete_nothing_in_the_copy() {
     copy.run(remedy.split("`ottla ").nth(1).unwrap().split('`').next().unwrap());
     copy.shell.prints("consume orders --from beginning", "", "a\nb\nc\ne\n").await;
     copy.wait_for("diagnose", |json| !json.to_string().contains("mirror_failed")).await;
-    copy.prints("mirror promote prod --dry-run --quiet-time 1s", "--skip-gap was used at offset 3");
+    copy.prints(
+        "mirror promote prod --dry-run --quiet-time 1s --deleted-records keep",
+        "--skip-gap was used at offset 3",
+    );
 
     source.run("topic delete orders --yes");
     source.create("orders", "--partitions 3 -c retention.ms=1").await;

@@ -143,10 +143,10 @@ pub struct MirrorSync {
     /// The expired records that the source still has, and a copy does not. Only a promotion looks for them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub expiries: Vec<PartitionExpiry>,
-    /// The copies that may keep records on purpose after their source has deleted them. Only a promotion
-    /// looks for them.
+    /// The topic, the partition and the end offset of the records that a promotion may delete without a
+    /// question, if the source has deleted them. Only a promotion looks for them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub outliving_topics: Vec<String>,
+    pub disposable_ends: Vec<(String, i32, i64)>,
 }
 
 /// Records that a copy has deleted, and that are beyond the retention of its source too.

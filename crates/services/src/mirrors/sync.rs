@@ -136,6 +136,8 @@ fn convert(report: Report) -> MirrorSync {
         end: expiry.end.0,
         unread_by: expiry.unread_by,
     });
+    let disposable_ends =
+        report.disposable_ends.into_iter().map(|(id, end)| (id.topic.to_string(), id.partition, end.0));
     MirrorSync {
         synced_at: report.synced_at,
         is_complete: report.is_complete,
@@ -148,6 +150,6 @@ fn convert(report: Report) -> MirrorSync {
         obstacle_count,
         verdicts: StateVerdict::encode(&report.verdicts),
         expiries: expiries.collect(),
-        outliving_topics: report.outliving_topics,
+        disposable_ends: disposable_ends.collect(),
     }
 }

@@ -44,10 +44,11 @@ async fn planned_promotion_follows_deletions_and_the_protection() {
     source.run("topic delete-records orders --before-offset 2 --yes");
     source.run("topic alter orders --set ottla.delete.protection=true --yes");
 
-    copy.prints(DRY_RUN, "orders-0 (before offset 2)");
+    wait_for_refusal(&copy, "orders-0 (offsets 0 to 1, 2 in all); choose `--deleted-records keep`").await;
+    copy.prints(&format!("{DRY_RUN} --deleted-records delete"), "orders-0 (before offset 2)");
     assert_eq!(copy.run(ORDERS), "a\nb\nc\n");
 
-    copy.prints(PROMOTE, "is complete");
+    copy.prints(&format!("{PROMOTE} --deleted-records delete"), "is complete");
     assert_eq!(copy.run(ORDERS), "c\n");
     copy.shell.fails("topic delete orders --yes", "protect");
 }
@@ -121,6 +122,51 @@ async fn mistaken_retention_of_the_source_empties_neither_the_copy_nor_its_promo
     wait_for_refusal(&copy, "choose `--deleted-records keep`").await;
     copy.run(&format!("{PROMOTE} --deleted-records keep"));
     assert_eq!(copy.run(ORDERS), "a\n");
+}
+
+#[tokio::test]
+async fn promotion_asks_about_a_mistaken_retention_that_the_mirror_has_not_seen() {
+    let eager = node().set("log.retention.check.interval.ms", "100").set("log.initial.task.delay.ms", "0");
+    let source = Cluster::start([eager]).await;
+
+    // The copy is beyond this size, which does not make all its records disposable.
+    source.create("orders", "--partitions 1 -c retention.bytes=1").await;
+    source.shell.run("produce orders", "a\n").unwrap();
+    let copy = mirror_of(&source).await;
+    copy.run("mirror start prod --topic orders");
+    copy.run(CAUGHT_UP);
+
+    copy.run("mirror pause prod");
+    source.run("topic alter orders --set retention.ms=1 --yes");
+    let is_empty = async || source.shell.run(ORDERS, "").ok().filter(String::is_empty);
+    eventually("the source is empty", is_empty).await;
+    source.run("topic alter orders --delete retention.ms --yes");
+    copy.run("mirror resume prod");
+
+    wait_for_refusal(&copy, "orders-0 (offsets 0 to 0, 1 in all)").await;
+    assert_eq!(copy.run(ORDERS), "a\n");
+}
+
+#[tokio::test]
+async fn promotion_deletes_records_beyond_the_retention_of_the_copy_without_a_question() {
+    let idle = || node().set("log.initial.task.delay.ms", "3600000");
+    let source = Cluster::start([idle()]).await;
+    for (topic, config) in [("aged", "retention.ms=1"), ("full", "retention.bytes=1")] {
+        source.create(topic, &format!("--partitions 1 -c {config}")).await;
+        source.shell.run(&format!("produce {topic}"), "a\nb\n").unwrap();
+    }
+    let properties = format!("bootstrap.servers={}", source.nodes[0].address());
+    let copy = Cluster::start([with_mirror(idle(), &properties)]).await;
+    copy.run("mirror start prod --topic .*");
+    copy.run(CAUGHT_UP);
+
+    // This stands for a retention that runs earlier at the source.
+    source.run("topic delete-records aged --before-offset 1 --yes");
+    source.run("topic delete-records full --before-offset 1 --yes");
+
+    copy.run(&format!("{PROMOTE} --wait 40s"));
+    assert_eq!(copy.run("consume aged --from beginning"), "b\n");
+    assert_eq!(copy.run("consume full --from beginning"), "b\n");
 }
 
 #[tokio::test]
