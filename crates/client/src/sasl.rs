@@ -92,6 +92,18 @@ impl Sasl {
         Self(Arc::new(Credentials::Bearer(bearer)))
     }
 
+    /// Returns the name of the user, if the credentials are a user's name and password.
+    #[must_use]
+    pub fn user(&self) -> Option<&str> {
+        match &*self.0 {
+            Credentials::Plain { username, .. } => Some(username.as_str()),
+            Credentials::Scram(scram) => scram.user(),
+            Credentials::Bearer(_) => None,
+            #[cfg(feature = "gssapi")]
+            Credentials::Kerberos(_) => None,
+        }
+    }
+
     /// Returns the name of the mechanism, such as `SCRAM-SHA-512`.
     #[must_use]
     pub fn mechanism(&self) -> &'static str {

@@ -12,6 +12,7 @@ use axum::extract::Query;
 use axum::routing::get;
 use axum::{Json, Router};
 use ottla_reports::Cluster;
+use ottla_reports::group_deletion::check_no_job_repeats;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -50,6 +51,7 @@ async fn delete(
 ) -> Result<Json<Value>, HttpError> {
     check_id(&id)?;
     confirmation.require(&id)?;
+    within(COORDINATOR_TIMEOUT, check_no_job_repeats(&session.cluster.admin(), &id)).await?;
     for (_, result) in within(COORDINATOR_TIMEOUT, session.cluster.admin().delete_groups(&[&id])).await? {
         result?;
     }

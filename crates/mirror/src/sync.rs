@@ -36,6 +36,7 @@ use ottla_protocol::types::BrokerId;
 
 pub use self::cluster::{Cluster, Committed, Group, Metadata, Position, ShareOffset, To, Topic};
 use self::ends::Coverage;
+pub use self::group_configs::DEAD_LETTERS_LEVEL;
 pub use self::host::{
     Api, Call, Host, Pending, Refusal, Reply, SchemaImport, Side, Transport, check, code_of,
 };

@@ -182,6 +182,15 @@ fn late_ms(partitions: &[DelayReport], now: i64) -> i64 {
 fn blocked_dead_letters(report: &InFlightReport, image: &MetadataImage) -> Option<Finding> {
     let error = report.dead_letter_error.as_ref()?;
     let topic = image.configs.dead_letter_topic(&report.group)?;
+
+    let user = image.configs.get(&ConfigResource::group(&report.group)).and_then(FlowUser::in_configs);
+    let grant = user.filter(|_| error.contains(&MissingRight::Write(topic).to_string())).map(|user| {
+        let principal = shell_word(&format!("User:{}", user.name)).unwrap_or_else(|| "USER".to_owned());
+        let topic = shell_word(topic).unwrap_or_else(|| "TOPIC".to_owned());
+        format!("Restore the user's right with `ottla acl add {principal} --operation write --topic {topic}`")
+    });
+    let correction = grant.as_deref().unwrap_or("Correct the dead-letter topic");
+
     let group = crate::groups::quote(&report.group);
     let topic = crate::groups::quote(topic);
     Some(Finding::new(
@@ -200,7 +209,7 @@ fn blocked_dead_letters(report: &InFlightReport, image: &MetadataImage) -> Optio
             ),
         ],
         format!(
-            "Correct the dead-letter topic, or name another with `ottla group alter {} --set \
+            "{correction}, or name another topic with `ottla group alter {} --set \
              errors.deadletterqueue.topic.name=TOPIC`. No record is lost meanwhile, and the workers are not the \
              cause.",
             crate::groups::group_word(&report.group)

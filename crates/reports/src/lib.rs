@@ -13,6 +13,7 @@ mod cluster;
 pub mod diagnosis;
 pub mod events;
 pub mod format;
+pub mod group_deletion;
 pub mod health;
 pub mod json;
 pub mod mirrors;

@@ -38,6 +38,11 @@ impl Scram {
         Self { is_token: true, ..self }
     }
 
+    /// Returns the name of the user, or `None` for a delegation token.
+    pub(super) fn user(&self) -> Option<&str> {
+        (!self.is_token).then_some(self.username.as_str())
+    }
+
     /// Starts a login, and returns the client-first message.
     pub(super) fn start(&self) -> Result<(ScramLogin<'_>, String), AuthenticationError> {
         let mut nonce = [0; 24];

@@ -178,7 +178,8 @@ async fn follow(
     Ok(if !is_promotion {
         None
     } else if awaited.is_some() {
-        Some((Verdict::Differs, format!("the copies lack the last releases of {topic}; {pause} stops them")))
+        let advice = if link.is_paused { String::new() } else { format!("; {pause} stops them") };
+        Some((Verdict::Differs, format!("the copies lack the last releases of {topic}{advice}")))
     } else if is_releasing {
         let text = format!(
             "both clusters would release the pending records of {topic} into their {target}: run {pause}"

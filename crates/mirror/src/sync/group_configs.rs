@@ -44,7 +44,7 @@ const MIRROR_KEY_PREFIX: &str = "ottla.mirror.";
 /// The config that decides whether a new share group gets the jobs that wait for it.
 const OFFSET_RESET: &str = "share.auto.offset.reset";
 /// The `share.version` from which dead letters are written.
-const DEAD_LETTERS_LEVEL: i16 = 2;
+pub const DEAD_LETTERS_LEVEL: i16 = 2;
 
 type Remarks = Vec<(Verdict, String)>;
 

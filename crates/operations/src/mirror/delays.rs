@@ -2,7 +2,7 @@
 
 use anyhow::{Context, ensure};
 use ottla_client::ApiError;
-use ottla_metadata::config::queues::{DELAY_PAUSED, DELAY_TARGET};
+use ottla_metadata::config::queues::DELAY_TARGET;
 use ottla_metadata::image::ConfigResourceType;
 use ottla_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use ottla_reports::format::list_partitions;
@@ -32,21 +32,6 @@ impl Control<'_> {
             );
         }
         Ok(())
-    }
-
-    /// Returns the advice for a source that does not become quiet, if `mirror` is known to have delay topics.
-    pub async fn advice_on_delays(&self, mirror: &Mirror) -> Option<String> {
-        let topics: Vec<_> =
-            self.delay_links(mirror).await.ok()?.into_iter().map(|(topic, _)| topic).collect();
-        if topics.is_empty() {
-            return None;
-        }
-
-        Some(format!(
-            "The releases of delay topics count as writes. To stop them, run `ottla topic alter TOPIC --set \
-             {DELAY_PAUSED}=true` at the source, for: {}",
-            list_partitions(&topics)
-        ))
     }
 
     /// Describes the releases that a forced promotion of the topics that match `pattern` may repeat.

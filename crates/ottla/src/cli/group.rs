@@ -129,6 +129,9 @@ Examples:
         /// IDs of the groups
         #[arg(required = true, value_name = "GROUP")]
         groups: Vec<String>,
+        /// Also delete the share group of a queue, whose next worker then runs the finished jobs again
+        #[arg(long)]
+        repeat_jobs: bool,
         /// The mode and the confirmation.
         #[command(flatten)]
         confirmation: Confirmation,

@@ -74,6 +74,9 @@ Examples:
         /// Names of the users
         #[arg(required = true, value_name = "USER")]
         users: Vec<String>,
+        /// Also delete the user that this command is logged in as
+        #[arg(long)]
+        allow_self: bool,
         /// The mode and the confirmation.
         #[command(flatten)]
         confirmation: Confirmation,

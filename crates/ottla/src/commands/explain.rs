@@ -119,7 +119,8 @@ fn remedy_of_code(error: &ApiError) -> Option<String> {
              replication factor (such as offsets.topic.replication.factor). Check `ottla cluster`."
         }
         ErrorCode::NOT_ENOUGH_REPLICAS | ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND => {
-            "Start the brokers that `ottla cluster` shows as down, or lower the topic's min.insync.replicas."
+            "Start the brokers that `ottla cluster` shows as down, or lower the topic's min.insync.replicas. \
+             Lowering it needs a working quorum: a majority of the controllers must be running."
         }
         ErrorCode::KAFKA_STORAGE_ERROR => {
             "The broker's disk is full or has failed. `ottla diagnose` shows which, and the remedy."

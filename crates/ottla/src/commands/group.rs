@@ -12,6 +12,8 @@ use ottla_client::{Admin, ApiError, ConfigChange, ConfigResource, EachResult, Er
 use ottla_metadata::config::DEAD_LETTER_TOPIC;
 use ottla_metadata::config::queues::BACKOFF_MODE;
 use ottla_protocol::error::ErrorCode;
+use ottla_reports::Cluster;
+use ottla_reports::group_deletion::{check_no_job_repeats, check_unprotected};
 use ottla_reports::queues::check_dead_letter_topic;
 use serde_json::{Value, json};
 
@@ -45,7 +47,9 @@ impl Groups {
             GroupCommand::Describe { groups, no_time } => self.describe(groups, !no_time).await,
             GroupCommand::Alter { group, set, delete, mode } => self.alter(&group, set, delete, mode).await,
             GroupCommand::Reset(options) => self.reset(&options).await,
-            GroupCommand::Delete { groups, confirmation } => self.delete(&groups, confirmation).await,
+            GroupCommand::Delete { groups, repeat_jobs, confirmation } => {
+                self.delete(&groups, repeat_jobs, confirmation).await
+            }
             GroupCommand::DeleteOffsets { group, topic, confirmation } => {
                 self.delete_offsets(&group, &topic, confirmation).await
             }
@@ -102,17 +106,25 @@ impl Groups {
         Ok(ExitCode::SUCCESS)
     }
 
-    async fn delete(&self, groups: &[String], confirmation: Confirmation) -> anyhow::Result<ExitCode> {
+    async fn delete(
+        &self,
+        groups: &[String],
+        may_repeat_jobs: bool,
+        confirmation: Confirmation,
+    ) -> anyhow::Result<ExitCode> {
         let mode = confirmation.mode;
         let names: Vec<&str> = groups.iter().map(String::as_str).collect();
         let mut results = Vec::new();
 
         // Check the groups first, so that none is deleted if one name is wrong. That name may be a misplaced
         // word of the command line, and then the other names are in doubt too.
-        if mode.is_dry_run || groups.len() > 1 || confirmation.is_needed() {
-            for group in groups {
-                results.push((group.clone(), self.check_deletable(group).await));
+        let is_predicted = mode.is_dry_run || groups.len() > 1 || confirmation.is_needed();
+        for group in groups {
+            let mut result = if is_predicted { self.check_deletable(group).await } else { Ok(()) };
+            if result.is_ok() && !may_repeat_jobs {
+                result = check_no_job_repeats(&self.admin, group).await;
             }
+            results.push((group.clone(), result));
         }
 
         if results.iter().any(|(_, result)| result.is_err()) {
@@ -121,6 +133,15 @@ impl Groups {
         } else if !mode.is_dry_run {
             confirmation.confirm(&format!("Delete {} with all committed offsets?", names.join(", ")))?;
             results = self.admin.delete_groups(&names).await?;
+
+            // The coordinator's refusal names no topic, because that may be hidden from the user.
+            for (group, result) in &mut results {
+                if result.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::POLICY_VIOLATION))
+                    && let Err(error) = self.check_deletable(group).await
+                {
+                    *result = Err(error);
+                }
+            }
         }
 
         let done = mode.select("deleted", "would delete");
@@ -139,7 +160,7 @@ impl Groups {
     /// Returns the error with which the coordinator would reject the deletion of `group`, if any.
     async fn check_deletable(&self, group: &str) -> Result<(), Error> {
         if self.admin.describe_group(group).await?.members.is_empty() {
-            return Ok(());
+            return check_unprotected(&Cluster::new(self.admin.client().clone()), group).await;
         }
         let error = ApiError { code: ErrorCode::NON_EMPTY_GROUP, message: None };
         Err(Error::Api { what: format!("delete group `{group}`"), error })

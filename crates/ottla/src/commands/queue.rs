@@ -82,7 +82,8 @@ pub(super) async fn check_headers(client: &Client, topic: &str, headers: &[KeyVa
         let is_time = [DELIVER_AT, EXPIRES_AT].contains(&&**key);
         ensure!(
             !(is_time && value.parse().is_ok_and(|time: u64| SECONDS.contains(&time))),
-            "{key}={value} is in 1970, because its unit is milliseconds\n  {OVERRIDE}"
+            "{key}={value} is in 1970, because its unit is milliseconds\n  Multiply it by 1000: \
+             {key}={value}000. {OVERRIDE}"
         );
 
         // A delay topic rejects a condition itself.

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use anyhow::{bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ottla_client::{AclFilter, Admin, ScramCredential, ScramMechanism};
+use ottla_client::{AclFilter, Admin, Sasl, ScramCredential, ScramMechanism};
 use ottla_reports::json::Credential;
 use serde_json::json;
 
@@ -82,10 +82,13 @@ impl Users {
                 self.print_client_config(&options, &mechanisms)
             }
             UserCommand::List => self.list(&credentials),
-            UserCommand::Delete { users, confirmation } => {
+            UserCommand::Delete { users, allow_self, confirmation } => {
                 let mode = confirmation.mode;
                 if let Some(user) = users.iter().find(|user| mechanisms_of(user).is_empty()) {
                     return Err(unknown(user));
+                }
+                if !allow_self {
+                    self.check_not_logged_in(&users)?;
                 }
 
                 confirmation.confirm(&format!("Delete the passwords of {}?", users.join(", ")))?;
@@ -127,6 +130,18 @@ impl Users {
         self.set_password(options, mechanisms, verb).await
     }
 
+    /// Errors: this command has logged in as one of `users`.
+    fn check_not_logged_in(&self, users: &[String]) -> anyhow::Result<()> {
+        let sasl = &self.admin.client().options().connection.sasl;
+        let Some(own) = sasl.as_ref().and_then(Sasl::user) else { return Ok(()) };
+        ensure!(
+            !users.iter().any(|user| user == own),
+            "this command is logged in as `{own}`, so deleting that user would lock you out\n  Log in as \
+             another administrator, or add --allow-self."
+        );
+        Ok(())
+    }
+
     /// Returns `true` if this command has logged in with `mechanism`. If it has logged in as the user that it
     /// changes, the change of that credential ends its connections, so that change must be the last.
     fn is_own_mechanism(&self, mechanism: ScramMechanism) -> bool {
@@ -139,7 +154,11 @@ impl Users {
         let filter = AclFilter { principal: Some(format!("User:{user}")), ..AclFilter::default() };
         // The request fails on a cluster without an authorizer.
         if self.admin.describe_acls(&filter).await.is_ok_and(|acls| !acls.is_empty()) {
-            eprintln!("warning: ACLs still name `{user}`; `ottla acl remove {user} --all` removes them");
+            eprintln!(
+                "warning: ACLs still name `{user}`; `ottla acl remove {user} --all` removes them\n  That \
+                 stops the delay topics, dead letters and tables that this user has set up. First set their \
+                 config ottla.flow.user to another user."
+            );
         }
     }
 

@@ -78,3 +78,19 @@ async fn mistyped_filters_are_rejected_with_the_valid_values() {
     cluster.run("group list --state stable --type Classic");
     cluster.run("txn list --state ongoing");
 }
+
+#[tokio::test]
+async fn cluster_wide_min_isr_of_one_shows_that_it_lowers_topics_with_three_replicas() {
+    const SET: &str = "broker alter --all --set min.insync.replicas=1";
+    const EFFECT: &str = "topics with three or more replicas: 2 -> 1";
+    let cluster = Cluster::start([node().set("ottla.two.copies.enable", "true")]).await;
+
+    let preview = format!("{SET} --dry-run");
+    cluster.prints(&preview, EFFECT);
+    assert!(
+        !cluster.run(&format!("{preview} --delete ottla.min.insync.replicas.automatic")).contains(EFFECT)
+    );
+    cluster.prints(SET, EFFECT);
+    let is_lowered = async || (!cluster.run(&preview).contains(EFFECT)).then_some(());
+    crate::harness::eventually("the minimum is lowered", is_lowered).await;
+}

@@ -435,9 +435,30 @@ async fn cleanup_of_empty_groups_keeps_the_progress_of_a_delay_topic_until_that_
 
     cluster.run("topic delete jobs.later --yes");
     eventually("the offsets are in the trash", async || (!has_progress().await).then_some(())).await;
-    cluster.shell.fails(&format!("group delete {GROUP} --yes"), "ottla trash empty");
+    cluster.shell.fails(&format!("group delete {GROUP} --yes"), "ottla trash empty jobs.later");
     cluster.run("trash empty jobs.later --yes");
     cluster.shell.prints(&format!("group delete {GROUP} --yes"), "", "deleted group").await;
+}
+
+#[tokio::test]
+async fn cleanup_of_empty_groups_repeats_no_finished_job() {
+    let cluster = start_with_dead_letters().await;
+    cluster.prints("queue redrive workers", "sent 3 records back");
+    cluster.run("group reset idle --topic jobs --to-latest --yes");
+
+    for line in ["workers", "workers --dry-run", "idle workers"] {
+        cluster.shell.fails(&format!("group delete {line}"), "ottla group delete workers --repeat-jobs");
+    }
+    let url = "/api/v1/groups?id=workers&confirm=workers";
+    assert_eq!(cluster.nodes[0].http().send("DELETE", url, Value::Null).await.status, 400);
+    cluster.shell.fails("group delete workers.redrive --dry-run", "which dead letters were sent back");
+    cluster.prints("group delete idle", "deleted group idle");
+    cluster.prints("group delete workers --repeat-jobs", "deleted group workers");
+
+    cluster.run("consume jobs --share-group workers --count 3");
+    cluster.shell.fails("group delete workers", "--repeat-jobs");
+    cluster.run("topic delete jobs --yes");
+    cluster.shell.prints("group delete workers", "", "deleted group workers").await;
 }
 
 #[tokio::test]

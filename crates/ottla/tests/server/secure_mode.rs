@@ -146,6 +146,8 @@ async fn commands_manage_users_acls_and_quotas() {
     admin.run("acl add bob -o read --topic old", "").unwrap();
     admin.prints("acl list", "", "User:bob").await;
     assert!(admin.run("user delete bob", "").unwrap().contains("ottla acl remove bob --all"));
+    admin.fails("user delete admin", "would lock you out");
+    admin.prints("user delete admin --allow-self --dry-run", "", "Would delete user `admin`").await;
     let only_admin = r#"[{"iterations":4096,"mechanism":"SCRAM-SHA-512","user":"admin"}]"#;
     admin.prints("user list --json", "", only_admin).await;
 

@@ -37,7 +37,7 @@ const OUTAGES: [Outage; 2] = [
         applies: |partition| partition.is_under_min_isr(),
         problem: "Writes with acks=all fail, because the ISR is smaller than min.insync.replicas",
         remedy: "Bring the missing replicas back. Lowering the topic's `min.insync.replicas` lets writes \
-                 continue until then, with fewer copies.",
+                 continue until then, with fewer copies. That change needs a working controller quorum.",
     },
 ];
 

@@ -174,7 +174,17 @@ pub(super) async fn check_request(
     request: Request,
     next: Next,
 ) -> Result<Response, HttpError> {
-    gate.hosts.check(&request)?;
+    gate.hosts.check(&request).map_err(|mut error| {
+        // Such a name is not local, so `add_session` would refuse the request next.
+        let is_open = matches!(gate.policies.current().access, Access::Open);
+        if is_open && !gate.monitor.sources.config.monitor.allows_open_console {
+            error.message.push_str(
+                ". This port has no login, so other machines and proxies also need \
+                 ottla.http.open.console.enable=true, which lets all who reach this port read every record",
+            );
+        }
+        error
+    })?;
     browser::check_origin(&request)?;
     gate.check_started()?;
 

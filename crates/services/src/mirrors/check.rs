@@ -6,13 +6,15 @@ use std::sync::Arc;
 use anyhow::{Context, ensure};
 use futures_util::stream::{self, TryStreamExt};
 use ottla_client::{AclFilter, Client, IsolationLevel, ListedOffset, OffsetSpec, Topic, TopicPartition};
-use ottla_metadata::config::is_service_id;
 use ottla_metadata::config::mirrors::{MirrorSettings, SOURCE, SourceId, either};
-use ottla_metadata::image::ConfigResource;
+use ottla_metadata::config::{DEAD_LETTER_TOPIC, is_service_id};
+use ottla_metadata::features::SHARE_VERSION;
+use ottla_metadata::image::{ConfigResource, ConfigResourceType};
 use ottla_metadata::inventory::{Operation, Verdicts};
-use ottla_mirror::sync::{Cluster, Side, select, topics};
+use ottla_mirror::sync::{Cluster, DEAD_LETTERS_LEVEL, Host, Side, select, topics};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_request::FetchRequest;
+use ottla_protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
 use ottla_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use ottla_registry::RequestPath;
 use ottla_reports::format::{counted, list_partitions};
@@ -108,6 +110,16 @@ pub(super) async fn check(mirror: &Mirror, selection: &MirrorSelection) -> anyho
     }
 
     check_access(mirror, &source, selection, &mut report).await?;
+    if image.features.level(SHARE_VERSION) < DEAD_LETTERS_LEVEL {
+        let groups = groups_with_dead_letters(&host, &source, &selection.groups).await?;
+        if !groups.is_empty() {
+            report.problems.push(format!(
+                "groups have dead-letter topics, which need {SHARE_VERSION} {DEAD_LETTERS_LEVEL} here: run \
+                 `ottla cluster upgrade --feature share.version=2`, for: {}",
+                list_partitions(&groups)
+            ));
+        }
+    }
     match schemas::review(mirror, &source).await {
         Ok(remarks) => report.notes.extend(remarks),
         Err(error) => {
@@ -141,6 +153,41 @@ async fn left_behind(mirror: &Mirror, selection: &MirrorSelection) -> anyhow::Re
     let mut lines = verdicts.warnings();
     lines.push(Operation::Mirror.note());
     Ok(lines)
+}
+
+/// Returns the source's groups that match `pattern`, and show a dead-letter topic to the mirror's user.
+async fn groups_with_dead_letters(
+    host: &dyn Host,
+    source: &Client,
+    pattern: &str,
+) -> anyhow::Result<Vec<String>> {
+    let remote = Cluster::new(host, Side::Source);
+    let listed = remote.list_groups().await?;
+    let mut ids: Vec<_> =
+        listed.into_iter().filter(|group| group.is_share_group).map(|group| group.id).collect();
+
+    // A queue that no worker has joined has only configs. An old source cannot list them, and has none.
+    let request = ListConfigResourcesRequest { resource_types: vec![ConfigResourceType::Group.id()] };
+    if let Ok(response) = source.send_to_any(&request).await {
+        ids.extend(response.config_resources.into_iter().map(|group| group.resource_name));
+    }
+    ids.sort();
+    ids.dedup();
+
+    let ids = select(host, ids, String::as_str, [pattern, ""]).await?;
+    let ids: Vec<_> = ids.iter().map(String::as_str).collect();
+    if ids.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let keys = [DEAD_LETTER_TOPIC];
+    let mut described = remote.describe_configs(ConfigResourceType::Group, &ids, Some(&keys[..])).await?;
+    described.retain(|_, entries| {
+        entries.iter().flatten().any(|entry| {
+            entry.name == DEAD_LETTER_TOPIC && entry.value.as_deref().is_some_and(|topic| !topic.is_empty())
+        })
+    });
+    Ok(described.into_keys().collect())
 }
 
 /// Checks the groups, the ACLs and the registry.

@@ -73,7 +73,12 @@ async fn add_configs(
     verdicts: &mut Verdicts,
 ) -> anyhow::Result<()> {
     let names: Vec<_> = selected.iter().map(String::as_str).collect();
-    let configs = topics::describe(Cluster::new(host, Side::Source), &names, None).await?;
+    let mut configs = topics::describe(Cluster::new(host, Side::Source), &names, None).await?;
+
+    // The registry sets this one on its topic, and no user has chosen it.
+    if let Some(Ok(schemas)) = configs.get_mut(SCHEMAS) {
+        schemas.others.retain(|key| key != "unclean.leader.election.enable");
+    }
 
     let keys = configs.values().flatten().flat_map(|configs| configs.others.iter().map(String::as_str));
     let mut keys = keys.filter(|key| !settings.topic_configs.contains_key(*key)).collect_set();

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 
 use anyhow::{bail, ensure};
 use ottla_client::{ConfigChange, ConfigResource, ConfigSource};
+use ottla_metadata::config::min_isr::{MIN_INSYNC_REPLICAS, MIN_ISR_AUTOMATIC, TWO_COPIES_ENABLE};
 use ottla_metadata::config::{Status, UpdateMode, broker_def};
 use ottla_protocol::types::BrokerId;
 use serde_json::json;
@@ -65,6 +66,9 @@ impl Brokers {
         let described = brokers.iter().find(|broker| !broker.configs.is_empty());
         let entries = described.map_or(&[][..], |broker| &broker.configs[..]);
         let mut effects = Effect::of_configs(&resource, entries, &configs);
+        if options.all {
+            effects.extend(described.and_then(|broker| lowered_min_isr(broker, options)));
+        }
         if let Some(broker) = brokers.first() {
             effects
                 .extend(Effect::read(&self.admin, &ConfigResource::BrokerLogger(broker.id), &levels).await);
@@ -108,6 +112,29 @@ impl Brokers {
         let error = lookup::unknown("logger", unknown, loggers.iter().map(|logger| &logger.name));
         bail!("{error}\n  `ottla broker describe {} --log-levels` lists the loggers.", broker.id)
     }
+}
+
+/// Returns the effect of a cluster-wide `min.insync.replicas=1` that the stored value does not show. A stored
+/// 1 means 2 for three or more replicas, until the controller marks it as the operator's choice.
+fn lowered_min_isr(broker: &BrokerStatus, options: &BrokerAlterOptions) -> Option<Effect> {
+    let new_value = |key: &str| {
+        options.set.iter().find(|config| config.key == key).map(|config| config.value.trim().to_lowercase())
+    };
+    let keeps_automatic = new_value(MIN_ISR_AUTOMATIC).is_some_and(|value| value == "true")
+        || options.delete.iter().any(|key| key == MIN_ISR_AUTOMATIC);
+    let is_one_chosen = new_value(MIN_INSYNC_REPLICAS)?.parse::<i32>() == Ok(1) && !keeps_automatic;
+
+    let has_own_one =
+        broker.config(MIN_INSYNC_REPLICAS)?.synonyms.iter().any(|synonym| {
+            synonym.source == ConfigSource::StaticBroker && synonym.value.as_deref() == Some("1")
+        });
+    let is_raised = broker.value::<i32>(MIN_INSYNC_REPLICAS) == Some(1)
+        && broker.value::<bool>(TWO_COPIES_ENABLE) == Some(true)
+        && broker.value::<bool>(MIN_ISR_AUTOMATIC) == Some(true)
+        && !has_own_one;
+
+    let name = format!("{MIN_INSYNC_REPLICAS} of topics with three or more replicas");
+    (is_raised && is_one_chosen).then(|| Effect::new(&name, 2, "1, so one copy of a record is enough"))
 }
 
 fn config_changes(options: &BrokerAlterOptions) -> Vec<ConfigChange> {

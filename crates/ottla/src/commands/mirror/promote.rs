@@ -203,16 +203,13 @@ async fn await_readiness(
 
         control.check_links(mirror, pattern).await?;
 
-        let mut obstacles = comparison.verdicts.obstacles();
+        let obstacles = comparison.verdicts.obstacles();
         if obstacles.is_empty() {
             return Ok(comparison);
         }
 
         // Give up if one more quiet time would exceed `--wait`.
         if started.elapsed() + options.quiet_time.duration() > options.wait.duration() {
-            if comparison.ranges != earlier {
-                obstacles.extend(control.advice_on_delays(mirror).await);
-            }
             bail!(
                 "a promotion now could lose or repeat something, so nothing was changed\n  {}\n  Remove these causes, or wait longer \
                  with --wait. --force accepts the loss.",

@@ -137,6 +137,19 @@ async fn job_that_the_source_has_canceled_is_not_released() {
 }
 
 #[tokio::test]
+async fn check_reports_dead_letter_topics_that_this_cluster_cannot_write() {
+    let (source, copy) = start(node(), "").await;
+    source.run(UPGRADE);
+    source.run("queue create jobs --group workers --partitions 1");
+    source.shell.prints("queue list --json", "", "dlq.jobs").await;
+
+    copy.shell.fails("mirror check prod", "--feature share.version=2`, for: 1 (workers)");
+    copy.run("mirror check prod --group other");
+    copy.run(UPGRADE);
+    copy.shell.prints("mirror check prod", "", "reached the cluster").await;
+}
+
+#[tokio::test]
 async fn configs_of_queues_follow_but_reach_no_local_topic_or_group() {
     const DEAD_LETTERS: &str = "errors.deadletterqueue.topic.name";
     let (source, copy) = start(node().set("group.share.max.delivery.count.limit", "6"), "").await;

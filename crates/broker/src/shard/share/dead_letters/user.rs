@@ -38,8 +38,9 @@ impl DeadLetterUser {
             Ok(()) => Ok(true),
             Err(MissingRight::Read(_)) => Ok(false),
             Err(missing) => Err(format!(
-                "User:{}, who has named the topic, may not {missing}: allow that, or set {FLOW_USER} \
-                 to another user",
+                "User:{}, who has named the topic, may not {missing}: allow that with `ottla acl add USER \
+                 --operation write --topic TOPIC`, or let a super user run `ottla group alter GROUP --set \
+                 '{FLOW_USER}=User:NAME from IP_ADDRESS'` for another user",
                 user.name
             )),
         }
