@@ -29,6 +29,11 @@ impl Host {
 
         let Some((address, length)) = text.split_once('/') else {
             let address = parse_address(text)?.to_canonical();
+
+            // No client has the address `0.0.0.0` or `::`, which looks like a wildcard.
+            if address.is_unspecified() {
+                return None;
+            }
             return Self::block(address, width(address));
         };
         Self::block(parse_address(address)?, length.parse().ok()?)

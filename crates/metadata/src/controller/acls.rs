@@ -112,7 +112,7 @@ impl Controller {
             results.push(match validate_creation(creation, self.metadata_version()) {
                 Ok(acl) if is_refused(&acl) => creation_error(&ApiError::invalid_request(
                     "The host of a DENY must be *, an IP address or a CIDR block. Any other, such as a \
-                     host name, would deny nothing.",
+                     host name or 0.0.0.0, would deny nothing.",
                 )),
                 Ok(acl) => {
                     missing.insert(acl);

@@ -175,7 +175,9 @@ fn new_denial_needs_a_host_that_can_match() {
     };
 
     let mut scenario = with_authorizer();
-    for (host, expected) in [("*", 0), ("::1", 0), ("[::1]", 0), ("localhost", 42), ("10.0.0.*", 42)] {
+    for (host, expected) in
+        [("*", 0), ("::1", 0), ("[::1]", 0), ("localhost", 42), ("10.0.0.*", 42), ("0.0.0.0", 42)]
+    {
         assert_eq!(error_code(&mut scenario, host, DENY), expected, "{host}");
     }
     assert_eq!(error_code(&mut scenario, "localhost", ALLOW), 0);
