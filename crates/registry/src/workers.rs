@@ -155,7 +155,7 @@ impl Workers {
     }
 
     /// Errors: a pattern of a JSON schema is invalid or too large.
-    pub(crate) fn check_patterns(&self, schema: &HashedSource) -> Result<(), WorkError> {
+    pub fn check_patterns(&self, schema: &HashedSource) -> Result<(), WorkError> {
         self.run_on_schemas(Operation::CheckPatterns, &[schema])
     }
 

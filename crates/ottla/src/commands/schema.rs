@@ -6,9 +6,9 @@ use anyhow::{Context, anyhow, bail};
 use ottla_client::Client;
 use ottla_protocol::budget::Tenant;
 use ottla_registry::api::Code;
-use ottla_registry::framing::SchemaId;
+use ottla_registry::framing::{Part, SchemaId};
 use ottla_registry::schema::SchemaType;
-use ottla_registry::workers::{Isolation, PoolSize, WorkerPool, Workers};
+use ottla_registry::workers::{HashedSource, Isolation, PoolSize, WorkerPool, Workers};
 use ottla_registry::{Entry, Registry, RegistryError, RequestPath, config_path};
 use ottla_reports::Cluster;
 use ottla_reports::format::counted;
@@ -68,6 +68,33 @@ pub(super) fn open(options: &RegistryOptions, client: &Client) -> anyhow::Result
 /// come from other users, and the command may run in a broker's container.
 pub(super) fn workers() -> Workers {
     Workers::new(&WorkerPool::new(Isolation::Processes, PoolSize::SMALL), Tenant::Unknown)
+}
+
+/// Errors: `configs` turn on the validation of payloads, and the topic's latest schema has an invalid
+/// pattern.
+pub(super) async fn check_enforceable(
+    client: &Client,
+    topic: &str,
+    configs: &[KeyValue],
+) -> anyhow::Result<()> {
+    for part in [Part::Key, Part::Value] {
+        let key = format!("ottla.{}.schema.validation", part.name());
+        if !configs.iter().any(|config| config.key == key && config.value.trim() == "payload") {
+            continue;
+        }
+
+        // The schema may be unreadable for this user, or not registered yet. The broker rejects the records
+        // that it cannot check in any case.
+        let registry = Registry::of_cluster(&Cluster::new(client.clone()));
+        let subject = part.subject(topic);
+        let Ok(entry) = registry.version(&subject, "latest").await else { continue };
+        if entry.schema_type == SchemaType::Json {
+            let source = HashedSource::new(registry.source(&entry).await?)?;
+            let checked = workers().check_patterns(&source).map_err(RegistryError::from);
+            checked.with_context(|| format!("cannot validate payloads with {subject}"))?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns a version of a subject. Errors: it does not exist; the message suggests a similar subject.

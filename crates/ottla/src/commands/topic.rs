@@ -102,6 +102,9 @@ impl Topics {
             config.iter().fold(topic, |topic, config| topic.config(&config.key, &config.value))
         };
         let new_topics: Vec<NewTopic> = topics.iter().map(new_topic).collect();
+        for topic in &topics {
+            super::schema::check_enforceable(self.admin.client(), topic, &config).await?;
+        }
 
         let results = if mode.is_dry_run {
             self.admin.validate_topics(&new_topics).await?

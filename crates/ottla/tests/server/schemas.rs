@@ -354,12 +354,19 @@ async fn records_with_the_schema_of_another_subject_are_readable_or_refused() {
 }
 
 #[tokio::test]
-async fn invalid_pattern_is_not_registered_for_a_topic_that_validates_payloads() {
+async fn invalid_pattern_and_validation_of_payloads_exclude_each_other() {
     let cluster = Cluster::start([with_listeners(node())]).await;
     cluster.create("orders", "-c ottla.value.schema.validation=payload").await;
 
     let error = cluster.shell.run("schema register orders-value - --type json", r#"{"pattern":"("}"#);
     assert!(error.unwrap_err().contains("without the pattern"));
+
+    cluster.shell.run("schema register names-value - --type json", r#"{"pattern":"("}"#).unwrap();
+    cluster.shell.fails("topic create names -c ottla.value.schema.validation=payload", "without the pattern");
+    cluster.create("names", "--partitions 1").await;
+    cluster
+        .shell
+        .fails("topic alter names --set ottla.value.schema.validation=payload", "without the pattern");
 }
 
 #[tokio::test]

@@ -19,7 +19,7 @@ use crate::commands::broker::status;
 use crate::commands::change::Effect;
 use crate::commands::cluster::ClusterAdmin;
 use crate::commands::output::print_json;
-use crate::commands::{lookup, terminal};
+use crate::commands::{lookup, schema, terminal};
 
 impl Topics {
     /// Validates all changes, has them confirmed, and applies them: the replicas, the partitions, then the
@@ -57,6 +57,7 @@ impl Topics {
         if !changes.is_empty() {
             self.admin.validate_configs(&resource, &changes).await?;
             self.check_disabled_tiering(&current, options).await?;
+            schema::check_enforceable(self.admin.client(), topic, &options.set).await?;
         }
         if let Some(growth) = growth {
             growth.validate(&self.admin).await?;
