@@ -235,11 +235,35 @@ impl ConfigChange {
     }
 }
 
+/// The configs that a description includes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Listing {
+    Settings,
+    WithState,
+}
+
 impl Admin {
     /// Returns all configs of `resource`, in the broker's order.
     pub fn describe_configs<'a>(
         &'a self,
         resource: &'a ConfigResource,
+    ) -> BoxFuture<'a, Result<Vec<ConfigEntry>, Error>> {
+        self.describe_listed(resource, Listing::WithState)
+    }
+
+    /// Like [`Admin::describe_configs`], but without the configs that hold Ottla's state. Kafka's clients get
+    /// the same list.
+    pub fn describe_settings<'a>(
+        &'a self,
+        resource: &'a ConfigResource,
+    ) -> BoxFuture<'a, Result<Vec<ConfigEntry>, Error>> {
+        self.describe_listed(resource, Listing::Settings)
+    }
+
+    fn describe_listed<'a>(
+        &'a self,
+        resource: &'a ConfigResource,
+        listing: Listing,
     ) -> BoxFuture<'a, Result<Vec<ConfigEntry>, Error>> {
         Box::pin(async move {
             let request = DescribeConfigsRequest {
@@ -250,7 +274,7 @@ impl Admin {
                 }],
                 include_documentation: true,
                 include_synonyms: true,
-                ottla_include_state: true,
+                ottla_include_state: listing == Listing::WithState,
             };
 
             let what = || format!("describe the configs of {resource}");

@@ -221,7 +221,7 @@ async fn describe(admin: &Admin, kind: &str, name: Option<&str>, is_all: bool) -
             ConfigResource::Group(_) => ConfigSource::Group,
         };
 
-        let mut entries = admin.describe_configs(&resource).await?;
+        let mut entries = admin.describe_settings(&resource).await?;
         entries.sort_by(|a, b| a.name.cmp(&b.name));
         let pair =
             |name: &str, value: &Option<String>| format!("{name}={}", value.as_deref().unwrap_or("null"));

@@ -181,7 +181,7 @@ async fn describe(admin: &Admin, topics: &[Arc<Topic>], options: &Options) -> an
                 .map_or(partition.replicas.len(), |moving| moving.replicas.len() - moving.adding.len())
         };
 
-        let mut configs = admin.describe_configs(&ConfigResource::Topic(topic.name.to_string())).await?;
+        let mut configs = admin.describe_settings(&ConfigResource::Topic(topic.name.to_string())).await?;
         let min_isr = configs.iter().find(|config| config.name == "min.insync.replicas");
         let min_isr: usize = min_isr.and_then(|config| config.value.as_ref()?.parse().ok()).unwrap_or(1);
 
