@@ -56,5 +56,6 @@ mod text_input;
 mod tiered;
 mod tls;
 mod trash;
+mod two_copies;
 mod unknown_states;
 mod usage_history;
