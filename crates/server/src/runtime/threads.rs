@@ -140,6 +140,12 @@ struct Monitoring {
     stop: oneshot::Sender<()>,
 }
 
+/// Sends the audit events of connections to the node's queue, and records the start of the node.
+fn start_audit(admission: &Admission, sources: &Sources, clock: Clock) {
+    admission.set_audit_queue(sources.budgets.audit.clone(), clock);
+    ottla_services::audit_writer::on_node_start(sources);
+}
+
 /// Starts the monitor, the HTTP server and the services. Errors: their thread has panicked.
 fn start_monitor(
     thread: MonitorThread,
@@ -220,8 +226,7 @@ impl Threads {
             shard_count: shard_count.into(),
         });
 
-        admission.set_audit_queue(budgets.audit.clone(), clock);
-        ottla_services::audit_writer::on_node_start(&monitor.sources);
+        start_audit(&admission, &monitor.sources, clock);
 
         let services = ottla_services::Context {
             monitor: Arc::clone(&monitor),
