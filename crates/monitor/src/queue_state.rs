@@ -184,12 +184,17 @@ fn blocked_dead_letters(report: &InFlightReport, image: &MetadataImage) -> Optio
     let topic = image.configs.dead_letter_topic(&report.group)?;
 
     let user = image.configs.get(&ConfigResource::group(&report.group)).and_then(FlowUser::in_configs);
-    let grant = user.filter(|_| error.contains(&MissingRight::Write(topic).to_string())).map(|user| {
-        let principal = shell_word(&format!("User:{}", user.name)).unwrap_or_else(|| "USER".to_owned());
-        let topic = shell_word(topic).unwrap_or_else(|| "TOPIC".to_owned());
-        format!("Restore the user's right with `ottla acl add {principal} --operation write --topic {topic}`")
-    });
-    let correction = grant.as_deref().unwrap_or("Correct the dead-letter topic");
+    let lacks_right = error.contains(&MissingRight::Write(topic).to_string());
+    let correction = match user {
+        Some(user) if lacks_right => {
+            let principal = shell_word(&format!("User:{}", user.name)).unwrap_or_else(|| "USER".to_owned());
+            let topic = shell_word(topic).unwrap_or_else(|| "TOPIC".to_owned());
+            format!(
+                "Restore the user's right with `ottla acl add {principal} --operation write --topic {topic}`"
+            )
+        }
+        _ => "Correct the dead-letter topic".to_owned(),
+    };
 
     let group = crate::groups::quote(&report.group);
     let topic = crate::groups::quote(topic);

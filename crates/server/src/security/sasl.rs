@@ -133,8 +133,9 @@ fn resolve(
     })
 }
 
-/// Returns `true` if nothing sets `mechanism` up for this listener. Kafka starts all the same, so many
-/// configurations enable the mechanisms of all listeners in one list, and give each listener its own section.
+/// Returns `true` if nothing sets `mechanism` up for this listener. Kafka starts all the same, so
+/// configurations often enable the mechanisms of all listeners in one list, and give each listener its own
+/// section.
 fn is_for_other_listeners(configs: &SaslConfigs<'_>, mechanism: &str) -> bool {
     // SCRAM has its users in the metadata, so it works without its module.
     let needs_module = ScramMechanism::from_name(mechanism).is_none();
