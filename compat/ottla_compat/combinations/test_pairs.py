@@ -121,7 +121,10 @@ def test_retention(start):
     standby.catch_up(main)
     application.alter(TOPICS, "--set retention.ms=1")
     eventually(lambda: [topic for topic in TOPICS if main.records(topic)], [])
+
+    # The default is still lower than the unlimited retention that the copies of the queues have.
     application.alter(TOPICS, "--delete retention.ms")
+    standby.run("mirror accept-retention main --yes")
     for topic in TOPICS:
         eventually(lambda it=topic: "604800000" in standby.run(f"topic describe {it}"), True)
     application.finish_redrive()
