@@ -102,6 +102,20 @@ def parse(text):
     return steps
 
 
+def section_lines(text: str, titles: list[str]) -> set[int]:
+    """Returns the line numbers of the sections with these `## ` headings. Raises `PageError`."""
+    lines_by_title: dict[str, set[int]] = {}
+    title = ""
+    for number, line in enumerate(text.splitlines(), 1):
+        if line.startswith("## "):
+            title = line.removeprefix("## ")
+        lines_by_title.setdefault(title, set()).add(number)
+
+    if missing := [title for title in titles if title not in lines_by_title]:
+        raise PageError(f"the page has no section {missing}")
+    return {number for title in titles for number in lines_by_title[title]}
+
+
 def _body(lines, indent, fence):
     body = []
     for _, line in lines:

@@ -19,14 +19,23 @@ class Runner:
         self.checks, self.shells, self.actions = checks, shells, actions
         self.hosts, self.terminals = list(shells)[:1], {}
 
-    def run(self, path, sections=None, hosts=None):
+    def run(self, path, sections=None, hosts=None, only=None, without=None):
         """Runs the page at `path` in the checkout. Stops at the first failure: later steps depend on it.
 
         `sections` selects numbered sections by their digits, and `hosts` replaces the hosts that they name.
+        `only` and `without` select `## ` sections by their titles, for a page with several procedures.
         """
         with open(os.path.join(paths.ROOT, path)) as file:
             text = file.read()
-        for step in page.parse(text):
+        steps = page.parse(text)
+        if only:
+            selected = page.section_lines(text, only)
+            steps = [step for step in steps if step.line in selected]
+        if without:
+            omitted = page.section_lines(text, without)
+            steps = [step for step in steps if step.line not in omitted]
+
+        for step in steps:
             where = f"{path}:{step.line}"
             if isinstance(step, page.Directive) and step.name == "on":
                 self.hosts = hosts or step.arguments

@@ -48,3 +48,22 @@ def test_command_that_differs_from_the_page_fails(tmp_path, text, error):
     with pytest.raises(AssertionError, match=error):
         Runner(Checks(), {"localhost": shell}).run(tmp_path / "page.md")
     shell.close()
+
+
+@pytest.mark.parametrize(
+    "selection, expected",
+    [({}, "intro a a1 b"), ({"only": ["A"]}, "a a1"), ({"without": ["A"]}, "intro b")],
+)
+def test_sections_are_selected_by_title(tmp_path, selection, expected):
+    headings = {"intro": "# Page", "a": "## A", "a1": "### Part of A", "b": "## B"}
+    text = "".join(f"{heading}\n```sh\necho {name} >> ran\n```\n" for name, heading in headings.items())
+    (tmp_path / "page.md").write_text(text)
+    shell = Shell(["bash"], cwd=tmp_path, env={"PATH": "/usr/bin:/bin", "TMPDIR": str(tmp_path)})
+    Runner(Checks(), {"localhost": shell}).run(tmp_path / "page.md", **selection)
+    shell.close()
+    assert (tmp_path / "ran").read_text().split() == expected.split()
+
+
+def test_selection_of_a_missing_section_is_rejected():
+    with pytest.raises(page.PageError, match="no section"):
+        page.section_lines("# Page\n## A\n", ["B"])
