@@ -1,8 +1,8 @@
 //! A broker that owns its process: it handles signals, prints the `ready` line and notifies systemd.
 
+mod address_file;
 mod signals;
 
-use std::fs::File;
 use std::io::Write;
 use std::path::Path;
 
@@ -10,11 +10,10 @@ use anyhow::Context;
 use ottla_config::Options;
 use ottla_security::kerberos::EnvironmentError;
 
+use self::address_file::{AddressFile, STANDARD_OUTPUT};
 use self::signals::StopSignals;
 use crate::runtime::supervisor::{Hosting, Ready, Supervisor};
 use crate::service_manager;
-
-const STANDARD_OUTPUT: &str = "-";
 
 /// Runs a broker on the calling thread until SIGTERM or SIGINT has shut it down. An ephemeral broker also
 /// stops on SIGHUP.
@@ -30,7 +29,7 @@ const STANDARD_OUTPUT: &str = "-";
 /// Errors: the broker cannot start, or has failed. The caller should then exit the process, because some of
 /// the broker's threads may still be running.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    let mut address_file = options.address_file.as_deref().map(open_address_file).transpose()?;
+    let mut address_file = options.address_file.as_deref().map(prepare_address_file).transpose()?;
     let prints_only_address = options.address_file.as_deref().is_some_and(|path| path == STANDARD_OUTPUT);
 
     // An ephemeral broker handles signals before it creates its temporary directory, so that it can remove
@@ -75,9 +74,8 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
 
     let message = if options.ephemeral { None } else { options.environment.get("OTTLA_READY_MESSAGE") };
     let on_ready = |ready: Ready| {
-        // The file is dropped after the write. If it is a pipe, its reader then sees the end of the input.
-        if let (Some(mut file), Some((_, address))) = (address_file.take(), ready.listeners.first()) {
-            file.write_all(format!("{address}\n").as_bytes())?;
+        if let (Some(file), Some((_, address))) = (address_file.take(), ready.listeners.first()) {
+            file.write(&format!("{address}\n"))?;
         }
         if prints_only_address { Ok(()) } else { print_ready_line(&ready, message) }
     };
@@ -85,15 +83,8 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     supervisor.run(async || signals.next().await, on_ready)
 }
 
-/// Opens the target of `--address-file`. A file is emptied, so that a script cannot read the address of an
-/// earlier run.
-fn open_address_file(path: &Path) -> anyhow::Result<Box<dyn Write>> {
-    if path == STANDARD_OUTPUT {
-        return Ok(Box::new(std::io::stdout()));
-    }
-    let file =
-        File::create(path).with_context(|| format!("cannot write --address-file {}", path.display()))?;
-    Ok(Box::new(file))
+fn prepare_address_file(path: &Path) -> anyhow::Result<AddressFile> {
+    AddressFile::prepare(path).with_context(|| format!("cannot write --address-file {}", path.display()))
 }
 
 /// Prints the `ready` line, which scripts wait for.

@@ -90,7 +90,7 @@ pub struct ServeOptions {
     /// With --ephemeral: create this topic before the broker is ready; repeatable
     #[arg(long = "topic", value_name = "NAME[:PARTITIONS]")]
     pub topics: Vec<String>,
-    /// Write HOST:PORT to this file when the node is ready; - prints it instead of the console and ready
+    /// Create this file with HOST:PORT when the node is ready; - prints it instead of the console and ready
     /// lines
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub address_file: Option<PathBuf>,
