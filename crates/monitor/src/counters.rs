@@ -11,7 +11,7 @@ use ottla_broker::metrics::{ShardMetrics, TopicCounters};
 use ottla_broker::shard::Shard;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::time::Monotonic;
-use ottla_protocol::types::TopicId;
+use ottla_protocol::types::{Offset, TopicId};
 
 use crate::control_plane::ControlPlane;
 use crate::sources::Sources;
@@ -41,6 +41,8 @@ pub(crate) struct ShardReading {
     pub metrics: Arc<ShardMetrics>,
     /// Time in which the shard's thread was working.
     pub busy_time: Duration,
+    /// Offset of the last metadata record that the shard has applied, or `None` before its first reading.
+    pub metadata_offset: Option<Offset>,
     /// `true` if the shard is running and has not responded, so that the other fields are older.
     pub is_blocked: bool,
 }
@@ -56,6 +58,22 @@ pub(crate) struct Reading {
     pub control_plane: ControlPlane,
 }
 
+impl Reading {
+    /// Returns the offset of the last metadata record that the control plane and all shards have applied.
+    /// `published` is the last image that the shards were sent, and must not be older than this reading.
+    pub fn applied_metadata_offset(&self, published: &MetadataImage) -> Offset {
+        let offsets = self.shards.iter().map(|shard| shard.metadata_offset.unwrap_or(Offset::UNKNOWN));
+        let in_all_shards = offsets.min().unwrap_or(Offset::UNKNOWN);
+        if in_all_shards < published.provenance.last_contained_offset {
+            return in_all_shards;
+        }
+
+        // The shards get no image for records that change nothing, such as the quorum's control records.
+        let in_control_plane = self.control_plane.status.last_applied_offset.unwrap_or(Offset::UNKNOWN);
+        in_all_shards.max(in_control_plane)
+    }
+}
+
 impl Counters {
     pub fn new(sources: &Sources) -> Self {
         Self { slots: (0..sources.total_shard_count).map(|_| Slot::default()).collect() }
@@ -67,7 +85,12 @@ impl Counters {
             let copy = |shard: &Shard| {
                 // Tokio measures the time between the thread's waits anyway, so requests pay nothing for it.
                 let busy_time = tokio::runtime::Handle::current().metrics().worker_total_busy_duration(0);
-                ShardReading { metrics: Arc::new(shard.metrics()), busy_time, is_blocked: false }
+                ShardReading {
+                    metrics: Arc::new(shard.metrics()),
+                    busy_time,
+                    metadata_offset: Some(shard.metadata_offset()),
+                    is_blocked: false,
+                }
             };
 
             let is_running = sources.data_shards().contains(&index) || index >= sources.shard_count;

@@ -26,6 +26,8 @@ pub struct NodeStatus {
     pub session_expires_at: Option<Monotonic>,
     /// `true` while heartbeats are suspended because a shard or the metadata log is blocked.
     pub is_stalled: bool,
+    /// The offset of the last applied metadata record, or `None` before the first status.
+    pub last_applied_offset: Option<Offset>,
     /// The append time of the last applied metadata record, if there is one.
     pub last_applied_at: Option<Timestamp>,
     /// The latest early fence of each broker by this node as the active controller, for ten minutes.
@@ -156,6 +158,7 @@ impl Node {
             broker.map(|broker| broker.session().expires_at).filter(|at| *at != Monotonic::NEVER);
         status.is_stalled = self.is_stalled;
         status.clock_suspension = self.clock.trust.suspension();
+        status.last_applied_offset = Some(self.published.provenance.last_contained_offset);
         status.last_applied_at =
             Some(self.published.provenance.last_contained_log_timestamp).filter(|at| at.0 > 0);
 

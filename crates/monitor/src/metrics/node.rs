@@ -14,10 +14,12 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
     let status = &now.control_plane.status;
     let roles = monitor.sources.config.node.roles;
     let lag_ms = metadata_lag_ms(monitor, status);
+    let applied_offset = now.applied_metadata_offset(&monitor.sources.image()).0;
     out.add(Metric::MetadataLogRepairs, &[], status.counters.metadata_log_repairs);
 
     if roles.broker {
         out.add(Metric::BrokerState, &[], broker_state(status.state));
+        out.add(Metric::BrokerMetadataOffset, &[], applied_offset);
         out.add(Metric::BrokerMetadataLagMs, &[], lag_ms);
         out.add(Metric::BrokerMetadataApplyErrors, &[], 0);
         out.add(Metric::IsrShrinks, &[], status.counters.isr_shrinks);
@@ -29,6 +31,7 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
         let start = &window_start.control_plane;
         out.add(Metric::ActiveControllerCount, &[], u8::from(status.is_active_controller));
         out.add(Metric::MetadataErrorCount, &[], 0);
+        out.add(Metric::LastAppliedRecordOffset, &[], applied_offset);
         out.add(Metric::LastAppliedRecordLagMs, &[], lag_ms);
         out.add(Metric::UncleanLeaderElections, &[], status.counters.unclean_elections);
         monitor.audit_copier.write_metrics(&monitor.sources, out);

@@ -523,6 +523,9 @@ metrics! {
         MetadataErrorCount: Gauge "kafka_controller_kafkacontroller_metadataerrorcount" []
             "kafka.controller:type=KafkaController,name=MetadataErrorCount"
             "Always 0, because a record that cannot be applied ends the process.";
+        LastAppliedRecordOffset: Gauge "kafka_controller_kafkacontroller_lastappliedrecordoffset" []
+            "kafka.controller:type=KafkaController,name=LastAppliedRecordOffset"
+            "Offset of the last metadata record that this node and all its shards have applied, or -1.";
         LastAppliedRecordLagMs: Gauge "kafka_controller_kafkacontroller_lastappliedrecordlagms" []
             "kafka.controller:type=KafkaController,name=LastAppliedRecordLagMs"
             "Time since the last contact with the quorum's leader, or 0 on the leader. Before the node has \
@@ -597,6 +600,10 @@ metrics! {
         RaftChannelResponses: Counter "kafka_server_raftchannelmetrics_response_total" []
             "kafka.server:type=raft-channel-metrics"
             "Responses to this node's quorum requests.";
+        BrokerMetadataOffset: Gauge "kafka_server_brokermetadatametrics_last_applied_record_offset" []
+            "kafka.server:type=broker-metadata-metrics"
+            "Offset of the last metadata record that this node and all its shards have applied, or -1. The \
+             node is up to date if that is the high watermark of the quorum's leader, minus 1.";
         BrokerMetadataLagMs: Gauge "kafka_server_brokermetadatametrics_last_applied_record_lag_ms" []
             "kafka.server:type=broker-metadata-metrics"
             "Time since the last contact with the quorum's leader, or 0 on the leader. Before the node has \

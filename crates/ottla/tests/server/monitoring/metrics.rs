@@ -375,3 +375,23 @@ async fn node_reports_its_history_to_users_that_may_describe_the_cluster() {
     eventually("the node's state needs DESCRIBE", is_denied).await;
     assert_eq!(cluster.query(id, &HistoryQuery { after: 0 }).await.unwrap_err().code(), Some(denied));
 }
+
+#[tokio::test]
+async fn applied_metadata_offset_reaches_the_high_watermark_and_waits_for_a_blocked_shard() {
+    const APPLIED: &str = "kafka_server_brokermetadatametrics_last_applied_record_offset";
+    const HIGH_WATERMARK: &str = "kafka_server_raftmetrics_high_watermark";
+    let lag = |scrape: &Scrape| scrape.get(HIGH_WATERMARK).unwrap() - 1.0 - scrape.get(APPLIED).unwrap();
+
+    let mut node = node(2);
+    node.start().await;
+    create(&node.client().await, 1).await;
+    let scrape = Scrape::when(&node, "/metrics", "all is applied", |scrape| lag(scrape) == 0.0).await;
+    let of_controller = scrape.get("kafka_controller_kafkacontroller_lastappliedrecordoffset");
+    assert_eq!(of_controller, scrape.get(APPLIED));
+
+    let pipe = super::health::block_shard(&node).await;
+    Scrape::when(&node, "/metrics", "the shard is behind", |scrape| lag(scrape) > 0.0).await;
+
+    drop(std::fs::File::options().write(true).open(pipe).unwrap());
+    Scrape::when(&node, "/metrics", "the shard has caught up", |scrape| lag(scrape) == 0.0).await;
+}
