@@ -112,12 +112,15 @@ for delta in (-1, 0, 1, 5, 2**31 - 1):
     produce_case(
         f"last offset delta {delta} of three records", lambda d=delta: wire.batch(THREE, last_offset_delta=d)
     )
-produce_case("offset deltas 0 0 0", lambda: records_of(*(wire.record(0, b"a") for _ in range(3))))
-produce_case("offset deltas 2 1 0", lambda: records_of(*(wire.record(2 - i, b"a") for i in range(3))))
-produce_case(
-    "offset deltas 0 5 9",
-    lambda: records_of(wire.record(0, b"a"), wire.record(5, b"a"), wire.record(9, b"a")),
-)
+
+# Kafka stores these batches up to 4.4.0, and a consumer then skips the records behind them. It refuses them
+# from 4.4.1.
+for deltas in ((0, 0, 0), (2, 1, 0), (0, 5, 9)):
+    produce_case(
+        "offset deltas " + " ".join(map(str, deltas)),
+        lambda deltas=deltas: records_of(*(wire.record(delta, b"a") for delta in deltas)),
+        rule=("error 87, base offset -1, 0 appended",),
+    )
 
 produce_case("timestamp -1", lambda: wire.batch(THREE, timestamp=-1))
 produce_case("timestamp -2", lambda: wire.batch(THREE, timestamp=-2))

@@ -66,7 +66,7 @@ pub enum BatchRejection {
     /// Some records have timestamps out of bounds: INVALID_TIMESTAMP (32).
     #[error("{} records have an invalid timestamp", .0.len())]
     Timestamps(Vec<RejectedRecord>),
-    /// Some records lack a key, or are too large: INVALID_RECORD (87).
+    /// Some records lack a key, have a wrong offset delta, or are too large: INVALID_RECORD (87).
     #[error("{} records are invalid", .0.len())]
     Records(Vec<RejectedRecord>),
     /// A record has an invalid queue header: INVALID_RECORD (87).

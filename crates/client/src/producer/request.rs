@@ -95,9 +95,10 @@ pub(super) fn decode(
 }
 
 fn parse_partition(partition: PartitionProduceResponse) -> Result<BatchAck, ApiError> {
-    let message = partition.error_message.or_else(|| {
-        partition.record_errors.into_iter().next().and_then(|error| error.batch_index_error_message)
-    });
+    // The message of a rejected record names its fault, and that of the batch may not.
+    let of_record =
+        partition.record_errors.into_iter().next().and_then(|error| error.batch_index_error_message);
+    let message = of_record.or(partition.error_message);
 
     match ErrorCode(partition.error_code) {
         ErrorCode::NONE | ErrorCode::DUPLICATE_SEQUENCE_NUMBER => Ok(BatchAck {

@@ -9,8 +9,7 @@
 //! Offsets and sequences are not checked against the log's state here; the log does that.
 //!
 //! The results match Kafka's (see `tests/golden/validation.txt`), with these exceptions:
-//! * Kafka 4.3.1 fails with an unexpected error on a compressed batch whose offsets have gaps. Ottla rebuilds
-//!   the batch, as Kafka intends to.
+//! * Ottla rejects a record whose offset delta is not its index, as Kafka does from 4.4.1.
 //! * Kafka accepts a compressed batch with a record whose declared size is wrong, although no consumer could
 //!   read it. Ottla rejects it.
 //! * Ottla rejects a batch that exceeds the limit on decompressed size.
@@ -167,7 +166,7 @@ pub fn validate<'a>(
     let mut header = *batch.header();
 
     // A batch in another codec than the topic's must be encoded again.
-    let mut needs_rebuild = match policy.compression {
+    let needs_rebuild = match policy.compression {
         TargetCompression::Producer => false,
         // Uncompressed control batches are never compressed.
         TargetCompression::Fixed { compression: target, .. } => {
@@ -180,8 +179,6 @@ pub fn validate<'a>(
     let mut offset_delta_of_max_timestamp = None;
     if needs_rebuild || must_read_records(&header, policy, now) {
         let found = check_records(&batch, policy, now)?;
-        // Kafka does not check the offset deltas of a batch that stays uncompressed.
-        needs_rebuild |= !found.offsets_are_sequential && compression != Compression::None;
         max_timestamp = found.max_timestamp;
         offset_delta_of_max_timestamp = Some(found.offset_delta_of_max_timestamp);
     }

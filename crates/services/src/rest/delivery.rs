@@ -337,7 +337,11 @@ impl Call<'_> {
         match ErrorCode(response.error_code) {
             ErrorCode::NONE => Ok(response),
             code => {
-                let message = response.error_message.unwrap_or_else(|| code.message().to_owned());
+                // The message of a rejected record names its fault, and that of the batch may not.
+                let first_error = response.record_errors.into_iter().next();
+                let of_record = first_error.and_then(|error| error.batch_index_error_message);
+                let message =
+                    of_record.or(response.error_message).unwrap_or_else(|| code.message().to_owned());
                 let message = &message[..message.floor_char_boundary(MESSAGE_SIZE_MAX)];
                 let error = from_code(Some(code), format!("{}: {message}", code.name()));
                 match code {

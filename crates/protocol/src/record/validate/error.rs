@@ -74,7 +74,7 @@ pub enum ValidationError {
     /// A record is malformed, or the number of records differs from the header's count.
     #[error(transparent)]
     Malformed(RecordError),
-    /// Some records violate the topic's config.
+    /// Some records have a wrong offset delta, or violate the topic's config.
     #[error("{count} records are invalid; the first error: {}", .rejected[0].message)]
     Records {
         /// `INVALID_TIMESTAMP` if any record has an invalid timestamp, otherwise `INVALID_RECORD`.

@@ -1,4 +1,4 @@
-//! Re-encoding of a batch in the topic's codec, with consecutive offsets.
+//! Re-encoding of a batch in the topic's codec.
 
 use super::{TargetCompression, ValidBatch, ValidationError, ValidationPolicy, check_size};
 use crate::record::RecordHeader;

@@ -1,4 +1,4 @@
-//! Per-record validation: sizes, keys on compacted topics, and timestamp ranges.
+//! Per-record validation: sizes, offset deltas, keys on compacted topics, and timestamp ranges.
 
 use super::{RejectedRecord, ValidationError, ValidationPolicy};
 use crate::error::ErrorCode;
@@ -15,8 +15,6 @@ pub(super) struct RecordsSummary {
     pub(super) max_timestamp: Timestamp,
     /// Offset delta of the first record with the largest timestamp.
     pub(super) offset_delta_of_max_timestamp: i32,
-    /// Whether the offset deltas are 0, 1, 2 and so on.
-    pub(super) offsets_are_sequential: bool,
 }
 
 /// Maximum number of rejected records that are reported. Kafka reports all of them, so a request with small
@@ -37,7 +35,6 @@ pub(super) fn check_records(
 
     let mut max_timestamp = Timestamp::NONE;
     let mut offset_delta_of_max_timestamp = header.last_offset_delta;
-    let mut offsets_are_sequential = true;
     let mut rejections = Rejections::default();
     scan_records(
         header,
@@ -54,6 +51,8 @@ pub(super) fn check_records(
                 fast_range.contains(&timestamp.0) && (record.has_key || !policy.compacted);
             if record.size_bytes > size_max {
                 rejections.add(index, RecordViolation::TooLarge, timestamp, policy, now);
+            } else if record.offset_delta != index {
+                rejections.add(index, RecordViolation::OffsetDelta, timestamp, policy, now);
             } else if !is_certainly_valid
                 && let Some(violation) = find_violation(header, &record, timestamp, policy, now)
             {
@@ -64,12 +63,11 @@ pub(super) fn check_records(
                 max_timestamp = timestamp;
                 offset_delta_of_max_timestamp = record.offset_delta;
             }
-            offsets_are_sequential &= record.offset_delta == index;
         },
     )?;
 
     rejections.into_result()?;
-    Ok(RecordsSummary { max_timestamp, offset_delta_of_max_timestamp, offsets_are_sequential })
+    Ok(RecordsSummary { max_timestamp, offset_delta_of_max_timestamp })
 }
 
 /// Returns the maximum size in bytes of a record of this batch, with its length prefix. As in Kafka, only
@@ -110,10 +108,13 @@ fn certainly_valid_timestamps(
     }
 }
 
-/// A violation of the topic's config by one record.
+/// The reason why one record is invalid.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RecordViolation {
     TooLarge,
+    /// A consumer takes the record's offset from its delta. After a record with too large a delta, it would
+    /// skip the records of later batches as already seen.
+    OffsetDelta,
     NoKey,
     TimestampOutOfRange,
     LogAppendTime,
@@ -147,7 +148,9 @@ impl RecordViolation {
                 "the record decompresses to more than the topic's max.decompressed.message.bytes, {}",
                 policy.record_size_max
             ),
-            Self::NoKey => "a record of a compacted topic must have a key".to_owned(),
+            Self::OffsetDelta => "the record's offset delta differs from its index in the batch".to_owned(),
+            // Kafka's tools print this text, so it is Kafka's.
+            Self::NoKey => "Compacted topic cannot accept message without key".to_owned(),
             Self::TimestampOutOfRange => format!(
                 "timestamp {timestamp} is not within [{}, {}]",
                 now.0.wrapping_sub(policy.timestamp_before_max_ms),

@@ -5,7 +5,6 @@ use crate::error::ErrorCode;
 use crate::record::batch::BatchError;
 use crate::record::builder::{BatchBuilder, BatchOptions, BatchOptionsError};
 use crate::record::header::Attributes;
-use crate::record::scan::scan_records;
 use crate::types::{LeaderEpoch, ProducerEpoch, ProducerId};
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
@@ -271,28 +270,17 @@ fn missing_producer_epoch_fails_rebuild() {
 }
 
 #[test]
-fn offset_gaps_in_compressed_batch_require_rebuild() {
+fn record_with_wrong_offset_delta_is_rejected() {
     for compression in Compression::ALL {
         let mut builder = BatchBuilder::new(BatchOptions { compression, ..PRODUCER });
         builder.append_at(Offset(0), NOW, None, Some(b"a"), &[]).unwrap();
         builder.append_at(Offset(5), NOW, None, Some(b"b"), &[]).unwrap();
         let bytes = with_header(&builder.build(), |header| header.last_offset_delta = 1);
-        let valid = check(&bytes, &POLICY).unwrap();
-        assert_eq!(
-            valid.needs_rebuild,
-            compression != Compression::None,
-            "Kafka does not check uncompressed batches"
-        );
-        if valid.needs_rebuild {
-            let rebuilt = rebuild(&valid, &POLICY).unwrap();
-            let mut deltas = Vec::new();
-            scan_records(&rebuilt.header, &rebuilt.records, 1 << 10, |_, record| {
-                deltas.push(record.offset_delta)
-            })
-            .unwrap();
-            assert_eq!(deltas, [0, 1]);
-            assert_eq!(rebuilt.header.attributes.compression(), Ok(compression));
-        }
+
+        let error = check(&bytes, &POLICY).unwrap_err();
+        assert_eq!(ErrorCode::from(&error), ErrorCode::INVALID_RECORD);
+        let indexes: Vec<_> = error.rejected_records().iter().map(|record| record.batch_index).collect();
+        assert_eq!(indexes, [1]);
     }
 }
 

@@ -429,19 +429,15 @@ impl Rejection {
                 };
             }
             Self::Batch(BatchRejection::Timestamps(records)) => {
-                reject_records(&mut response, records, |record| record.message.clone())
+                response.record_errors = record_errors(records, |record| record.message.clone());
+                response.error_message =
+                    Some("One or more records have been rejected due to invalid timestamp".to_owned());
             }
-            Self::Batch(BatchRejection::Records(records))
-                if replicas.partition(id).is_some_and(limits_record_size) =>
-            {
-                reject_records(&mut response, records, |record| record.message.clone())
-            }
-            // The only other reason is a missing key, for which Kafka's tools print this text.
             Self::Batch(BatchRejection::Records(records)) => {
                 let name = replicas.partition(id).map(Partition::name).unwrap_or_default();
-                reject_records(&mut response, records, |_| {
-                    format!("Compacted topic cannot accept message without key in topic partition {name}")
-                });
+                let text = |record: &RejectedRecord| format!("{} in topic partition {name}", record.message);
+                response.record_errors = record_errors(records, text);
+                response.error_message = Some(summary(&response.record_errors));
             }
             Self::Batch(BatchRejection::Header(record) | BatchRejection::Schema(record)) => {
                 reject_record(&mut response, record)
@@ -466,35 +462,30 @@ impl Rejection {
     }
 }
 
-/// Returns `true` if `max.decompressed.message.bytes` is low enough to reject a record of a valid batch.
-fn limits_record_size(partition: &Partition) -> bool {
-    let rules = &partition.topic_config().rules;
-    usize::try_from(rules.record_bytes_max).is_ok_and(|size| size < rules.decompressed_bytes_max)
-}
-
-/// Lists every rejected record, and the first three in the error message, which has Kafka's text.
-fn reject_records(
-    response: &mut PartitionProduceResponse,
+fn record_errors(
     records: &[RejectedRecord],
     text: impl Fn(&RejectedRecord) -> String,
-) {
+) -> Vec<BatchIndexAndErrorMessage> {
     let errors = records.iter().map(|record| BatchIndexAndErrorMessage {
         batch_index: record.batch_index,
         batch_index_error_message: Some(text(record)),
     });
-    response.record_errors = errors.collect();
+    errors.collect()
+}
 
-    let shown = response.record_errors.iter().take(3).map(|error| {
+/// Returns Kafka's error message, which lists the first three rejected records.
+fn summary(errors: &[BatchIndexAndErrorMessage]) -> String {
+    let shown = errors.iter().take(3).map(|error| {
         let index = error.batch_index;
         let message = error.batch_index_error_message.as_deref().unwrap_or_default();
         format!("RecordError(batchIndex={index}, message='{message}')")
     });
-    response.error_message = Some(format!(
+    format!(
         "One or more records have been rejected due to {} record errors in total, and only showing the first three errors at \
          most: [{}]",
-        response.record_errors.len(),
+        errors.len(),
         shown.collect::<Vec<_>>().join(", ")
-    ));
+    )
 }
 
 /// Names the one record that has caused the rejection. Some clients show only the error message.
