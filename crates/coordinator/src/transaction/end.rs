@@ -205,7 +205,7 @@ fn end_in_same_epoch(
 }
 
 /// Ends a transaction under transaction version 2, which bumps the epoch. The previous epoch therefore
-/// identifies a retry, and a producer may abort without an open transaction to get a fresh epoch.
+/// identifies a retry, and a producer may end a transaction that has no partitions.
 fn end_with_epoch_bump(
     transaction: &Transaction,
     request: &EndTxnRequest,
@@ -248,22 +248,29 @@ fn end_with_epoch_bump(
     let is_same_result = result_of(metadata.state) == result_of(prepared_state(is_commit));
     match metadata.state {
         TransactionState::Ongoing => prepare(metadata, is_commit, now, producer_ids),
-        TransactionState::Empty if !is_commit => prepare(metadata, false, now, producer_ids),
-        TransactionState::CompleteCommit | TransactionState::CompleteAbort => {
-            if is_retry && is_same_result {
-                Ok(Action::AlreadyEnded)
-            } else if !is_retry && !is_commit {
-                // The current epoch has no open transaction, so it can only be aborted.
-                prepare(metadata, false, now, producer_ids)
-            } else {
-                Err(ErrorCode::INVALID_TXN_STATE)
-            }
+
+        // A replaced coordinator sees no open transaction, because its successor has added the partitions. An
+        // error would be fatal for the producer. The write fails instead, and the producer retries at the
+        // successor. Source: KAFKA-21181.
+        TransactionState::Empty => prepare(metadata, is_commit, now, producer_ids),
+        TransactionState::CompleteCommit | TransactionState::CompleteAbort if !is_retry => {
+            prepare(metadata, is_commit, now, producer_ids)
+        }
+
+        TransactionState::CompleteCommit | TransactionState::CompleteAbort if is_same_result => {
+            Ok(Action::AlreadyEnded)
         }
         TransactionState::PrepareCommit | TransactionState::PrepareAbort if is_same_result => {
             Err(ErrorCode::CONCURRENT_TRANSACTIONS)
         }
+
+        // A producer does not commit what it has aborted. So the coordinator has aborted the transaction, for
+        // example after its timeout, and the producer has missed the new epoch. Source: KAFKA-20785.
+        TransactionState::PrepareAbort | TransactionState::CompleteAbort => Err(ErrorCode::PRODUCER_FENCED),
+        TransactionState::PrepareCommit | TransactionState::CompleteCommit => {
+            Err(ErrorCode::INVALID_TXN_STATE)
+        }
         TransactionState::Dead | TransactionState::PrepareEpochFence => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
-        _ => Err(ErrorCode::INVALID_TXN_STATE),
     }
 }
 

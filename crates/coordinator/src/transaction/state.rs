@@ -90,8 +90,8 @@ impl TransactionState {
     pub(super) fn may_follow(self, previous: Self) -> bool {
         match self {
             Self::Empty | Self::Dead => previous.is_idle(),
-            Self::Ongoing => previous.is_idle() || previous == Self::Ongoing,
-            Self::PrepareCommit | Self::PrepareEpochFence => previous == Self::Ongoing,
+            Self::Ongoing | Self::PrepareCommit => previous.is_idle() || previous == Self::Ongoing,
+            Self::PrepareEpochFence => previous == Self::Ongoing,
             Self::PrepareAbort => {
                 previous.is_idle() || matches!(previous, Self::Ongoing | Self::PrepareEpochFence)
             }

@@ -98,10 +98,7 @@ fn timed_out_transaction_is_aborted() {
         assert_eq!(end_offsets(&mut host, 0), (2, 2), "level {level}");
         assert_eq!(committed(&mut host), Vec::<String>::new());
         assert_eq!(producer.send(&mut host, 0, &["b"]).0, ErrorCode::INVALID_PRODUCER_EPOCH.0);
-        // From version 2 on, the producer has the epoch of the aborted transaction, so it gets
-        // `INVALID_TXN_STATE`.
-        let late = if level < 2 { ErrorCode::PRODUCER_FENCED } else { ErrorCode::INVALID_TXN_STATE };
-        assert_eq!(producer.end(&mut host, true), late.0);
+        assert_eq!(producer.end(&mut host, true), ErrorCode::PRODUCER_FENCED.0);
     }
 }
 

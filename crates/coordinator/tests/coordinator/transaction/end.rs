@@ -68,13 +68,11 @@ fn previous_epoch_identifies_retry_from_version_5() {
         commit 1000/0           => INVALID_PRODUCER_ID_MAPPING
         init                    => writes x Empty 1000/0; ok 1000/0
         # Empty.
-        commit 1000/0           => INVALID_TXN_STATE
         commit 1000/-1          => PRODUCER_FENCED
         abort 1000/-1           => PRODUCER_FENCED
         abort 1000/0            => writes x PrepareAbort 1000/1; ok 1000/1; writes x CompleteAbort 1000/1
         # CompleteAbort.
-        commit 1000/0           => INVALID_TXN_STATE
-        commit 1000/1           => INVALID_TXN_STATE
+        commit 1000/0           => PRODUCER_FENCED
         abort 1000/0            => ok 1000/1
         abort 1000/1            => writes x PrepareAbort 1000/2; ok 1000/2; writes x CompleteAbort 1000/2
         # Ongoing.
@@ -90,10 +88,41 @@ fn previous_epoch_identifies_retry_from_version_5() {
         marked                  => writes x CompleteCommit 1000/3
         # CompleteCommit.
         commit 1000/2           => ok 1000/3
-        commit 1000/3           => INVALID_TXN_STATE
         abort 1000/2            => INVALID_TXN_STATE
         abort 1000/4            => PRODUCER_FENCED
         abort 1000/3            => writes x PrepareAbort 1000/4; ok 1000/4; writes x CompleteAbort 1000/4
+    ",
+    );
+}
+
+/// KAFKA-21181.
+#[test]
+fn transaction_without_partitions_commits_through_the_log() {
+    check(
+        r"
+        init                    => writes x Empty 1000/0; ok 1000/0
+        commit 1000/0           => writes x PrepareCommit 1000/1; ok 1000/1; writes x CompleteCommit 1000/1
+        commit 1000/0           => ok 1000/1
+        commit 1000/1           => writes x PrepareCommit 1000/2; ok 1000/2; writes x CompleteCommit 1000/2
+        abort 1000/2            => writes x PrepareAbort 1000/3; ok 1000/3; writes x CompleteAbort 1000/3
+        # A coordinator that was replaced cannot write.
+        log hold                =>
+        commit 1000/3           => writes x PrepareCommit 1000/4
+        log fails NOT_LEADER_OR_FOLLOWER => NOT_COORDINATOR
+    ",
+    );
+}
+
+/// KAFKA-20785.
+#[test]
+fn commit_after_timeout_in_last_epoch_is_fenced() {
+    check(
+        r"
+        epoch 32766             =>
+        add 1000/32766 t-0 tv=2 => writes x Ongoing 1000/32766 t-0; ok
+        after 1000s             => writes x PrepareAbort 1000/32767 t-0 next 1001; marks abort 1000/32767 t-0
+                                => writes x CompleteAbort 1001/0
+        commit 1000/32766       => PRODUCER_FENCED
     ",
     );
 }

@@ -15,7 +15,7 @@ fn timed_out_transaction_is_aborted() {
         after 19s               =>
         after 1s                => writes x PrepareAbort 1000/1 t-0 t-1; marks abort 1000/1 t-0 t-1
                                 => writes x CompleteAbort 1000/1
-        commit 1000/0           => INVALID_TXN_STATE
+        commit 1000/0           => PRODUCER_FENCED
         abort 1000/0            => ok 1000/1
         add 1000/0 t-0 tv=2     => PRODUCER_FENCED
     ",
@@ -31,7 +31,7 @@ fn restore_of_a_topic_aborts_only_the_transactions_that_are_open_in_it() {
         restore u               =>
         restore t               => writes x PrepareAbort 1000/1 t-0; marks abort 1000/1 t-0
                                 => writes x CompleteAbort 1000/1
-        commit 1000/0           => INVALID_TXN_STATE
+        commit 1000/0           => PRODUCER_FENCED
         abort 1000/0            => ok 1000/1
         add 1000/1 t-0 tv=2     => writes x Ongoing 1000/1 t-0; ok
         after 20s               =>
@@ -52,7 +52,7 @@ fn transaction_cannot_commit_after_a_restore_during_a_pending_transition() {
         log commits             => ok
         commit 1000/0           => CONCURRENT_TRANSACTIONS; writes x PrepareAbort 1000/1 t-0 u-0
                                 => marks abort 1000/1 t-0 u-0; writes x CompleteAbort 1000/1
-        commit 1000/0           => INVALID_TXN_STATE
+        commit 1000/0           => PRODUCER_FENCED
         abort 1000/0            => ok 1000/1
         add 1000/1 t-0 tv=2     => writes x Ongoing 1000/1 t-0; ok
         commit 1000/1           => writes x PrepareCommit 1000/2 t-0; marks commit 1000/2 t-0; ok 1000/2
