@@ -283,13 +283,14 @@ impl ShareStateCoordinator {
                 check_state_epoch(state, *state_epoch)?;
                 self.check_exists(key)?;
 
-                // A retry may arrive long after the successful attempt, with the group epoch of its time, and
-                // must not undo later acknowledgements. An offset reset differs from a retry in having a
-                // start offset.
-                let is_initialized = |state: &Arc<ShareState>| {
-                    state.state_epoch == *state_epoch || state.start_offset != Offset::UNKNOWN
+                // A retry may arrive long after the successful attempt, and must not undo later
+                // acknowledgements. It has the epoch of that attempt (KAFKA-21516). Only a retry without a
+                // start offset can have a higher one: the group epoch of its time.
+                let is_retry = |state: &Arc<ShareState>| {
+                    state.state_epoch == *state_epoch
+                        || (*start_offset == Offset::UNKNOWN && state.start_offset != Offset::UNKNOWN)
                 };
-                if *start_offset == Offset::UNKNOWN && state.is_some_and(is_initialized) {
+                if state.is_some_and(is_retry) {
                     return Ok((None, ShareStateResponse::Done));
                 }
 

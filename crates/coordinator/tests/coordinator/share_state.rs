@@ -183,6 +183,19 @@ fn repeated_initialization_keeps_state() {
     }
 }
 
+/// KAFKA-21516.
+#[test]
+fn repeated_reset_keeps_later_acknowledgements() {
+    let mut world = World::new(500);
+    world.initialize(1, 5);
+    assert_eq!(world.write((1, 0), 20, (20, 24, 2, 1)), ShareStateResponse::Done);
+    assert_eq!(world.initialize(1, 5), ShareStateResponse::Done);
+    assert_eq!(world.read(0), state(1, 20, &[(20, 24, 2, 1)]));
+
+    assert_eq!(world.initialize(2, 5), ShareStateResponse::Done);
+    assert_eq!(world.read(0), state(2, 5, &[]));
+}
+
 #[test]
 fn older_epochs_are_fenced() {
     let mut world = World::new(500);

@@ -145,7 +145,7 @@ impl GroupCoordinator {
     pub(in super::super) fn share_job_done(&mut self, token: ShareJobToken, outcomes: &Outcomes) {
         let Some(Running { group, completion }) = self.share.jobs.running.remove(&token) else { return };
         match completion {
-            JobCompletion::Initialized => self.partitions_initialized(&group, outcomes, None),
+            JobCompletion::Initialized => self.missing_initialized(&group, outcomes),
             JobCompletion::Altered(reply) => {
                 let reply = reply.map(|reply| reply.with_alter_errors(outcomes));
                 self.partitions_initialized(&group, outcomes, reply);

@@ -9,7 +9,7 @@ use ottla_protocol::types::{Offset, TopicId, Uuid};
 use super::super::coordinator::{GroupCoordinator, Reply};
 use super::super::interface::{GroupResponse, RequestContext};
 use super::super::modern::GroupUpdate;
-use super::change::StateTopic;
+use super::change::{Change, StateTopic};
 use super::describe::GROUP_TYPE;
 use super::jobs::{JobCompletion, Outcomes, PendingJob};
 use super::{Decision, Partitions, ShareGroup, ShareOperation, no_group};
@@ -122,8 +122,12 @@ impl GroupCoordinator {
         // Once the record is committed, the share coordinator resets the state. The response waits for that.
         let Some(group) = self.groups.get_mut::<ShareGroup>(&update.group) else { return };
         let mut decision = Decision::new(group);
+
+        // The new epoch distinguishes this reset from a retry of an earlier one. Source: KAFKA-20910.
+        let state_epoch = decision.group.group_epoch.saturating_add(1);
+        decision.apply(Change::Group(Some((state_epoch, decision.group.metadata_hash))));
         decision.begin_initializing(initializing);
-        let state_epoch = decision.group.group_epoch;
+
         let operation = ShareOperation::Initialize { state_epoch, partitions: offsets };
         update.append(decision);
         update.follow_up = Some(PendingJob { operation, completion: JobCompletion::Altered(reply) });

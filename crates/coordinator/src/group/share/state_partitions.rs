@@ -16,6 +16,9 @@ use crate::messages::ErrorCode;
 
 /// The name that is written for a deleted topic, as in Kafka.
 const UNKNOWN_TOPIC: &str = "<UNKNOWN>";
+/// The state epoch of a partition that was added to a topic of the group. It is below every group epoch, so
+/// that no retry of the initialization, however late, can reset the state.
+const ADDED_PARTITION_EPOCH: i32 = 0;
 
 impl ShareGroup {
     /// Replaces the state partition metadata. The update has no record if `state` is unchanged.
@@ -55,12 +58,14 @@ impl ShareGroup {
                 initialized.filter(has).is_some() || initializing.filter(has).is_some()
             };
 
-            let partitions: BTreeSet<i32> =
-                topic.partitions.keys().copied().filter(|partition| !known(partition)).collect();
-            if !partitions.is_empty() {
-                let topic_state = StateTopic { name: name.to_owned(), partitions, since_ms: now_ms };
-                missing.insert(topic.id, topic_state);
+            if topic.partitions.keys().all(known) {
+                continue;
             }
+
+            // The first initialization of a topic has all partitions, so that any later one is an added one.
+            let is_wanted = |partition: &i32| initialized.is_none() || !known(partition);
+            let partitions = topic.partitions.keys().copied().filter(is_wanted).collect();
+            missing.insert(topic.id, StateTopic { name: name.to_owned(), partitions, since_ms: now_ms });
         }
         missing
     }
@@ -88,27 +93,74 @@ impl Decision<'_> {
 
     /// Marks subscribed partitions without state as initializing, and returns the operation that initializes
     /// them.
+    ///
+    /// `share.auto.offset.reset` applies only to a topic that is new to the group. A partition that is added
+    /// later starts at offset 0, because all of its records are newer than the subscription.
+    /// Source: KAFKA-20742.
     pub(super) fn initialize_missing(
         &mut self,
         topics: &TopicsView,
         now_ms: i64,
         retry_interval_ms: i64,
     ) -> Option<ShareOperation> {
-        let missing = self.group.without_state(topics, now_ms, retry_interval_ms);
+        let mut missing = self.group.without_state(topics, now_ms, retry_interval_ms);
         if missing.is_empty() {
             return None;
         }
 
-        let partitions = missing.iter().map(|(id, topic)| {
-            (*id, topic.partitions.iter().map(|partition| (*partition, Offset::UNKNOWN)).collect())
-        });
-        let partitions = partitions.collect_map();
+        // An operation has one state epoch. So if both kinds are missing, the added partitions wait for the
+        // next heartbeat. They lose no records by that.
+        let initialized = self.group.state_partitions().initialized;
+        let operation = if missing.keys().all(|id| initialized.contains_key(id)) {
+            initialization(&missing, ADDED_PARTITION_EPOCH, Offset::ZERO)
+        } else {
+            missing.retain(|id, _| !initialized.contains_key(id));
+            initialization(&missing, self.group.group_epoch, Offset::UNKNOWN)
+        };
+
         self.begin_initializing(missing);
-        Some(ShareOperation::Initialize { state_epoch: self.group.group_epoch, partitions })
+        Some(operation)
     }
 }
 
+/// Returns the operation that initializes all partitions of `topics` at `start_offset`.
+fn initialization(
+    topics: &BTreeMap<TopicId, StateTopic>,
+    state_epoch: i32,
+    start_offset: Offset,
+) -> ShareOperation {
+    let starts =
+        |topic: &StateTopic| topic.partitions.iter().map(|index| (*index, start_offset)).collect_map();
+    let partitions = topics.iter().map(|(id, topic)| (*id, starts(topic))).collect_map();
+    ShareOperation::Initialize { state_epoch, partitions }
+}
+
 impl GroupCoordinator {
+    /// Handles the result of the initialization that a heartbeat has started.
+    pub(super) fn missing_initialized(&mut self, group_id: &Arc<str>, outcomes: &Outcomes) {
+        // A partition with a higher state epoch has state, for example from a reset whose result was lost.
+        let mut outcomes = outcomes.clone();
+        for error in outcomes.values_mut().filter(|error| **error == ErrorCode::FENCED_STATE_EPOCH) {
+            *error = ErrorCode::NONE;
+        }
+
+        // A topic that is new to the group fails as a whole. Otherwise its failed partitions would count as
+        // added ones in the retry, and start at offset 0.
+        let group = self.groups.get::<ShareGroup>(group_id);
+        let initialized = group.map(ShareGroup::initialized).unwrap_or_default();
+        let failures = outcomes.iter().filter(|(_, error)| **error != ErrorCode::NONE);
+        let failures = failures.map(|((topic_id, _), error)| (*topic_id, *error)).collect_map();
+        for ((topic_id, _), error) in &mut outcomes {
+            if let Some(failure) = failures.get(topic_id)
+                && !initialized.contains_key(topic_id)
+            {
+                *error = *failure;
+            }
+        }
+
+        self.partitions_initialized(group_id, &outcomes, None);
+    }
+
     /// Handles the result of an initialization. Successful partitions may be assigned, and failed ones are
     /// retried later.
     /// Source: Kafka `initializeShareGroupState`, `uninitializeShareGroupState`, which treat all partitions

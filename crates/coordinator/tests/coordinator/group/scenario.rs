@@ -201,7 +201,11 @@ impl World {
                 let name = words.plain.first().copied().unwrap_or("NONE");
                 let error = ErrorCode::all().find(|code| code.name() == name).unwrap_or(ErrorCode::NONE);
                 while let Some(job) = self.states.pop_front() {
-                    let outcomes = partitions_of_job(&job).map(|partition| (partition, error)).collect();
+                    // `states ERROR 1` fails only partition 1.
+                    let has_failed =
+                        |index: i32| words.plain.get(1).is_none_or(|only| only.parse() == Ok(index));
+                    let outcome = |index| if has_failed(index) { error } else { ErrorCode::NONE };
+                    let outcomes = partitions_of_job(&job).map(|id| (id, outcome(id.1))).collect();
                     self.handle(Input::ShareStateDone { job: job.token, outcomes });
                 }
             }

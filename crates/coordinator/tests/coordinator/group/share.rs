@@ -114,6 +114,42 @@ fn failed_state_initialization_is_retried() {
     );
 }
 
+/// KAFKA-20742.
+#[test]
+fn added_partition_starts_at_offset_zero() {
+    check(
+        r"
+        topics t=1              =>
+        share-beat a epoch=0    => writes a reads t; writes g epoch 2; writes a wants nothing; writes target epoch 2
+                                => writes a @2 has nothing; writes states initializing t:0
+                                => share-beat a: epoch 2 has nothing; initializes state 2 of t:0 at [-1]
+        states                  => writes states initialized t:0
+        topics t=3              =>
+        share-beat a epoch=2    => writes g epoch 3; writes states initializing t:1,2 initialized t:0
+                                => share-beat a: epoch 2; initializes state 0 of t:1,2 at [0]
+        states COORDINATOR_NOT_AVAILABLE 2 => writes states initialized t:0,1
+        share-beat a epoch=2    => writes states initializing t:2 initialized t:0,1
+                                => share-beat a: epoch 2; initializes state 0 of t:2 at [0]
+        states FENCED_STATE_EPOCH => writes states initialized t:0,1,2
+    ",
+    );
+}
+
+#[test]
+fn failed_partition_of_new_topic_does_not_count_as_added() {
+    check(
+        r"
+        topics t=2              =>
+        share-beat a epoch=0    => writes a reads t; writes g epoch 2; writes a wants nothing; writes target epoch 2
+                                => writes a @2 has nothing; writes states initializing t:0,1
+                                => share-beat a: epoch 2 has nothing; initializes state 2 of t:0,1 at [-1]
+        states COORDINATOR_NOT_AVAILABLE 1 => writes states
+        share-beat a epoch=2    => writes states initializing t:0,1; share-beat a: epoch 2
+                                => initializes state 2 of t:0,1 at [-1]
+    ",
+    );
+}
+
 #[test]
 fn state_initialization_is_retried_after_wall_clock_moves_back() {
     check(
@@ -174,7 +210,7 @@ fn admin_alters_offsets_and_deletes_empty_group() {
     check(
         r"
         topics t=2 u=1          =>
-        share-alter t-0=5       => writes states initializing t:0; initializes state 1 of t:0 at [5]
+        share-alter t-0=5       => writes g epoch 2; writes states initializing t:0; initializes state 2 of t:0 at [5]
         states                  => writes states initialized t:0; share-alter t-0=5: ok
         share-alter t-7=5       => share-alter t-7=5: UNKNOWN_TOPIC_OR_PARTITION
         share-alter t-0=-1      => share-alter t-0=-1: INVALID_REQUEST
@@ -183,7 +219,7 @@ fn admin_alters_offsets_and_deletes_empty_group() {
         share-delete t          => writes states deleting t; deletes state of t:0
         states                  => writes states; share-delete t: ok
         share-delete u          => share-delete u: UNKNOWN_TOPIC_OR_PARTITION
-        share-alter u-0=1       => writes states initializing u:0; initializes state 1 of u:0 at [1]
+        share-alter u-0=1       => writes g epoch 3; writes states initializing u:0; initializes state 3 of u:0 at [1]
         states                  => writes states initialized u:0; share-alter u-0=1: ok
         delete g                => writes states deleting u; deletes state of u:0
         states                  => writes target gone; writes states gone; writes g gone; delete g: ok
