@@ -163,7 +163,9 @@ fn revocation_ends_long_polls_without_later_records() {
         let response = wire::decode::<FetchRequest>(&frame, newest(ApiKey::Fetch));
         assert!(fetched(&response).iter().all(|(_, has_records)| !has_records), "{response:?}");
         let frame = cluster.take_frame(share_fetch).unwrap();
-        assert_eq!(wire::decode::<ShareFetchRequest>(&frame, newest(ApiKey::ShareFetch)).responses, []);
+        let response = wire::decode::<ShareFetchRequest>(&frame, newest(ApiKey::ShareFetch));
+        let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+        assert!(partitions.all(|data| data.records.is_empty() && data.acquired_records.is_empty()));
     });
 }
 

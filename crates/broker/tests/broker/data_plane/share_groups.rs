@@ -192,6 +192,23 @@ fn empty_share_fetch_completes_after_max_wait() {
 }
 
 #[test]
+fn partition_without_records_is_listed_once_after_it_joins_the_session() {
+    let mut host = start();
+    let mut listed = |epoch: i32, added: i32| {
+        let mut request = ShareFetchRequest { max_wait_ms: 0, ..share_fetch("a", epoch, &[]) };
+        request.topics[0].partitions[0].partition_index = added;
+        let response = host.call_deferred(&request);
+        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+        partitions.map(|data| (data.partition_index, data.error_code)).collect::<Vec<_>>()
+    };
+    assert_eq!(listed(0, 0), [(0, 0)]);
+    assert_eq!(listed(1, 0), []);
+    assert_eq!(listed(2, 1), [(1, 0)]);
+    assert_eq!(listed(3, 1), []);
+    assert_eq!(listed(0, 1), [(1, 0)], "a new session");
+}
+
+#[test]
 fn fetch_ends_early_if_it_waits_for_acknowledgements_of_its_own_member() {
     let mut host = start();
     let version = newest(ottla_protocol::api::ApiKey::ShareFetch);

@@ -67,6 +67,8 @@ struct Fetch {
     results: Vec<AcquiredPartition>,
     /// Errors of partitions that do not exist or are denied.
     missing: Vec<AcquiredPartition>,
+    /// Partitions that the response lists even without a result.
+    listed: Vec<PartitionId>,
     /// Set if this round only measures the available bytes, without acquiring records.
     is_probe: bool,
     /// Set if a shard has reported new records since the round began.
@@ -312,14 +314,8 @@ impl Fetch {
         context: &RequestContext,
         request: &ShareFetchRequest,
         quota_bytes_max: i32,
-        mut targets: Vec<PartitionId>,
+        targets: Vec<PartitionId>,
     ) -> Self {
-        // Rotate the partitions, so that none starves.
-        if !targets.is_empty() {
-            let rotation = usize::try_from(request.share_session_epoch).unwrap_or(0) % targets.len();
-            targets.rotate_left(rotation);
-        }
-
         let mut parts = Vec::<(ShardId, Vec<PartitionId>)>::new();
         let mut missing = Vec::new();
         for id in targets {
@@ -364,6 +360,7 @@ impl Fetch {
             is_visiting: false,
             results: Vec::new(),
             missing,
+            listed: Vec::new(),
             is_probe: false,
             has_new_records: false,
             is_done,
@@ -467,8 +464,13 @@ fn advance(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) {
 
     if let Some(DelayedOperation::Share(delayed)) = apis.state.purgatory.get_mut(waiter)
         && delayed.unacknowledged.is_empty()
-        && let Some(DelayedOperation::Share(delayed)) = apis.state.purgatory.take(waiter)
+        && let Some(DelayedOperation::Share(mut delayed)) = apis.state.purgatory.take(waiter)
     {
+        if let Some(fetch) = &mut delayed.fetch {
+            fetch.results.append(&mut fetch.missing);
+            let read: Vec<PartitionId> = fetch.parts.iter().flat_map(|(_, ids)| ids).copied().collect();
+            fetch.listed = apis.state.share_sessions.complete_fetch(&delayed.member, &read, &fetch.results);
+        }
         respond(apis.cx, *delayed);
     }
 }
@@ -584,7 +586,7 @@ fn respond(cx: &mut ShardContext, delayed: DelayedShareFetch) {
     match fetch {
         Some(mut fetch) => {
             fetch.results.append(&mut fetch.missing);
-            response::send_fetched(cx, &origin, &member.group, fetch.results, outcomes);
+            response::send_fetched(cx, &origin, &member.group, &fetch.listed, fetch.results, outcomes);
         }
         None => response::send_acknowledged(cx, &origin, &member.group, outcomes),
     }

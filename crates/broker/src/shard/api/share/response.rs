@@ -48,15 +48,20 @@ fn endpoints(cx: &ShardContext, origin: &RequestOrigin, leaders: &BTreeSet<i32>)
 }
 
 /// Sends the response to a ShareFetch: records from log files, and the results of its acknowledgements.
+/// The partitions in `listed` have an entry even if they have neither.
 pub(super) fn send_fetched(
     cx: &mut ShardContext,
     origin: &RequestOrigin,
     group: &str,
+    listed: &[PartitionId],
     results: Vec<AcquiredPartition>,
     outcomes: Outcomes,
 ) {
     // A partition has one entry for both the result of its acknowledgements and its acquired records.
     let mut partitions = BTreeMap::<PartitionId, (PartitionData, Option<Region>)>::new();
+    for id in listed {
+        partitions.entry(*id).or_default();
+    }
     for (id, outcome) in outcomes {
         let (data, _) = partitions.entry(id).or_default();
         if let Some((error, text)) = outcome {

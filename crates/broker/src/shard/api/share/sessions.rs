@@ -5,15 +5,16 @@
 //! previous connection then has no effect. Source: KIP-932; Kafka `ShareSessionCache`,
 //! `SharePartitionManager.newContext`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use ottla_protocol::budget::{Budget, Reservation, Tenant};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::PartitionId;
 
 use crate::budget::BrokerBudgets;
 use crate::request::ConnectionId;
-use crate::shard::rpc::share::Member;
+use crate::shard::rpc::share::{AcquiredPartition, Member};
 
 /// `ShareSessionEpoch` of a request that opens a session.
 pub(crate) const INITIAL_EPOCH: i32 = 0;
@@ -24,14 +25,24 @@ const PARTITIONS_MAX: usize = 100_000;
 /// Bytes of a session's list and set for one partition.
 const BYTES_PER_PARTITION: usize = 96;
 
+/// The condition on which the next response lists a partition.
+/// Source: Kafka `CachedSharePartition.maybeUpdateResponseData`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Listing {
+    /// The partition is new to the session, or its last result was an error.
+    Always,
+    /// The partition is listed only if it has records, an error or acknowledgements.
+    IfNotEmpty,
+}
+
 struct Session {
     /// The epoch that the next request must carry.
     epoch: i32,
     connection: ConnectionId,
-    /// The partitions, in the order in which they were added.
+    /// The partitions, in the order in which the next fetch reads them.
     partitions: Vec<PartitionId>,
     /// The same partitions, for lookups.
-    known: BTreeSet<PartitionId>,
+    known: BTreeMap<PartitionId, Listing>,
     memory: Reservation,
     _slot: Reservation,
 }
@@ -116,7 +127,7 @@ impl ShareSessions {
             epoch: INITIAL_EPOCH + 1,
             connection: request.connection,
             partitions: Vec::new(),
-            known: BTreeSet::new(),
+            known: BTreeMap::new(),
             memory: self.bytes.of(&request.tenant).reserve(0),
             _slot: slot,
         };
@@ -128,6 +139,19 @@ impl ShareSessions {
         let partitions = session.partitions.clone();
         self.sessions.insert(request.member, session);
         Ok(partitions)
+    }
+
+    /// Updates the member's session with the `results` of a fetch that has read the partitions in the order
+    /// `read`. Returns the partitions that the response must list even without a result.
+    pub fn complete_fetch(
+        &mut self,
+        member: &Member,
+        read: &[PartitionId],
+        results: &[AcquiredPartition],
+    ) -> Vec<PartitionId> {
+        let Some(session) = self.sessions.get_mut(member) else { return Vec::new() };
+        session.end_turns(read, results);
+        session.update_listings(read, results)
     }
 
     /// Returns `true` if the member has a session on this shard.
@@ -195,7 +219,8 @@ impl Session {
 
     fn add(&mut self, partitions: Vec<PartitionId>) {
         for added in partitions {
-            if self.partitions.len() < PARTITIONS_MAX && self.known.insert(added) {
+            if self.partitions.len() < PARTITIONS_MAX && !self.known.contains_key(&added) {
+                self.known.insert(added, Listing::Always);
                 self.partitions.push(added);
             }
         }
@@ -206,8 +231,41 @@ impl Session {
         for partition in partitions {
             self.known.remove(&partition);
         }
-        self.partitions.retain(|partition| self.known.contains(partition));
+        self.partitions.retain(|partition| self.known.contains_key(partition));
         debug_assert_eq!(self.partitions.len(), self.known.len(), "both have the same partitions");
+    }
+
+    /// Moves the partitions that have had their turn to the end: the first one with acquired records, and
+    /// those that were read before it. Each of them could have taken all of `max_records`.
+    ///
+    /// So every partition has a turn within as many fetches as there are partitions, and partitions with a
+    /// backlog alternate, however many idle ones lie between them. Source: KAFKA-21344.
+    fn end_turns(&mut self, read: &[PartitionId], results: &[AcquiredPartition]) {
+        let Some(first) = results.iter().find(|result| !result.acquired.is_empty()) else { return };
+        let idle = read.iter().copied().take_while(|id| *id != first.partition);
+        let ended = idle.chain([first.partition]).collect_set();
+
+        let moved: Vec<PartitionId> = self.partitions.extract_if(.., |id| ended.contains(id)).collect();
+        self.partitions.extend(moved);
+    }
+
+    /// Returns the partitions among `read` that must be listed even without a result, and records
+    /// which ones the next response must list.
+    fn update_listings(&mut self, read: &[PartitionId], results: &[AcquiredPartition]) -> Vec<PartitionId> {
+        let mut listed = Vec::new();
+        for id in read {
+            if let Some(listing @ Listing::Always) = self.known.get_mut(id) {
+                *listing = Listing::IfNotEmpty;
+                listed.push(*id);
+            }
+        }
+
+        for failed in results.iter().filter(|result| result.error.is_some()) {
+            if let Some(listing) = self.known.get_mut(&failed.partition) {
+                *listing = Listing::Always;
+            }
+        }
+        listed
     }
 }
 
