@@ -169,7 +169,7 @@ fn rejected_change_leaves_resource_unchanged() {
             "g",
             &[("consumer.session.timeout.ms", SET, Some("5"))],
             40,
-            "consumer.session.timeout.ms must be greater",
+            "consumer.session.timeout.ms must be in the range",
         ),
     ] {
         let mut scenario = scenario();

@@ -40,18 +40,9 @@ pub fn group_configs(
             continue;
         }
 
-        let value = group_int(key, configs, layers);
-        let bound = |key: &str| broker_int(key, layers);
-        if let Some(min_key) = min_key
-            && bound(min_key).is_some_and(|min| value < min)
-        {
-            return Err(ApiError::invalid_config(format!(
-                "{key} must be greater than or equal to {min_key}"
-            )));
-        }
-        if bound(max_key).is_some_and(|max| value > max) {
-            return Err(ApiError::invalid_config(format!("{key} must be less than or equal to {max_key}")));
-        }
+        let min = min_key.and_then(|min_key| broker_int(min_key, layers));
+        let max = broker_int(max_key, layers);
+        check_bounds(key, group_int(key, configs, layers), min, max)?;
     }
 
     for protocol in ["consumer", "share", "streams"] {
@@ -73,10 +64,9 @@ pub fn group_configs(
 /// Validates the configs of a streams group that have no upper bound in the broker's config.
 fn check_streams_configs(configs: &Configs, layers: &ConfigLayers) -> Result<(), ApiError> {
     let key = "streams.task.offset.interval.ms";
-    let min_key = "group.streams.min.task.offset.interval.ms";
-    let min = broker_int(min_key, layers);
-    if configs.contains_key(key) && min.is_some_and(|min| group_int(key, configs, layers) < min) {
-        return Err(ApiError::invalid_config(format!("{key} must be greater than or equal to {min_key}")));
+    if configs.contains_key(key) {
+        let min = broker_int("group.streams.min.task.offset.interval.ms", layers);
+        check_bounds(key, group_int(key, configs, layers), min, None)?;
     }
 
     match configs.get("streams.assignor.name").map(|name| name.trim()) {
@@ -86,6 +76,19 @@ fn check_streams_configs(configs: &Configs, layers: &ConfigLayers) -> Result<(),
              [sticky]."
         ))),
     }
+}
+
+/// Checks the `value` of `key` against the inclusive bounds that it has. The error states them.
+fn check_bounds(key: &str, value: i32, min: Option<i32>, max: Option<i32>) -> Result<(), ApiError> {
+    let rule = match (min, max) {
+        (Some(min), Some(max)) if value < min || value > max => {
+            format!("in the range {min} to {max} inclusive.")
+        }
+        (Some(min), None) if value < min => format!("greater than or equal to {min}"),
+        (None, Some(max)) if value > max => format!("less than or equal to {max}"),
+        _ => return Ok(()),
+    };
+    Err(ApiError::invalid_config(format!("{key} must be {rule}")))
 }
 
 /// Group keys, each with the broker keys for its minimum and maximum.
@@ -198,10 +201,14 @@ mod tests {
             code_and_text(group_configs("g", &configs_of(pairs), &ConfigMap::new(), &ConfigLayers::default()))
         };
         assert_eq!(check(&[("consumer.session.timeout.ms", "50000")]).0, 0);
-        assert_eq!(
-            check(&[("consumer.session.timeout.ms", "61000")]).1,
-            "consumer.session.timeout.ms must be less than or equal to group.consumer.max.session.timeout.ms"
-        );
+        for (key, value, rule) in [
+            ("consumer.session.timeout.ms", "61000", "in the range 45000 to 60000 inclusive."),
+            ("consumer.session.timeout.ms", "5", "in the range 45000 to 60000 inclusive."),
+            ("streams.num.standby.replicas", "3", "less than or equal to 2"),
+            ("streams.task.offset.interval.ms", "1", "greater than or equal to 15000"),
+        ] {
+            assert_eq!(check(&[(key, value)]), (40, format!("{key} must be {rule}")));
+        }
         for (key, valid, invalid) in [
             ("streams.task.offset.interval.ms", "15000", "14999"),
             ("streams.num.warmup.replicas", "20", "21"),
