@@ -17,6 +17,7 @@ use super::definition::{ConfigDef, UpdateMode};
 use super::layers::topic_synonyms;
 use super::min_isr::{MIN_INSYNC_REPLICAS, MinIsr};
 use super::reconcilers::{UNLISTED_TOPIC_KEYS, is_state};
+use super::static_config::listener_scoped;
 use super::table::{BROKER_SYNONYMS, GROUP_SYNONYMS};
 use super::{
     ConfigLayers, ConfigSource, broker_def, broker_defs, client_metrics_defs, group_def, group_defs,
@@ -255,11 +256,8 @@ pub fn cluster_default(layers: &ConfigLayers) -> Vec<ConfigEntry> {
 }
 
 fn broker_entry(name: &str, layers: &ConfigLayers) -> ConfigEntry {
-    let def = broker_def(name).or_else(|| {
-        // `listener.name.<listener>.<key>` has the type of `<key>`.
-        let (_, plain) = name.strip_prefix("listener.name.")?.split_once('.')?;
-        broker_def(plain).or_else(|| plain.split_once('.').and_then(|(_, key)| broker_def(key)))
-    });
+    // A listener's key has the type of the general key.
+    let def = broker_def(name).or_else(|| listener_scoped(name).and_then(broker_def));
     let is_sensitive = def.is_none_or(ConfigDef::is_sensitive);
 
     let value = match def {
@@ -292,11 +290,12 @@ fn node_id_alias(name: &str) -> Option<&'static str> {
     }
 }
 
-/// Returns the value in every layer that sets a broker key or its equivalent in another unit, highest
-/// precedence first. The list starts at the first entry for exactly this key.
+/// Returns the value in every layer that sets a broker key, its equivalent in another unit, or the general
+/// key of a listener's key, highest precedence first. The list starts at the first entry for exactly this
+/// key.
 fn broker_synonyms(name: &str, layers: &ConfigLayers, is_sensitive: bool) -> Vec<ConfigSynonym> {
-    let single = [name];
-    let names = names_of(name).unwrap_or(&single);
+    let with_general: Vec<&str> = [name].into_iter().chain(listener_scoped(name)).collect();
+    let names = names_of(name).unwrap_or(&with_general);
     let mut synonyms = Vec::new();
     let mut add = |name: &str, value: &str, source| {
         let value = if is_sensitive { None } else { Some(hide_passwords(value).into_owned()) };
@@ -427,6 +426,28 @@ pub fn def_of(kind: ConfigResourceType, name: &str) -> Option<&'static ConfigDef
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn synonyms_of_listener_key_end_with_general_key() {
+        let text = "listener.name.a.ssl.keystore.type=PEM\nssl.keystore.type=PKCS12\n\
+                    listener.name.a.plain.connections.max.reauth.ms=5\n";
+        let layers =
+            ConfigLayers::of_static(crate::config::StaticConfig::from_properties(text).unwrap().into());
+        let synonyms = |name| -> Vec<String> {
+            let synonyms = broker_entry(name, &layers).synonyms.into_iter();
+            synonyms.map(|synonym| format!("{}={}", synonym.name, synonym.value.unwrap())).collect()
+        };
+
+        assert_eq!(
+            synonyms("listener.name.a.ssl.keystore.type"),
+            ["listener.name.a.ssl.keystore.type=PEM", "ssl.keystore.type=PKCS12", "ssl.keystore.type=JKS"]
+        );
+        assert_eq!(synonyms("ssl.keystore.type"), ["ssl.keystore.type=PKCS12", "ssl.keystore.type=JKS"]);
+        assert_eq!(
+            synonyms("listener.name.a.plain.connections.max.reauth.ms"),
+            ["listener.name.a.plain.connections.max.reauth.ms=5", "connections.max.reauth.ms=0"]
+        );
+    }
 
     #[test]
     fn errors_match_kafka() {
