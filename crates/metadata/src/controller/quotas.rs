@@ -160,7 +160,10 @@ fn check_value(keys: &[(&str, Option<f64>)], key: &str, value: f64) -> Result<()
     let Some((_, integer_max)) = keys.iter().find(|(name, _)| *name == key) else {
         return reject(format!("Invalid configuration key {key}"));
     };
-    if value.is_nan() || value <= 0.0 {
+    if !value.is_finite() {
+        return reject(format!("Quota {key} must be a finite number"));
+    }
+    if value <= 0.0 {
         return reject(format!("Quota {key} must be greater than 0"));
     }
 

@@ -24,6 +24,8 @@ use crate::image::ScramMechanism;
 
 /// Valid iteration counts for the password hash.
 const ITERATIONS: RangeInclusive<i32> = 4096..=16384;
+/// Maximum size of a salt in bytes. Each login sends the salt to a client that has proved nothing yet.
+const SALT_SIZE_MAX: usize = 1024;
 const MECHANISMS: [ScramMechanism; 2] = [ScramMechanism::SHA_256, ScramMechanism::SHA_512];
 
 impl Controller {
@@ -41,7 +43,7 @@ impl Controller {
             request.deletions.iter().map(|deletion| (&deletion.name, self.delete_credential(deletion)));
         let upsertions = request.upsertions.iter().map(|upsertion| {
             let checked = self.check_credential(&upsertion.name, upsertion.mechanism);
-            let checked = checked.and_then(|()| check_iterations(upsertion.iterations));
+            let checked = checked.and_then(|()| check_hash(upsertion));
             (&upsertion.name, checked.map(|()| credential(upsertion).into()))
         });
 
@@ -131,12 +133,23 @@ impl Controller {
     }
 }
 
-fn check_iterations(iterations: i32) -> Result<(), ApiError> {
-    if iterations < *ITERATIONS.start() {
-        return Err(ApiError::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, "Too few iterations"));
+/// Checks the password hash of `upsertion`, whose mechanism must be known.
+fn check_hash(upsertion: &ScramCredentialUpsertion) -> Result<(), ApiError> {
+    let reject = |reason: String| Err(ApiError::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, reason));
+    if upsertion.iterations < *ITERATIONS.start() {
+        return reject("Too few iterations".into());
     }
-    if iterations > *ITERATIONS.end() {
-        return Err(ApiError::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, "Too many iterations"));
+    if upsertion.iterations > *ITERATIONS.end() {
+        return reject("Too many iterations".into());
+    }
+    if upsertion.salt.len() > SALT_SIZE_MAX {
+        return reject(format!("The salt may have at most {SALT_SIZE_MAX} bytes"));
+    }
+
+    // No password hashes to another size, so such a credential would lock its user out.
+    let size = if ScramMechanism(upsertion.mechanism) == ScramMechanism::SHA_256 { 32 } else { 64 };
+    if upsertion.salted_password.len() != size {
+        return reject(format!("The salted password must have {size} bytes"));
     }
     Ok(())
 }

@@ -370,7 +370,12 @@ fn invalid_quotas_are_rejected_with_kafka_messages() {
             "Invalid configuration key connection_creation_rate",
         ),
         (user, &[("producer_byte_rate", Some(0.0))], "Quota producer_byte_rate must be greater than 0"),
-        (user, &[("producer_byte_rate", Some(f64::NAN))], "Quota producer_byte_rate must be greater than 0"),
+        (user, &[("producer_byte_rate", Some(f64::NAN))], "Quota producer_byte_rate must be a finite number"),
+        (
+            user,
+            &[("request_percentage", Some(f64::INFINITY))],
+            "Quota request_percentage must be a finite number",
+        ),
         (user, &[("producer_byte_rate", Some(1.5))], "producer_byte_rate cannot be a fractional value."),
         (
             user,

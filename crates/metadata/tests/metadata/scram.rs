@@ -19,7 +19,7 @@ fn alter(scenario: &mut Scenario, remove: &[(&str, i8)], set: &[(&str, i8, i32)]
         mechanism,
         iterations,
         salt: "salt".into(),
-        salted_password: "salted".into(),
+        salted_password: vec![1; if mechanism == SHA_256 { 32 } else { 64 }].into(),
     };
     let request = AlterUserScramCredentialsRequest {
         deletions: remove.iter().map(deletion).collect(),
@@ -85,4 +85,35 @@ fn credentials_require_metadata_version_with_scram() {
     let old: MetadataVersion = "3.5-IV1".parse().unwrap();
     let mut scenario = Scenario::with_config(&[1], old, "");
     assert_eq!(alter(&mut scenario, &[], &[("alice", SHA_256, 4096)]), ["alice 35"]);
+}
+
+#[test]
+fn salt_and_salted_password_must_have_valid_sizes() {
+    let mut scenario = Scenario::new(&[1]);
+    for (mechanism, salt_size, hash_size, code) in [
+        (SHA_256, 1024, 32, 0),
+        (SHA_512, 16, 64, 0),
+        (SHA_256, 1025, 32, 93),
+        (SHA_256, 16, 64, 93),
+        (SHA_512, 16, 32, 93),
+        (SHA_256, 16, 0, 93),
+    ] {
+        let upsertion = ScramCredentialUpsertion {
+            name: "alice".into(),
+            mechanism,
+            iterations: 4096,
+            salt: vec![1; salt_size].into(),
+            salted_password: vec![1; hash_size].into(),
+        };
+        let request = AlterUserScramCredentialsRequest { deletions: Vec::new(), upsertions: vec![upsertion] };
+        let to_record = |_: &ScramCredentialUpsertion| UserScramCredentialRecord {
+            name: "alice".into(),
+            mechanism,
+            ..Default::default()
+        };
+
+        let response =
+            scenario.run(|controller, _| controller.alter_user_scram_credentials(&request, to_record));
+        assert_eq!(response.results[0].error_code, code, "{mechanism} {salt_size} {hash_size}");
+    }
 }
