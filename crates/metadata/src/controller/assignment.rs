@@ -10,7 +10,8 @@ use ottla_protocol::types::{BrokerId, DirectoryId, LeaderEpoch};
 use super::Controller;
 use super::placement::UsableBroker;
 use crate::api_error::ApiError;
-use crate::image::{CORDONED_BROKERS, LeaderRecoveryState, PartitionRegistration};
+use crate::config::NumberSet;
+use crate::image::{BrokerRegistration, CORDONED_BROKERS, LeaderRecoveryState, PartitionRegistration};
 
 impl Controller {
     /// Validates the manual assignment of one partition. `replication_factor` is that of the preceding
@@ -52,6 +53,27 @@ impl Controller {
             )),
             _ => Ok(()),
         }
+    }
+
+    /// Checks that `replicas` add no cordoned broker to the `current` replicas of a partition.
+    ///
+    /// A cordoned broker may keep a replica. Apache Kafka refuses that too, so that two cordoned brokers of
+    /// one partition cannot be drained one after the other.
+    ///
+    /// Errors: `INVALID_REPLICA_ASSIGNMENT`.
+    /// Source: KAFKA-20832.
+    pub(super) fn check_cordons(&self, replicas: &[i32], current: &[BrokerId]) -> Result<(), ApiError> {
+        let listed = self.broker_set(CORDONED_BROKERS);
+        let added = replicas.iter().copied().map(BrokerId).filter(|id| !current.contains(id));
+        let mut brokers = added.filter_map(|id| self.latest.cluster.broker(id));
+        let Some(cordoned) = brokers.find(|broker| self.is_cordoned(broker, &listed)) else { return Ok(()) };
+
+        let id = cordoned.id;
+        let reason = format!(
+            "The manual partition assignment adds broker {id}, which is cordoned and gets no new replicas. \
+             `ottla cluster uncordon {id}` ends that."
+        );
+        Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, reason))
     }
 
     /// Builds a new partition. The active replicas form the ISR. The leader is the first of them that is not
@@ -98,19 +120,21 @@ impl Controller {
         })
     }
 
-    /// Returns the registered brokers that are not listed in [`CORDONED_BROKERS`] and have an uncordoned log
-    /// directory. Brokers in controlled shutdown are reported as fenced.
+    /// Returns the registered brokers that are not cordoned. Brokers in controlled shutdown are reported as
+    /// fenced.
     pub(super) fn uncordoned_brokers(&self) -> impl Iterator<Item = UsableBroker> {
-        let with_cordoned = self.metadata_version().is_cordoned_log_dirs_supported();
         let listed = self.broker_set(CORDONED_BROKERS);
-        let brokers =
-            self.latest.cluster.brokers.values().filter(move |broker| !listed.contains(broker.id.0));
-        brokers.filter(move |broker| !with_cordoned || broker.has_uncordoned_dir()).map(|broker| {
-            UsableBroker {
-                id: broker.id,
-                rack: broker.rack.clone(),
-                is_fenced: broker.fenced || broker.in_controlled_shutdown,
-            }
+        let brokers = self.latest.cluster.brokers.values();
+        brokers.filter(move |broker| !self.is_cordoned(broker, &listed)).map(|broker| UsableBroker {
+            id: broker.id,
+            rack: broker.rack.clone(),
+            is_fenced: broker.fenced || broker.in_controlled_shutdown,
         })
+    }
+
+    /// Returns `true` if `broker` is `listed` in [`CORDONED_BROKERS`], or has only cordoned log directories.
+    fn is_cordoned(&self, broker: &BrokerRegistration, listed: &NumberSet) -> bool {
+        let has_cordons = self.metadata_version().is_cordoned_log_dirs_supported();
+        listed.contains(broker.id.0) || (has_cordons && !broker.has_uncordoned_dir())
     }
 }

@@ -210,7 +210,11 @@ impl Controller {
         }
 
         let factor = usize::try_from(replication_factor(topic)?).unwrap_or(0);
-        lists.iter().try_for_each(|list| self.check_manual_assignment(list, Some(factor)))
+        for list in lists {
+            self.check_manual_assignment(list, Some(factor))?;
+            self.check_cordons(list, &[])?;
+        }
+        Ok(())
     }
 }
 

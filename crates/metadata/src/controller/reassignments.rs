@@ -126,8 +126,9 @@ impl Controller {
                 self.check_manual_assignment(target, None)?;
 
                 // A drain may have cordoned a broker since the balancer has decided.
-                if is_conditional && self.adds_cordoned_broker(partition, target) {
-                    return Err(ErrorCode::INVALID_UPDATE_VERSION.into());
+                match self.check_cordons(target, &partition.replicas) {
+                    Err(_) if is_conditional => return Err(ErrorCode::INVALID_UPDATE_VERSION.into()),
+                    checked => checked?,
                 }
 
                 if !allow_replication_factor_change {
@@ -137,11 +138,6 @@ impl Controller {
                 Ok(self.change_reassignment(topic, index, partition, target))
             }
         }
-    }
-
-    fn adds_cordoned_broker(&self, partition: &PartitionRegistration, target: &[i32]) -> bool {
-        let mut added = target.iter().copied().map(BrokerId).filter(|id| !partition.replicas.contains(id));
-        added.any(|id| self.uncordoned_brokers().all(|broker| broker.id != id))
     }
 
     /// Returns the record that starts a reassignment to the replicas `target` and replaces any ongoing one,

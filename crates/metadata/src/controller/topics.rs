@@ -438,6 +438,7 @@ impl Creation<'_> {
             }
 
             self.controller.check_manual_assignment(&assignment.broker_ids, replication_factor)?;
+            self.controller.check_cordons(&assignment.broker_ids, &[])?;
             replication_factor = Some(assignment.broker_ids.len());
 
             let replicas = assignment.broker_ids.iter().copied().map(BrokerId).collect();

@@ -574,3 +574,18 @@ fn replaced_reassignment_keeps_adding_replica_in_elr() {
     move_partition_0(&mut scenario, &[1, 2]);
     assert_eq!(electable(&scenario, 0), "1 / 1 / 3");
 }
+
+#[test]
+fn reassignment_may_keep_but_not_add_a_cordoned_broker() {
+    let mut scenario = Scenario::new(&[1, 2, 3, 4]);
+    scenario.create_ok(assigned("a", &[&[1, 2]]));
+    for id in 1..=3 {
+        let cordoned_log_dirs = Some(vec![Uuid::from_u128(2000 + u128::try_from(id).unwrap())]);
+        scenario.heartbeat(id, BrokerHeartbeatRequest { cordoned_log_dirs, ..Default::default() });
+    }
+
+    assert_eq!(reassign(&mut scenario, Some(&[1, 3]), true).0, 39);
+    assert_eq!(reassign(&mut scenario, Some(&[1, 4]), true).0, 0, "a drain of 2");
+    assert_eq!(reassign(&mut scenario, None, true).0, 0, "its cancellation");
+    assert_eq!(assignment(&scenario), "1,2 + -");
+}

@@ -400,3 +400,17 @@ fn stopping_or_fully_cordoned_brokers_get_no_replicas() {
     let topic = scenario.image().topics.by_name("a").unwrap();
     assert!(topic.partitions.values().all(|partition| partition.replicas == [BrokerId(1)]));
 }
+
+#[test]
+fn manual_assignment_to_cordoned_broker_is_refused() {
+    let mut scenario = Scenario::new(&[1, 2, 3]);
+    scenario.create_ok(assigned("a", &[&[1]]));
+    let cordoned = vec![Uuid::from_u128(2002)];
+    scenario.heartbeat(2, BrokerHeartbeatRequest { cordoned_log_dirs: Some(cordoned), ..Default::default() });
+    scenario.store_config(&ConfigResource::cluster_default(), "ottla.cordoned.brokers", Some("3"));
+
+    for (broker, code) in [(2, 39), (3, 39), (1, 0)] {
+        assert_eq!(scenario.create(vec![assigned("b", &[&[broker]])])[0].1, code, "{broker}");
+        assert_eq!(add_partitions(&mut scenario, "a", 2, Some(&[&[broker]])).0, code, "{broker}");
+    }
+}
