@@ -37,7 +37,7 @@ use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::Offset;
 use ottla_protocol::wire::{Reader, Writer};
 
-use super::controller::{QuorumController, with_context};
+use super::controller::QuorumController;
 use super::{Node, NodeEffect, NodeFailure, Phase};
 use crate::audit_queue::author_of;
 use crate::message::{NodeRequest, NodeResponse, ProducerIdBlock};
@@ -204,8 +204,7 @@ impl Node {
             self.time_account = None;
         }
 
-        let is_on_controller_listener =
-            self.controller_listeners.iter().any(|name| **name == *request.context.listener);
+        let is_on_controller_listener = self.is_on_controller_listener(&request);
         let Some(is_active) = self.control.as_ref().map(QuorumController::is_active) else {
             // The metadata log is closed, so the node is about to exit.
             self.effects.push_back(respond(&request, None));
@@ -290,6 +289,10 @@ impl Node {
         self.run_handler(handler, request, is_from_client)
     }
 
+    fn is_on_controller_listener(&self, request: &NodeRequest) -> bool {
+        self.controller_listeners.iter().any(|name| **name == *request.context.listener)
+    }
+
     /// Checks the epoch of a mirror's request against the image from which this node would serve it.
     fn check_synchronizer_epoch(&self, request: &NodeRequest) -> Result<(), ErrorCode> {
         let configs = match &self.control {
@@ -322,11 +325,7 @@ impl Node {
             }
             NodeApi::CreatePartitions => {
                 let timeout = |request: &CreatePartitionsRequest| request.timeout_ms;
-                let has_passed_broker = is_from_client || request.envelope.is_some();
-                self.decide_within(request, timeout, |controller, request, context| {
-                    context.is_forwarded = has_passed_broker;
-                    controller.create_partitions(request, context)
-                })
+                self.decide_within(request, timeout, Controller::create_partitions)
             }
             NodeApi::ElectLeaders => {
                 let timeout = |request: &ElectLeadersRequest| request.timeout_ms;
@@ -571,10 +570,16 @@ impl Node {
         // Records get their timestamps from the corrected clock. With a clock that is behind, a topic would
         // seem to have entered the trash earlier than it did, and would be purged too early.
         let corrected_now = self.shared_clock().for_timestamps(now);
-        let controller = &self.control().controller;
-        let mut outcome = with_context(corrected_now, seed, version, |context| {
-            decide(controller, &body, &mut RequestContext { access: &access, quota: &mut quota, ..*context })
-        });
+        let is_forwarded = request.envelope.is_some() || !self.is_on_controller_listener(&request);
+        let mut context = RequestContext {
+            now: corrected_now,
+            seed,
+            api_version: version,
+            is_forwarded,
+            access: &access,
+            quota: &mut quota,
+        };
+        let mut outcome = decide(&self.control().controller, &body, &mut context);
 
         // The broker of a forwarded request learns only from the response how much time its client has used.
         let throttle =
