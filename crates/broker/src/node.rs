@@ -780,8 +780,9 @@ impl Node {
     fn commit(&mut self) -> Result<(), NodeFailure> {
         let committed = self.control().commit()?;
         let is_new = committed.is_some();
-        let has_new_configs =
-            committed.as_ref().is_some_and(|committed| committed.changes.has_broker_configs());
+        let changes = committed.as_ref().map(|committed| &committed.changes);
+        let has_new_settings =
+            changes.is_some_and(|changes| changes.has_broker_configs() || changes.features);
 
         if let Some(committed) = committed {
             let now = self.now.wall;
@@ -799,8 +800,8 @@ impl Node {
             self.effects.push_back(delayed.into_effect());
         }
 
-        if has_new_configs && self.phase == Phase::Running {
-            // `cordoned.log.dirs` may have changed.
+        if has_new_settings && self.phase == Phase::Running {
+            // `cordoned.log.dirs` may have changed, or the metadata version may have begun to support it.
             self.report_directories();
             self.apply_accepted_clock();
         }

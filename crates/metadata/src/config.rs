@@ -9,6 +9,7 @@
 //! * [`describe`] builds DescribeConfigs responses; [`markdown`] generates the reference documentation.
 
 mod broker;
+pub(crate) mod cordons;
 mod definition;
 pub mod describe;
 pub mod flows;

@@ -1,6 +1,7 @@
 //! The static config of a node: the configuration file, overridden by command-line settings.
 
 use std::collections::BTreeMap;
+use std::path::{Component, Path, PathBuf};
 
 use ottla_protocol::collect::CollectTree;
 
@@ -32,6 +33,8 @@ pub enum StaticConfigError {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StaticConfig {
     values: BTreeMap<String, String>,
+    /// The directory at which relative paths start; empty if it is unknown.
+    working_dir: PathBuf,
 }
 
 impl StaticConfig {
@@ -45,6 +48,19 @@ impl StaticConfig {
     /// Sets a value, replacing any previous one.
     pub fn set(&mut self, key: impl Into<String>, value: impl Into<String>) {
         self.values.insert(key.into(), value.into());
+    }
+
+    /// Sets the directory at which relative paths start. The core cannot ask the operating system for it.
+    pub fn set_working_dir(&mut self, path: PathBuf) {
+        self.working_dir = path;
+    }
+
+    /// Returns `true` if both paths have the same absolute form. Does not follow links.
+    pub(super) fn is_same_path(&self, one: impl AsRef<Path>, other: impl AsRef<Path>) -> bool {
+        let absolute = |path: &Path| -> PathBuf {
+            self.working_dir.join(path).components().filter(|part| *part != Component::CurDir).collect()
+        };
+        absolute(one.as_ref()) == absolute(other.as_ref())
     }
 
     /// Returns the value of `key`, if it is set.
@@ -99,7 +115,8 @@ pub(super) fn listener_scoped(key: &str) -> Option<&str> {
 
 impl<K: Into<String>, V: Into<String>> FromIterator<(K, V)> for StaticConfig {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
-        Self { values: entries.into_iter().map(|(key, value)| (key.into(), value.into())).collect_map() }
+        let values = entries.into_iter().map(|(key, value)| (key.into(), value.into())).collect_map();
+        Self { values, working_dir: PathBuf::new() }
     }
 }
 

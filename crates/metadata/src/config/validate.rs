@@ -415,7 +415,7 @@ pub fn effective_broker_config(
     per_broker: bool,
 ) -> Result<(), ApiError> {
     let reject = |reason: String| Err(ApiError::invalid_request(reason));
-    let changes_cordon = changes_any(configs, current.broker(), &["cordoned.log.dirs"]);
+    let changes_cordon = changes_any(configs, current.broker(), &[super::cordons::CORDONED_LOG_DIRS]);
     let configs = configs.iter().map(|(key, value)| (Arc::from(&**key), Arc::from(&**value))).collect();
     let layers = &current.with_dynamic(configs, per_broker);
 
@@ -438,26 +438,8 @@ pub fn effective_broker_config(
         return Ok(());
     }
     listeners::check_change(current, &config.node)?;
-    if !changes_cordon {
-        return Ok(());
-    }
-
-    let cordoned = &config.node.cordoned_log_dirs;
-    let log_dirs = &config.node.log_dirs;
-    if cordoned.iter().any(|dir| dir == "*") {
-        if cordoned.len() > 1 {
-            return reject("When cordoned.log.dirs is set to *, it must not contain other values".into());
-        }
-        return Ok(());
-    }
-
-    let missing: Vec<&str> =
-        cordoned.iter().filter(|dir| !log_dirs.contains(dir)).map(String::as_str).collect();
-    if !missing.is_empty() {
-        return reject(format!(
-            "All entries in cordoned.log.dirs must be present in log.dirs or log.dir. Missing entries : {}",
-            missing.join(", ")
-        ));
+    if changes_cordon {
+        super::cordons::check(layers, &config.node)?;
     }
     Ok(())
 }

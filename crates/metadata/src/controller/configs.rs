@@ -27,6 +27,7 @@ use super::followed::update_link_scope;
 use super::protection::check_protected_change;
 use super::{Controller, Outcome, RequestContext, TopicAccess};
 use crate::api_error::{ApiError, code_and_message};
+use crate::config::cordons::CORDONED_LOG_DIRS;
 use crate::config::flows::{self, FLOW_USER};
 use crate::config::followed::{FOLLOWED, LINK_SCOPE};
 use crate::config::min_isr::{MIN_INSYNC_REPLICAS, MIN_ISR_AUTOMATIC, TWO_COPIES_ENABLE};
@@ -36,7 +37,6 @@ use crate::image::{ConfigMap, ConfigResource, ConfigResourceType, ZOOKEEPER_ROLL
 use crate::policy::{Checker, Policies};
 use crate::topic_name::REMOTE_LOG_METADATA;
 
-const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 /// Maximum length of a config value in bytes. A `ConfigRecord` cannot hold more.
 pub(super) const VALUE_LENGTH_MAX: usize = 32_767;
 /// Maximum number of leaderless partitions whose ELR survives a change of `min.insync.replicas`. All records

@@ -136,6 +136,8 @@ impl Supervisor {
         wait_reason.send_replace(None);
         config = BrokerConfig::resolve(&ConfigLayers::of_static(Arc::new(static_config.clone())))?;
 
+        // A process may have no working directory, and then cannot use relative paths either.
+        static_config.set_working_dir(std::env::current_dir().unwrap_or_default());
         let static_config = Arc::new(static_config);
         let limits = ProcessLimits::read();
         let shard_count = if config.node.roles.broker { threads::shard_count(&config, limits) } else { 0 };

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use ottla_metadata::config::{ConfigValue, broker_def};
 use ottla_metadata::image::{LeaderRecoveryState, MetadataImage};
 use ottla_protocol::messages::Message;
 use ottla_protocol::messages::alter_partition_request::{
@@ -19,10 +18,6 @@ use ottla_storage::{StorageError, incarnation};
 
 use crate::node::controller::with_context;
 use crate::node::{DesiredBrokerState, Node, NodeEffect, NodeFailure, Phase};
-
-const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
-/// The value of `cordoned.log.dirs` that matches every directory.
-const ALL: &str = "*";
 
 impl Node {
     /// Handles a failed job of the control plane on a log directory: notifies the shards, and takes the
@@ -127,11 +122,8 @@ impl Node {
     /// controller has none on record.
     pub(in crate::node) fn cordoned_log_dirs(&self) -> Option<Vec<Uuid>> {
         let control = self.control.as_ref()?;
-        let value = broker_def(CORDONED_LOG_DIRS).and_then(|def| control.layers(&self.published).value(def));
-        let Some(ConfigValue::List(paths)) = value else { return None };
-
-        let is_cordoned = |path: &str| paths.iter().any(|cordoned| cordoned == ALL || cordoned == path);
-        let cordoned = self.log_dirs.iter().filter(|handle| is_cordoned(&handle.path.to_string_lossy()));
+        let layers = control.layers(&self.published);
+        let cordoned = self.log_dirs.iter().filter(|handle| layers.is_cordoned(&handle.path));
         let cordoned: Vec<_> = cordoned.map(|handle| handle.directory_id.0).collect();
 
         let latest = if control.is_active() { control.controller.image() } else { &*self.published };

@@ -252,6 +252,38 @@ fn cordoned_directories_are_reported_to_controller() {
     }
 }
 
+#[test]
+fn request_to_controller_may_only_remove_cordons() {
+    use super::authorization::{Via, call, user};
+    let mut harness = Harness::start(&SimulatedDisk::new(0), &setup(""), 1);
+    for (via, value, code) in [
+        (Via::Controller, "/a", 40),
+        (Via::Broker, "/a,/b", 0),
+        (Via::Controller, "/a", 0),
+        (Via::Controller, "/a,/b", 40),
+        (Via::Envelope, "/a,/b", 0),
+    ] {
+        let request = super::configs::incremental("1", "cordoned.log.dirs", value);
+        let response = call(&mut harness, via, &user("admin"), &request);
+        assert_eq!(response.responses[0].error_code, code, "{via:?} {value}");
+    }
+}
+
+#[test]
+fn static_cordon_is_reported_once_metadata_version_supports_it() {
+    use ottla_protocol::messages::feature_level_record::FeatureLevelRecord;
+    let setup = NodeSetup { release_version: "4.2".parse().ok(), ..setup("cordoned.log.dirs=*\n") };
+    let mut harness = Harness::start(&SimulatedDisk::new(0), &setup, 1);
+    let is_open =
+        |harness: &Harness| harness.node.image().cluster.broker(BrokerId(1)).unwrap().has_uncordoned_dir();
+    assert!(is_open(&harness));
+
+    let upgrade = FeatureLevelRecord { name: "metadata.version".into(), feature_level: 30 };
+    harness.node.append(Outcome { records: vec![upgrade.into()], response: (), atomic: true }).unwrap();
+    harness.run();
+    assert!(!is_open(&harness));
+}
+
 /// Creates the directory of a topic's first partition with a non-empty segment, as a shard would.
 fn create_replica_dir(disk: &SimulatedDisk, image: &MetadataImage, topic: &str) {
     let id = image.topics.by_name(topic).unwrap().id;

@@ -48,6 +48,9 @@ pub(crate) fn handle(
         topics.entry((dir_index, &**partition.topic())).or_default().push(describe_copy(partition, &copy));
     }
 
+    // In an older metadata version, the controller knows of no cordon, and assigns replicas regardless.
+    let has_cordons = cx.image.features.metadata_version_or_minimum().is_cordoned_log_dirs_supported();
+
     let results = replicas.log_dirs().iter().enumerate().map(|(dir_index, dir)| {
         let log_dir = dir.path.display().to_string();
         if dir.is_offline {
@@ -72,7 +75,7 @@ pub(crate) fn handle(
                 .collect(),
             total_bytes: bytes(space.map(|space| space.total)),
             usable_bytes: bytes(space.map(|space| space.usable)),
-            is_cordoned: dir.is_cordoned,
+            is_cordoned: has_cordons && dir.is_cordoned,
         }
     });
     DescribeLogDirsResponse { results: results.collect(), ..DescribeLogDirsResponse::default() }

@@ -1,7 +1,7 @@
 //! The log directories as a shard sees them: the directory of each replica, and the placement of new ones.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_metadata::disk_space;
@@ -298,12 +298,10 @@ impl LogDirs {
         self.was_used
     }
 
-    /// Cordons exactly the directories with these paths; `*` matches all.
-    pub fn cordon(&mut self, paths: &[String]) {
+    /// Cordons exactly the directories whose paths satisfy `is_cordoned`.
+    pub fn cordon(&mut self, is_cordoned: impl Fn(&Path) -> bool) {
         for dir in &mut self.dirs {
-            // A configured path may be relative to the broker's working directory.
-            let is_match = |path: &String| path == "*" || dir.path.ends_with(path.trim_start_matches("./"));
-            dir.is_cordoned = paths.iter().any(is_match);
+            dir.is_cordoned = is_cordoned(&dir.path);
         }
     }
 
@@ -454,16 +452,16 @@ mod tests {
     #[test]
     fn cordoned_directory_gets_no_replica_unless_all_are_cordoned() {
         let mut dirs = dirs(&[0, 5], &[]);
-        dirs.cordon(&["/0".into(), "/elsewhere".into()]);
+        dirs.cordon(|path| path == Path::new("/0"));
         assert_eq!(dirs.choose(ANYWHERE, ShardId(0)), Placement::Online(1));
         assert_eq!(
             dirs.choose(Some(id(0)), ShardId(0)),
             Placement::Online(0),
             "an assignment overrides the cordon"
         );
-        dirs.cordon(&["*".into()]);
+        dirs.cordon(|_| true);
         assert_eq!(dirs.choose(ANYWHERE, ShardId(0)), Placement::Online(0));
-        dirs.cordon(&[]);
+        dirs.cordon(|_| false);
         assert_eq!(dirs.choose(ANYWHERE, ShardId(0)), Placement::Online(0));
     }
 }

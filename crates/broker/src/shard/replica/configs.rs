@@ -53,11 +53,17 @@ impl ReplicaManager {
             }
         };
 
-        self.logs.dirs_mut().cordon(&config.node.cordoned_log_dirs);
+        self.apply_cordons(cx);
         self.logs.cleaner().reconfigure(now.mono, &config.log_manager);
 
         let old = std::mem::replace(&mut cx.config, config);
         Self::reset_raised_throttles(cx, &old);
+    }
+
+    /// Marks the log directories that `cordoned.log.dirs` names.
+    pub(super) fn apply_cordons(&mut self, cx: &ShardContext) {
+        let layers = cx.source.layers(&cx.image);
+        self.logs.dirs_mut().cordon(|path| layers.is_cordoned(path));
     }
 
     /// Resets each quota whose rate is higher than in the `old` config. At a low rate, one large transfer can

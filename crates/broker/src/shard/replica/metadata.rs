@@ -44,7 +44,7 @@ impl ReplicaManager {
     /// Creates the replicas of the first metadata image.
     pub(crate) fn start(&mut self, cx: &mut ShardContext, now: Now) {
         let image = Arc::clone(&cx.image);
-        self.logs.dirs_mut().cordon(&cx.config.node.cordoned_log_dirs);
+        self.apply_cordons(cx);
 
         // The trash is loaded first, because the replicas of a restored topic take their directories from it.
         self.trash.load(cx, &mut self.logs);

@@ -130,6 +130,16 @@ fn cordoned_directory_gets_no_new_replicas_and_is_described_as_cordoned() {
 }
 
 #[test]
+fn cordon_is_not_described_before_its_metadata_version() {
+    let mut host = setup::broker();
+    host.publish(&[metadata::broker_config("cordoned.log.dirs", Some("*"))]);
+    for (level, is_cordoned) in [(29, false), (30, true)] {
+        host.publish(&[metadata::feature("metadata.version", level)]);
+        assert_eq!(host.call(&DescribeLogDirsRequest { topics: None }).results[0].is_cordoned, is_cordoned);
+    }
+}
+
+#[test]
 fn leader_reports_recovery_after_unclean_election() {
     let mut host = setup::broker();
     host.call(&produce(1, batch(host.now, &["a"])));
