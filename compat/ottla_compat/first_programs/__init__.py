@@ -1,1 +1,1 @@
-"""The programs of docs/guide/first-programs.md."""
+"""The programs of examples/first-programs.md."""

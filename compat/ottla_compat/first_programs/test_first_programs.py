@@ -1,4 +1,4 @@
-"""Follows each section of docs/guide/first-programs.md in an empty directory, as a reader would.
+"""Follows each section of examples/first-programs.md in an empty directory, as a reader would.
 
 A block after "Save this as `FILE`:" is written to that file, and a shell block is run. The only change is the
 broker's address. The last command is the consumer, which is killed once it has printed the documented line.
@@ -17,7 +17,7 @@ from ottla_compat.lib import paths
 
 pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
 
-PAGE = pathlib.Path(paths.ROOT, "docs", "guide", "first-programs.md")
+PAGE = pathlib.Path(paths.ROOT, "examples", "first-programs.md")
 BLOCK = re.compile(r"(?:Save this as\s`([^`]+)`:\n\n)?```(\w*)\n(.*?)```", re.DOTALL)
 TOOLS = {"Java": "mvn", "Python": "python3", "Go": "go", "Rust": "cargo"}
 

@@ -17,7 +17,7 @@ from ottla_compat.guide.runner import Runner
 from ottla_compat.guide.shell import Shell
 from ottla_compat.lib import clients, javatools, paths
 
-SECURE_CLIENTS = "docs/guide/security/clients.md"
+SECURE_CLIENTS = "docs/guide/clients.md"
 KAFKA_SCRIPTS = {
     "kafka-console-consumer.sh": "org.apache.kafka.tools.consumer.ConsoleConsumer",
     "kafka-console-producer.sh": "org.apache.kafka.tools.ConsoleProducer",
