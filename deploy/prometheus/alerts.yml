@@ -9,7 +9,7 @@ groups:
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.job }} have no leader"
           description: Start the brokers of their replicas. The log line "partition offline" names them.
-          runbook: docs/guide/monitoring/runbooks.md#ottlaofflinepartitions
+          runbook: docs/guide/troubleshooting.md#partitions-are-offline
 
       - alert: OttlaNoActiveController
         expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount) != 1
@@ -18,7 +18,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has {{ $value }} active controllers instead of one"
           description: Leaders cannot fail over. Check that a majority of the controllers is reachable.
-          runbook: docs/guide/monitoring/runbooks.md#ottlanoactivecontroller
+          runbook: docs/guide/troubleshooting.md#there-is-no-active-controller
 
       - alert: OttlaUnderMinIsrPartitions
         expr: kafka_server_replicamanager_underminisrpartitioncount > 0
@@ -27,7 +27,7 @@ groups:
         annotations:
           summary: "{{ $value }} partitions on {{ $labels.instance }} are below min.insync.replicas"
           description: They reject records with acks=all. Start or repair the brokers of their other replicas.
-          runbook: docs/guide/monitoring/runbooks.md#ottlaunderminisrpartitions
+          runbook: docs/guide/troubleshooting.md#replicas-are-out-of-sync
 
       - alert: OttlaUnderReplicatedPartitions
         expr: kafka_server_replicamanager_underreplicatedpartitions > 0
@@ -36,7 +36,7 @@ groups:
         annotations:
           summary: "{{ $value }} partitions on {{ $labels.instance }} are under-replicated"
           description: A follower is down or slow. `ottla diagnose` names it.
-          runbook: docs/guide/monitoring/runbooks.md#ottlaunderreplicatedpartitions
+          runbook: docs/guide/troubleshooting.md#replicas-are-out-of-sync
 
       - alert: OttlaNodeDown
         # Selects the targets that have been Ottla nodes, whatever the name of their job.
@@ -46,7 +46,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot be scraped"
           description: Check the process, its log and ottla.http.listener.
-          runbook: docs/guide/monitoring/runbooks.md#ottlanodedown
+          runbook: docs/guide/troubleshooting.md#a-node-is-down
 
       - alert: OttlaNodeRestarting
         expr: changes(process_start_time_seconds[15m]) > 2 and on (job, instance) ottla_build_info
@@ -55,7 +55,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has restarted {{ $value }} times in 15 minutes"
           description: Read the last lines before each "node starting" in its log, and check its memory limit.
-          runbook: docs/guide/monitoring/runbooks.md#ottlanoderestarting
+          runbook: docs/guide/troubleshooting.md#a-node-keeps-crashing
 
   - name: ottla-replication
     rules:
@@ -66,7 +66,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has elected a leader that may lack committed records"
           description: The log line "unclean leader election" names the partition.
-          runbook: docs/guide/monitoring/runbooks.md#ottlauncleanleaderelection
+          runbook: docs/guide/troubleshooting.md#partitions-are-offline
 
       - alert: OttlaIsrFlapping
         # The restart of a broker changes ISRs only once, so it is out of the range before `for` has passed.
@@ -78,7 +78,7 @@ groups:
         annotations:
           summary: The ISRs of {{ $labels.instance }} keep changing
           description: A follower's disk, network or CPU is overloaded. The log line "ISR shrank" names it.
-          runbook: docs/guide/monitoring/runbooks.md#ottlaisrflapping
+          runbook: docs/guide/troubleshooting.md#replicas-are-out-of-sync
 
       - alert: OttlaPreferredReplicaImbalance
         expr: max by (job) (kafka_controller_kafkacontroller_preferredreplicaimbalancecount) > 0
@@ -87,7 +87,7 @@ groups:
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.job }} are not led by their preferred replica"
           description: Check that all brokers run, and that auto.leader.rebalance.enable is true.
-          runbook: docs/guide/monitoring/runbooks.md#ottlapreferredreplicaimbalance
+          runbook: docs/guide/troubleshooting.md#the-cluster-is-unbalanced
 
       - alert: OttlaLeadersUnbalanced
         expr: >-
@@ -100,7 +100,7 @@ groups:
         annotations:
           summary: "A broker of {{ $labels.job }} leads {{ $value }} partitions, at least twice as many as another"
           description: That broker carries more of the load. `ottla diagnose` has the command that spreads it.
-          runbook: docs/guide/monitoring/runbooks.md#ottlaleadersunbalanced
+          runbook: docs/guide/troubleshooting.md#the-cluster-is-unbalanced
 
       - alert: OttlaMetadataLagging
         # An invalid record ends the process, so a node's metadata can be late, but has no errors to count.
@@ -110,7 +110,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has applied no metadata for a minute"
           description: Check its connection to the active controller, and the disk of its metadata log.
-          runbook: docs/guide/monitoring/runbooks.md#ottlametadatalagging
+          runbook: docs/guide/troubleshooting.md#there-is-no-active-controller
 
   - name: ottla-resources
     rules:
@@ -121,7 +121,7 @@ groups:
         annotations:
           summary: "{{ $value }} log directories of {{ $labels.instance }} are offline"
           description: The log line "log directory failed" has the error. Repair the disk, then restart.
-          runbook: docs/guide/monitoring/runbooks.md#ottlalogdirectoryoffline
+          runbook: docs/guide/troubleshooting.md#a-disk-has-failed-or-is-missing
 
       - alert: OttlaDiskAlmostFull
         # The default of ottla.disk.warning.percent, from which `ottla diagnose` names the largest topics.
@@ -131,7 +131,7 @@ groups:
         annotations:
           summary: A disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} free
           description: Lower the retention of the largest topics, move replicas, or enlarge the disk.
-          runbook: docs/guide/monitoring/runbooks.md#ottladiskalmostfull
+          runbook: docs/guide/troubleshooting.md#a-disk-is-full
 
       - alert: OttlaDiskFillingUp
         expr: >-
@@ -142,7 +142,7 @@ groups:
         annotations:
           summary: A disk of {{ $labels.instance }} will be full within six hours
           description: Lower the retention of the fastest growing topics, move replicas, or enlarge the disk.
-          runbook: docs/guide/monitoring/runbooks.md#ottladiskfillingup
+          runbook: docs/guide/troubleshooting.md#a-disk-is-full
 
       - alert: OttlaUncleanablePartitions
         expr: kafka_log_logcleanermanager_uncleanable_partitions_count > 0
@@ -151,7 +151,7 @@ groups:
         annotations:
           summary: "{{ $value }} logs on {{ $labels.instance }} cannot be compacted, and keep growing"
           description: The log line "compaction failed" has the error. Stop the node and run `ottla doctor`.
-          runbook: docs/guide/monitoring/runbooks.md#ottlauncleanablepartitions
+          runbook: docs/guide/troubleshooting.md#a-file-is-corrupt
 
       - alert: OttlaRemoteUploadsStuck
         expr: ottla_remote_copy_wait_seconds{topic!=""} > 600
@@ -160,7 +160,7 @@ groups:
         annotations:
           summary: "An upload of {{ $labels.topic }} has waited for {{ $value | humanizeDuration }}"
           description: Segments stay on the disks until they are uploaded. `ottla diagnose` has the cause.
-          runbook: docs/guide/monitoring/runbooks.md#ottlaremoteuploadsstuck
+          runbook: docs/guide/troubleshooting.md#uploads-are-stuck
 
       - alert: OttlaRemoteReadsFailing
         expr: rate(kafka_server_brokertopicmetrics_remotefetcherrors_total{topic!=""}[5m]) > 0
@@ -169,7 +169,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot read remote records of {{ $labels.topic }}"
           description: The log line "remote read failed" has the error. Check the object store.
-          runbook: docs/guide/monitoring/runbooks.md#ottlaremotereadsfailing
+          runbook: docs/guide/troubleshooting.md#remote-reads-fail
 
       - alert: OttlaSlowRequests
         expr: ottla_slow_request_kinds > 0
@@ -178,7 +178,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} responds much more slowly than usual"
           description: "`ottla diagnose` names the requests, and the cause if it is known."
-          runbook: docs/guide/monitoring/runbooks.md#ottlaslowrequests
+          runbook: docs/guide/troubleshooting.md#requests-are-slow
 
       - alert: OttlaSlowDisk
         expr: >-
@@ -189,7 +189,7 @@ groups:
         annotations:
           summary: "A {{ $labels.operation }} in {{ $labels.log_directory }} of {{ $labels.instance }} is slow"
           description: "Writes with acks=all wait for the slowest disk of the ISR. Check the device."
-          runbook: docs/guide/monitoring/runbooks.md#ottlaslowdisk
+          runbook: docs/guide/troubleshooting.md#requests-are-slow
 
       - alert: OttlaSlowFollower
         expr: ottla_follower_delay_seconds > 0.25
@@ -198,7 +198,7 @@ groups:
         annotations:
           summary: "Broker {{ $labels.follower }} copies the records of {{ $labels.instance }} slowly"
           description: "It is still in the ISR, so consumers and writes with acks=all wait for it."
-          runbook: docs/guide/monitoring/runbooks.md#ottlaslowfollower
+          runbook: docs/guide/troubleshooting.md#requests-are-slow
 
       - alert: OttlaShardsDelayed
         expr: ottla_shard_delay_seconds > 0.1
@@ -207,7 +207,7 @@ groups:
         annotations:
           summary: "Requests wait {{ $value | humanizeDuration }} for the shards of {{ $labels.instance }}"
           description: "The broker is overloaded, or its process does not get a CPU."
-          runbook: docs/guide/monitoring/runbooks.md#ottlashardsdelayed
+          runbook: docs/guide/troubleshooting.md#a-broker-is-overloaded
 
       - alert: OttlaShardsOverloaded
         expr: avg_over_time(kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent[5m]) < 0.4
@@ -216,7 +216,7 @@ groups:
         annotations:
           summary: The shards of {{ $labels.instance }} are idle for only {{ $value | humanizePercentage }}
           description: Raise ottla.shard.count if the machine has free cores, or add brokers.
-          runbook: docs/guide/monitoring/runbooks.md#ottlashardsoverloaded
+          runbook: docs/guide/troubleshooting.md#a-broker-is-overloaded
 
       - alert: OttlaShardStalls
         # One slow step is reported for at most two minutes, so only repeated ones fire the alert.
@@ -226,7 +226,7 @@ groups:
         annotations:
           summary: A shard of {{ $labels.instance }} keeps stalling, for up to {{ $value | humanizeDuration }}
           description: The log line "slow step" names the work. Check disk latency, swapping and CPU limits.
-          runbook: docs/guide/monitoring/runbooks.md#ottlashardstalls
+          runbook: docs/guide/troubleshooting.md#a-broker-is-overloaded
 
   - name: ottla-clients
     rules:
@@ -238,7 +238,7 @@ groups:
         annotations:
           summary: "{{ $labels.consumergroup }} is {{ $value }} records behind on {{ $labels.topic }}"
           description: "`ottla diagnose` shows whether the group is stalled, slow or rebalancing."
-          runbook: docs/guide/monitoring/runbooks.md#ottlaconsumergrouplag
+          runbook: docs/guide/troubleshooting.md#a-group-falls-behind
 
       - alert: OttlaConsumerGroupLagGrowing
         expr: delta(sum by (job, consumergroup, topic) (kafka_consumergroup_lag_sum)[5m:1m]) > 0
@@ -247,7 +247,7 @@ groups:
         annotations:
           summary: The lag of {{ $labels.consumergroup }} on {{ $labels.topic }} keeps growing
           description: The group reads more slowly than the producers write. Add members or speed them up.
-          runbook: docs/guide/monitoring/runbooks.md#ottlaconsumergrouplaggrowing
+          runbook: docs/guide/troubleshooting.md#a-group-falls-behind
 
       - alert: OttlaConsumerGroupStalled
         expr: >-
@@ -260,7 +260,7 @@ groups:
         annotations:
           summary: "{{ $labels.consumergroup }} makes no progress in {{ $value }} partitions of {{ $labels.topic }}"
           description: "`ottla diagnose` names the member and the record, with the commands to show and skip it."
-          runbook: docs/guide/monitoring/runbooks.md#ottlaconsumergroupstalled
+          runbook: docs/guide/troubleshooting.md#a-group-is-stalled
 
       - alert: OttlaConsumerGroupNeverCommitted
         # The offset is -1 for an assigned partition without a commit, and the other lag alerts cannot fire.
@@ -272,7 +272,7 @@ groups:
         annotations:
           summary: "{{ $labels.consumergroup }} has never committed an offset of {{ $labels.topic }}"
           description: Its members may fail on their first record. `ottla diagnose` names it.
-          runbook: docs/guide/monitoring/runbooks.md#ottlaconsumergroupnevercommitted
+          runbook: docs/guide/troubleshooting.md#a-group-is-stalled
 
       - alert: OttlaConsumerGroupNearRetention
         # Retention has begun to delete records, and 90 % of the remaining ones are unread.
@@ -288,7 +288,7 @@ groups:
         annotations:
           summary: "{{ $labels.consumergroup }} is about to lose unread records of {{ $labels.topic }}"
           description: Raise the topic's retention until the group has caught up.
-          runbook: docs/guide/monitoring/runbooks.md#ottlaconsumergroupnearretention
+          runbook: docs/guide/troubleshooting.md#retention-deletes-unread-records
 
       - alert: OttlaRequestsFailing
         expr: rate(ottla_failed_requests_total{fault="cluster"}[2m]) > 0
@@ -297,7 +297,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} keeps failing the requests of clients"
           description: Run `ottla diagnose` for the error, the topics and the clients.
-          runbook: docs/guide/monitoring/runbooks.md#ottlarequestsfailing
+          runbook: docs/guide/troubleshooting.md#requests-fail
 
       - alert: OttlaRequestsRejected
         expr: rate(ottla_failed_requests_total{fault!="cluster"}[2m]) > 0
@@ -306,7 +306,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} keeps receiving invalid or unauthorized requests"
           description: An application may be losing records. `ottla diagnose` names it.
-          runbook: docs/guide/monitoring/runbooks.md#ottlarequestsrejected
+          runbook: docs/guide/troubleshooting.md#requests-fail
 
       - alert: OttlaLateTransactions
         expr: kafka_server_replicamanager_partitionswithlatetransactionscount > 0
@@ -315,7 +315,7 @@ groups:
         annotations:
           summary: "{{ $value }} partitions on {{ $labels.instance }} have a hanging transaction"
           description: It blocks read_committed consumers and compaction. `ottla diagnose` names the producer.
-          runbook: docs/guide/monitoring/runbooks.md#ottlalatetransactions
+          runbook: docs/guide/troubleshooting.md#a-transaction-hangs
 
       - alert: OttlaBrokerWritesStopped
         # Only a leader reports offsets, so the last condition excludes a broker whose leadership has moved.
@@ -329,7 +329,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} no longer receives the writes to {{ $labels.topic }}"
           description: Other brokers still do. `ottla diagnose` names the clients that seem unable to reach it.
-          runbook: docs/guide/monitoring/runbooks.md#ottlabrokerwritesstopped
+          runbook: docs/guide/troubleshooting.md#writes-have-stopped
 
       - alert: OttlaTopicIdle
         # Only for topics that had traffic before, so that unused topics do not fire forever.
@@ -341,7 +341,7 @@ groups:
         annotations:
           summary: "{{ $labels.topic }} has received no records for 10 minutes"
           description: Check its producers, and search the log for "request rejected".
-          runbook: docs/guide/monitoring/runbooks.md#ottlatopicidle
+          runbook: docs/guide/troubleshooting.md#writes-have-stopped
 
   - name: ottla-connections
     rules:
@@ -353,7 +353,7 @@ groups:
         annotations:
           summary: Clients keep failing to connect ({{ $labels.kind }})
           description: "`ottla client list` names the clients and the reasons."
-          runbook: docs/guide/monitoring/runbooks.md#ottlaconnectionsfailing
+          runbook: docs/guide/troubleshooting.md#a-client-cannot-connect
 
       - alert: OttlaCertificateExpiring
         expr: >-
@@ -363,7 +363,7 @@ groups:
         annotations:
           summary: A certificate of {{ $labels.instance }} expires within 30 days
           description: "`ottla diagnose` names the certificate and its listeners."
-          runbook: docs/guide/monitoring/runbooks.md#ottlacertificateexpiring
+          runbook: docs/guide/troubleshooting.md#a-credential-expires
 
       - alert: OttlaClientCertificateExpiring
         expr: >-
@@ -373,7 +373,7 @@ groups:
         annotations:
           summary: A client's certificate expires within 30 days
           description: "`ottla diagnose` names the client."
-          runbook: docs/guide/monitoring/runbooks.md#ottlaclientcertificateexpiring
+          runbook: docs/guide/troubleshooting.md#a-credential-expires
 
       - alert: OttlaDelegationTokenExpiring
         expr: >-
@@ -383,7 +383,7 @@ groups:
         annotations:
           summary: A user's last delegation token expires within an hour
           description: "`ottla diagnose` names its owner."
-          runbook: docs/guide/monitoring/runbooks.md#ottladelegationtokenexpiring
+          runbook: docs/guide/troubleshooting.md#a-credential-expires
 
   - name: ottla-mirrors
     rules:
@@ -394,7 +394,7 @@ groups:
         annotations:
           summary: The mirror {{ $labels.mirror }} has stopped copying {{ $labels.topic }}
           description: The copy keeps its records. `ottla mirror status` shows the cause and the remedy.
-          runbook: docs/guide/monitoring/runbooks.md#ottlamirrorfailed
+          runbook: docs/guide/troubleshooting.md#a-mirror-has-failed-or-is-behind
 
       - alert: OttlaMirrorBehind
         # The lag in seconds also grows while the source is unreachable, unlike that in records.
@@ -404,7 +404,7 @@ groups:
         annotations:
           summary: The mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind its source
           description: A lost source would lose that much. `ottla mirror status` shows the cause.
-          runbook: docs/guide/monitoring/runbooks.md#ottlamirrorbehind
+          runbook: docs/guide/troubleshooting.md#a-mirror-has-failed-or-is-behind
 
   - name: ottla-tables
     rules:
@@ -415,7 +415,7 @@ groups:
         annotations:
           summary: The table of {{ $labels.topic }} has stopped, and waits for a decision
           description: The table keeps its rows. `ottla table resume TOPIC` shows the cause and the choices.
-          runbook: docs/guide/monitoring/runbooks.md#ottlatablestopped
+          runbook: docs/guide/troubleshooting.md#a-table-has-stopped-or-is-behind
 
       - alert: OttlaTableFailing
         expr: max by (job, topic) (ottla_table_failing) > 0
@@ -424,7 +424,7 @@ groups:
         annotations:
           summary: The table of {{ $labels.topic }} makes no progress
           description: Its broker keeps trying. `ottla table status` shows the error.
-          runbook: docs/guide/monitoring/runbooks.md#ottlatablefailing
+          runbook: docs/guide/troubleshooting.md#a-table-has-stopped-or-is-behind
 
       - alert: OttlaTableNearRetention
         expr: max by (job, topic) (ottla_table_retention_risk) > 0
@@ -433,4 +433,4 @@ groups:
         annotations:
           summary: Retention may soon delete records of {{ $labels.topic }} that its table lacks
           description: Raise the topic's retention. `ottla table status` shows why the table is behind.
-          runbook: docs/guide/monitoring/runbooks.md#ottlatablenearretention
+          runbook: docs/guide/troubleshooting.md#a-table-has-stopped-or-is-behind

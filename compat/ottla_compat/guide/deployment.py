@@ -1,6 +1,7 @@
 """The hosts of the guide's pages about clusters, and the actions that their `do` comments call."""
 
 import os
+import re
 import shutil
 
 from ottla_compat.guide.runner import Runner
@@ -76,6 +77,20 @@ class Deployment:
         assert len(records) == len(set(records)), "records are duplicated"
         missing = set(expected) - set(records)
         assert not missing, f"{len(missing)} of {len(expected)} acknowledged records are lost: {min(missing)}"
+
+    def place_sole_replica(self, topic, node_id):
+        """Creates a topic whose only replica is on the given node, and has records."""
+        shell = self.shells[self.loaded_host]
+        shell.check(f"ottla topic create {topic} --partitions 1 --replication-factor 1")
+        shell.check(f"ottla cluster move {topic}:0 --to {node_id}")
+        shell.check(f"seq 10 | ottla produce {topic}")
+
+    def give_up_lost_disk(self, node_id):
+        """Sets the directory id that the diagnosis prints, which differs in each run."""
+        shell = self.shells[self.loaded_host]
+        _, diagnosis = shell.run("ottla diagnose")
+        directory_id = re.search(r"The directory id is ([\w-]+)", diagnosis)[1]
+        shell.check(f"ottla broker alter {node_id} --set ottla.lost.log.dir.ids={directory_id}")
 
     def crash(self, name):
         self._as_root(name, "systemctl kill --signal=KILL ottla")

@@ -31,7 +31,20 @@ import dataclasses
 import re
 import subprocess
 
-INERT_LANGUAGES = {"go", "ini", "java", "json", "mermaid", "properties", "rust", "sql", "toml", "xml", "yaml"}
+INERT_LANGUAGES = {
+    "go",
+    "ini",
+    "java",
+    "json",
+    "mermaid",
+    "promql",
+    "properties",
+    "rust",
+    "sql",
+    "toml",
+    "xml",
+    "yaml",
+}
 SKIPPED_PROGRAMS = {
     "build": {"cargo", "cd", "git"},
     "test": {"cargo", "mvn", "pytest"},

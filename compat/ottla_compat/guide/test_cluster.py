@@ -47,4 +47,4 @@ def test_operations_guide(checks, release):
 def test_recovery_guide(checks, release, kind):
     with deploy(checks, release, kind) as deployment:
         deployment.run(CLUSTER_PAGE, sections=SET_UP)
-        deployment.run("docs/guide/recovery.md")
+        deployment.run("docs/guide/backups.md", only=["Recover a lost quorum"])

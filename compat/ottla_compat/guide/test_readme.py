@@ -54,7 +54,7 @@ def shell(work_dir):
     [
         "README.md",
         "docs/guide/getting-started.md",
-        *(f"docs/guide/{name}.md" for name in ("queues", "backups", "schemas", "http-producer", "mirrors")),
+        *(f"docs/guide/{name}.md" for name in ("queues", "schemas", "http-producer", "mirrors")),
         "docs/guide/tables.md",
     ],
 )
@@ -78,21 +78,20 @@ def test_page(checks, shell, page):
     runner.stop_all()
 
 
-@pytest.mark.full
 @pytest.mark.ottla_only
-@pytest.mark.parametrize("page", ["docs/guide/monitoring/usage.md", "docs/guide/audit.md"])
-def test_page_on_operations(checks, shell, page):
+@pytest.mark.parametrize(
+    "name, selection",
+    [
+        # `test_cluster.py` runs the recovery of a quorum, which needs three hosts.
+        pytest.param("backups", {"without": ["Recover a lost quorum"]}, marks=pytest.mark.compat),
+        pytest.param("monitoring", {"only": ["Who uses a topic"]}, marks=pytest.mark.full),
+        pytest.param("protection", {}, marks=pytest.mark.full),
+        pytest.param("tiered-storage", {"only": ["Try it"]}, marks=pytest.mark.full),
+    ],
+)
+def test_page_on_operations(checks, shell, name, selection):
     runner = Runner(checks, {"localhost": shell})
-    runner.run(page)
-    runner.stop_all()
-
-
-@pytest.mark.full
-@pytest.mark.ottla_only
-@pytest.mark.parametrize("name", ["protection", "trash"])
-def test_page_about_deletions(checks, shell, name):
-    runner = Runner(checks, {"localhost": shell})
-    runner.run(f"docs/guide/{name}.md")
+    runner.run(f"docs/guide/{name}.md", **selection)
     runner.stop_all()
 
 

@@ -9,7 +9,7 @@ from ottla_compat.monitoring.prometheus import DEPLOY, RULES
 pytestmark = [pytest.mark.compat, pytest.mark.ottla_only]
 
 ROOT = DEPLOY.parent
-GUIDE = "docs/guide/monitoring"
+PAGE = "docs/guide/troubleshooting.md"
 
 # The findings whose remedy a test in `crates/ottla/tests/server` runs, each with the file of that test.
 TESTED_IN_RUST = {
@@ -47,18 +47,34 @@ WITHOUT_COMMAND = """
 PAST_EVENTS = ["lost_records", "table_errors"]
 
 
+def entries():
+    """Returns the name, the anchor and the section of each finding and alert in the page's tables."""
+    found = []
+    for section in re.split(r"(?m)^##+ ", (ROOT / PAGE).read_text())[1:]:
+        title = section.split("\n", 1)[0]
+        anchor = re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-")
+        for table in re.findall(r"(?m)^\| finding or alert \|.*\n((?:\|.*\n)+)", section):
+            first_cells = " ".join(row.split("|")[1] for row in table.splitlines())
+            found += [(name, anchor, section) for name in re.findall(r"`(\w+)`", first_cells)]
+    return found
+
+
+def test_no_finding_or_alert_has_two_entries():
+    names = [name for name, _, _ in entries()]
+    assert sorted(names) == sorted(set(names))
+
+
 def test_each_alert_links_to_its_runbook():
-    alerts = [rule.split("\n", 1) for rule in RULES.read_text().split("- alert: ")[1:]]
-    sections = [it.split("\n", 1) for it in (ROOT / GUIDE / "runbooks.md").read_text().split("\n### ")[1:]]
-    assert [name for name, _ in sections] == [name for name, _ in alerts]
-    for (name, rule), (_, section) in zip(alerts, sections):
-        assert f"runbook: {GUIDE}/runbooks.md#{name.lower()}\n" in rule
+    rules = dict(rule.split("\n", 1) for rule in RULES.read_text().split("- alert: ")[1:])
+    alerts = [entry for entry in entries() if entry[0].startswith("Ottla")]
+    assert {name for name, _, _ in alerts} == set(rules)
+    for name, anchor, section in alerts:
+        assert f"runbook: {PAGE}#{anchor}\n" in rules[name]
         assert "**Look:**" in section and "**Do:**" in section, name
 
 
 def test_each_documented_finding_has_a_test_of_its_remedy_or_no_command():
-    rules = (ROOT / GUIDE / "diagnosis.md").read_text().split("\n## Rules\n")[1]
-    kinds = set(re.findall(r"`(\w+)`", " ".join(re.findall(r"(?m)^\| (`.+?) \|", rules))))
+    kinds = {name for name, _, _ in entries() if not name.startswith("Ottla")}
     tests = "".join(it.read_text() for it in (ROOT / "compat/ottla_compat/remedies").glob("test_*.py"))
     for kind, file in TESTED_IN_RUST.items():
         assert kind in (ROOT / "crates/ottla/tests/server" / file).read_text()
