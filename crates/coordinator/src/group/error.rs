@@ -283,6 +283,13 @@ pub(super) fn join_protocol_name(name: Option<&str>, api_version: i16) -> Option
 
 /// Builds a SyncGroup error response.
 pub(super) fn sync_error(error: ErrorCode) -> SyncGroupResponse {
+    // COORDINATOR_LOAD_IN_PROGRESS in this response is fatal for Java's consumer and for a Connect worker
+    // (KAFKA-21468). A new coordinator does not know of the rebalance, so the member must join again anyway.
+    let error = match error {
+        ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => ErrorCode::REBALANCE_IN_PROGRESS,
+        other => other,
+    };
+
     SyncGroupResponse {
         error_code: error.into(),
         protocol_type: None,

@@ -96,7 +96,7 @@ fn requests_during_load_report_load_in_progress() {
         loading                 =>
         join a                  => join a: COORDINATOR_LOAD_IN_PROGRESS
         join a session=1s id=x  => join a: INVALID_SESSION_TIMEOUT x
-        sync x gen=1            => sync x: COORDINATOR_LOAD_IN_PROGRESS
+        sync x gen=1            => sync x: REBALANCE_IN_PROGRESS
         sync x gen=1 type=none  => sync x: INCONSISTENT_GROUP_PROTOCOL
         heartbeat x gen=1       => heartbeat x: ok
         leave x                 => leave x: COORDINATOR_LOAD_IN_PROGRESS
