@@ -13,7 +13,7 @@ use ottla_protocol::types::{Offset, ProducerId};
 use super::classic::{Assignments, ClassicGroup, StaticReplacement};
 use super::config::GroupConfigs;
 use super::consumer::ConsumerGroup;
-use super::error::{from_append, offset_fetch_error};
+use super::error::{from_append, from_commit_append, offset_fetch_error};
 use super::groups::{Group, Groups};
 use super::interface::{BatchContents, Effect, GroupResponse, Input, OffsetFetch, RequestContext, TxnResult};
 use super::member_ids::MemberIds;
@@ -627,11 +627,13 @@ impl Shared {
     }
 
     pub(super) fn finish_reply(&mut self, reply: &mut Option<Reply>, result: WriteResult) {
-        if let Some(reply) = reply.take() {
-            match result.error() {
-                None => self.respond(reply.token, reply.response),
-                Some(error) => self.fail(reply, from_append(error)),
-            }
+        let Some(reply) = reply.take() else { return };
+        let is_commit =
+            matches!(reply.response, GroupResponse::OffsetCommit(_) | GroupResponse::TxnOffsetCommit(_));
+        match result.error() {
+            None => self.respond(reply.token, reply.response),
+            Some(error) if is_commit => self.fail(reply, from_commit_append(error)),
+            Some(error) => self.fail(reply, from_append(error)),
         }
     }
 

@@ -32,6 +32,17 @@ pub(crate) fn from_append(error: ErrorCode) -> ErrorCode {
     }
 }
 
+/// Like [`from_append`], for the records of an offset commit. They are one batch, whose size is up to the
+/// client, so the error names that cause. Source: KAFKA-21583.
+pub(super) fn from_commit_append(error: ErrorCode) -> ErrorCode {
+    match error {
+        ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE => {
+            ErrorCode::INVALID_COMMIT_OFFSET_SIZE
+        }
+        other => from_append(other),
+    }
+}
+
 /// Returns a GROUP_ID_NOT_FOUND error with `message`.
 pub(super) fn not_found(message: String) -> ApiError {
     ApiError::new(ErrorCode::GROUP_ID_NOT_FOUND, message)

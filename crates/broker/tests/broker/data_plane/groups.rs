@@ -191,7 +191,7 @@ fn rejected_commit_does_not_fail_others_in_same_round() {
         let response = host.take_response::<OffsetCommitRequest>(id, 10).unwrap();
         response.topics[0].partitions[0].error_code
     });
-    assert_eq!(errors, [ErrorCode::UNKNOWN_SERVER_ERROR.0, ErrorCode::NONE.0]);
+    assert_eq!(errors, [ErrorCode::INVALID_COMMIT_OFFSET_SIZE.0, ErrorCode::NONE.0]);
 }
 
 #[test]

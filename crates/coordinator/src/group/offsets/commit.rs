@@ -8,7 +8,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Topi
 
 use super::super::classic::ClassicGroup;
 use super::super::coordinator::{Done, GroupCoordinator, Replay, Reply};
-use super::super::error::{from_append, offset_commit_error, txn_offset_commit_error};
+use super::super::error::{offset_commit_error, txn_offset_commit_error};
 use super::super::groups::Group;
 use super::super::interface::{GroupResponse, RequestContext};
 use super::super::modern::Admission;
@@ -273,7 +273,7 @@ impl GroupCoordinator {
         }
 
         if size > self.shared.journal.decision_size_max() {
-            return Err(from_append(ErrorCode::RECORD_LIST_TOO_LARGE));
+            return Err(ErrorCode::INVALID_COMMIT_OFFSET_SIZE);
         }
         Ok(())
     }

@@ -97,7 +97,7 @@ fn commit_that_cannot_fit_a_batch_is_rejected_before_its_records_are_built() {
     let error = groups.commit(&"g".repeat(32_000), std::iter::repeat_n(0, 1_000));
     assert_eq!(
         (error, groups.appended_size(), groups.budget.usage.used()),
-        (ErrorCode::UNKNOWN_SERVER_ERROR.0, 0, 0)
+        (ErrorCode::INVALID_COMMIT_OFFSET_SIZE.0, 0, 0)
     );
 }
 

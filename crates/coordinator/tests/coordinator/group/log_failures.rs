@@ -75,7 +75,8 @@ fn commit_is_rolled_back_on_append_failure() {
         commit t-0=2            => writes g t-0=2
         commit t-0=3            =>
         # Dependent writes are rolled back too, with a retriable error.
-        log fails MESSAGE_TOO_LARGE => commit t-0=2: UNKNOWN_SERVER_ERROR; commit t-0=3: COORDINATOR_NOT_AVAILABLE
+        log fails MESSAGE_TOO_LARGE => commit t-0=2: INVALID_COMMIT_OFFSET_SIZE
+                                => commit t-0=3: COORDINATOR_NOT_AVAILABLE
         # If requests share a batch, the error cannot be attributed to one of them.
         round commit t-0=2 / commit t-1=2 group=h => writes g t-0=2; writes h t-1=2
         log fails MESSAGE_TOO_LARGE => commit t-0=2: COORDINATOR_NOT_AVAILABLE; commit t-1=2: COORDINATOR_NOT_AVAILABLE
