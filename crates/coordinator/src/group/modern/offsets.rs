@@ -11,6 +11,8 @@ use crate::messages::ErrorCode;
 
 /// First version of OffsetCommit that carries a member epoch.
 const MEMBER_EPOCHS_FROM: i16 = 9;
+/// First version of TxnOffsetCommit whose clients expect STALE_MEMBER_EPOCH. Source: KIP-1319.
+const TXN_MEMBER_EPOCHS_FROM: i16 = 6;
 
 /// The partitions for which a client may commit offsets.
 #[derive(Debug)]
@@ -66,11 +68,12 @@ pub(in super::super) fn admit_commit<M: GroupMember>(
     }
 
     let member = members.get(member_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
-    // Producers and classic members know generations, not member epochs.
-    let uses_generations = is_transactional || member.is_classic();
-    if !uses_generations && api_version < MEMBER_EPOCHS_FROM {
+    if !is_transactional && !member.is_classic() && api_version < MEMBER_EPOCHS_FROM {
         return Err(ErrorCode::UNSUPPORTED_VERSION);
     }
+
+    // Older producers and classic members know generations, not member epochs.
+    let uses_generations = member.is_classic() || (is_transactional && api_version < TXN_MEMBER_EPOCHS_FROM);
 
     // A member's epoch may grow while its commit is on the way. Such a commit is still valid for the
     // partitions that the member has owned ever since.

@@ -25,6 +25,8 @@ use crate::messages::{
 
 /// First version of OffsetCommit that returns GROUP_ID_NOT_FOUND for an unknown group.
 const GROUP_ID_NOT_FOUND_FROM: i16 = 9;
+/// First version of TxnOffsetCommit that returns GROUP_ID_NOT_FOUND for an unknown group. Source: KIP-1319.
+const TXN_GROUP_ID_NOT_FOUND_FROM: i16 = 6;
 /// Size of an offset's value without its metadata, in bytes.
 const VALUE_SIZE: usize = 42;
 
@@ -61,12 +63,7 @@ impl GroupCoordinator {
             generation: request.generation_id_or_member_epoch,
             is_transactional: false,
         };
-        let unknown_group = if context.api_version >= GROUP_ID_NOT_FOUND_FROM {
-            ErrorCode::GROUP_ID_NOT_FOUND
-        } else {
-            ErrorCode::ILLEGAL_GENERATION
-        };
-        let admission = self.admit_commit(&request.group_id, &committer, context.api_version, unknown_group);
+        let admission = self.admit_commit(&request.group_id, &committer, context.api_version);
 
         let entries = || {
             request.topics.iter().flat_map(|topic| {
@@ -161,8 +158,7 @@ impl GroupCoordinator {
             generation: request.generation_id_or_member_epoch,
             is_transactional: true,
         };
-        let unknown_group = ErrorCode::ILLEGAL_GENERATION;
-        let admission = self.admit_commit(&request.group_id, &committer, context.api_version, unknown_group);
+        let admission = self.admit_commit(&request.group_id, &committer, context.api_version);
 
         let entries = || {
             request.topics.iter().flat_map(|topic| {
@@ -238,8 +234,10 @@ impl GroupCoordinator {
         group_id: &str,
         committer: &Committer<'_>,
         api_version: i16,
-        unknown_group: ErrorCode,
     ) -> Result<Admission, ErrorCode> {
+        let not_found_from =
+            if committer.is_transactional { TXN_GROUP_ID_NOT_FOUND_FROM } else { GROUP_ID_NOT_FOUND_FROM };
+
         let Self { groups, shared, topics, .. } = self;
         match groups.get_any_mut(group_id) {
             Some(Group::Classic(group)) => group.admit_commit(shared, committer).map(|()| Admission::All),
@@ -249,7 +247,8 @@ impl GroupCoordinator {
             Some(Group::Share(_)) => Err(ErrorCode::GROUP_ID_NOT_FOUND),
             // An admin client, or a consumer with manual assignment.
             None if committer.generation < 0 => Ok(Admission::All),
-            None => Err(unknown_group),
+            None if api_version >= not_found_from => Err(ErrorCode::GROUP_ID_NOT_FOUND),
+            None => Err(ErrorCode::ILLEGAL_GENERATION),
         }
     }
 
