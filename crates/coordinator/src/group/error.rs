@@ -202,11 +202,7 @@ impl GroupResponse {
 
 /// Builds a ConsumerGroupHeartbeat error response.
 fn consumer_heartbeat_error(error: ErrorCode) -> ConsumerGroupHeartbeatResponse {
-    ConsumerGroupHeartbeatResponse {
-        error_code: error.into(),
-        error_message: Some(error.message().to_owned()),
-        ..ConsumerGroupHeartbeatResponse::default()
-    }
+    ConsumerGroupHeartbeatResponse { error_code: error.into(), ..ConsumerGroupHeartbeatResponse::default() }
 }
 
 /// Builds the ConsumerGroupDescribe error result of one group.
@@ -222,7 +218,6 @@ fn consumer_describe_error(group_id: &str, error: ErrorCode) -> ConsumerDescribe
 fn streams_heartbeat_error(error: ErrorCode) -> GroupResponse {
     let response = StreamsGroupHeartbeatResponse {
         error_code: error.into(),
-        error_message: Some(error.message().to_owned()),
         ..StreamsGroupHeartbeatResponse::default()
     };
     GroupResponse::StreamsGroupHeartbeat(Box::new(StreamsHeartbeat { response, missing_topics: Vec::new() }))
@@ -239,11 +234,7 @@ fn streams_describe_error(group_id: &str, error: ErrorCode) -> StreamsDescribedG
 
 /// Builds a ShareGroupHeartbeat error response.
 fn share_heartbeat_error(error: ErrorCode) -> ShareGroupHeartbeatResponse {
-    ShareGroupHeartbeatResponse {
-        error_code: error.into(),
-        error_message: Some(error.message().to_owned()),
-        ..ShareGroupHeartbeatResponse::default()
-    }
+    ShareGroupHeartbeatResponse { error_code: error.into(), ..ShareGroupHeartbeatResponse::default() }
 }
 
 /// Builds the ShareGroupDescribe error result of one group.

@@ -102,7 +102,7 @@ impl GroupCoordinator {
 fn error_response(error: &ApiError) -> ConsumerGroupHeartbeatResponse {
     ConsumerGroupHeartbeatResponse {
         error_code: error.code.into(),
-        error_message: Some(error.text().to_owned()),
+        error_message: error.message.clone(),
         ..ConsumerGroupHeartbeatResponse::default()
     }
 }

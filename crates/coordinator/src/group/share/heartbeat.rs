@@ -30,7 +30,7 @@ const SUBSCRIBED_NAMES_MAX: usize = 250_000;
 fn error_response(error: &ApiError) -> ShareGroupHeartbeatResponse {
     ShareGroupHeartbeatResponse {
         error_code: error.code.into(),
-        error_message: Some(error.text().to_owned()),
+        error_message: error.message.clone(),
         ..ShareGroupHeartbeatResponse::default()
     }
 }

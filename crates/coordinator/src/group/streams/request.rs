@@ -40,7 +40,7 @@ pub(in super::super) fn check_description_update(
 pub(super) fn error_response(error: &ApiError) -> StreamsHeartbeat {
     let response = StreamsGroupHeartbeatResponse {
         error_code: error.code.into(),
-        error_message: Some(error.text().to_owned()),
+        error_message: error.message.clone(),
         ..StreamsGroupHeartbeatResponse::default()
     };
     StreamsHeartbeat { response, missing_topics: Vec::new() }

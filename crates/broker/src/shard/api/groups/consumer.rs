@@ -31,11 +31,7 @@ pub(super) fn heartbeat(
     now: Now,
 ) {
     if !is_enabled(apis.cx) {
-        let error = ErrorCode::UNSUPPORTED_VERSION;
-        let response = ConsumerGroupHeartbeatResponse {
-            error_message: Some(error.message().to_owned()),
-            ..ConsumerGroupHeartbeatResponse::from_error(error)
-        };
+        let response = ConsumerGroupHeartbeatResponse::from_error(ErrorCode::UNSUPPORTED_VERSION);
         return apis.cx.respond_with(&origin, &response);
     }
 

@@ -28,18 +28,14 @@ pub(super) fn heartbeat(
     request: ShareGroupHeartbeatRequest,
     now: Now,
 ) {
-    let error = if !apis.cx.has_share_groups() {
-        let error = ErrorCode::UNSUPPORTED_VERSION;
-        Some((error, error.message()))
-    } else if !is_member_id(&request.member_id) {
-        Some((ErrorCode::INVALID_REQUEST, "Invalid member id in the request."))
-    } else {
-        None
-    };
-    if let Some((error, text)) = error {
+    if !apis.cx.has_share_groups() {
+        let response = ShareGroupHeartbeatResponse::from_error(ErrorCode::UNSUPPORTED_VERSION);
+        return apis.cx.respond_with(&origin, &response);
+    }
+    if !is_member_id(&request.member_id) {
         let response = ShareGroupHeartbeatResponse {
-            error_message: Some(text.to_owned()),
-            ..ShareGroupHeartbeatResponse::from_error(error)
+            error_message: Some("Invalid member id in the request.".to_owned()),
+            ..ShareGroupHeartbeatResponse::from_error(ErrorCode::INVALID_REQUEST)
         };
         return apis.cx.respond_with(&origin, &response);
     }

@@ -39,13 +39,6 @@ pub(crate) fn is_enabled(cx: &ShardContext) -> bool {
     cx.config.streams_groups.enable && cx.image.features.level(STREAMS_VERSION) >= 1
 }
 
-fn rejection(error: ErrorCode, message: String) -> StreamsGroupHeartbeatResponse {
-    StreamsGroupHeartbeatResponse {
-        error_message: Some(message),
-        ..StreamsGroupHeartbeatResponse::from_error(error)
-    }
-}
-
 pub(super) fn heartbeat(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
@@ -53,11 +46,15 @@ pub(super) fn heartbeat(
     now: Now,
 ) {
     if !is_enabled(apis.cx) {
-        let error = ErrorCode::UNSUPPORTED_VERSION;
-        return apis.cx.respond_with(&origin, &rejection(error, error.message().to_owned()));
+        let response = StreamsGroupHeartbeatResponse::from_error(ErrorCode::UNSUPPORTED_VERSION);
+        return apis.cx.respond_with(&origin, &response);
     }
     if let Some(message) = request.topology.as_ref().and_then(forbidden_topics) {
-        return apis.cx.respond_with(&origin, &rejection(ErrorCode::STREAMS_INVALID_TOPOLOGY, message));
+        let response = StreamsGroupHeartbeatResponse {
+            error_message: Some(message),
+            ..StreamsGroupHeartbeatResponse::from_error(ErrorCode::STREAMS_INVALID_TOPOLOGY)
+        };
+        return apis.cx.respond_with(&origin, &response);
     }
 
     let group = request.group_id.clone();
