@@ -40,5 +40,6 @@ pub use share::{ShareJob, ShareJobToken, ShareOperation};
 pub use snapshot::{
     GroupSnapshot, MemberLabel, MemberSnapshot, OffsetSnapshot, PartitionSet, SnapshotCursor, shorten,
 };
+pub use streams::check_description_update;
 
 pub use crate::host::{AppendToken, Record, RequestToken};

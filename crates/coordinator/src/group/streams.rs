@@ -61,7 +61,8 @@ pub(super) use change::Change;
 pub(super) use describe::GROUP_TYPE as STREAMS_GROUP_TYPE;
 pub(super) use description::update_response;
 pub(super) use record::{decode, is_streams_record};
-pub(super) use request::{check_description_update, check_request};
+pub use request::check_description_update;
+pub(super) use request::check_request;
 
 /// Estimated bytes of a group without its id and records, with the first nodes of its maps.
 const GROUP_SIZE: usize = 4_000;

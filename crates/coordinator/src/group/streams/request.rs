@@ -23,8 +23,9 @@ pub(in super::super) fn check_request(
 
 /// Validates a description update, independently of any group.
 ///
+/// Errors: UNSUPPORTED_VERSION if the broker stores no descriptions; INVALID_REQUEST for a blank id.
 /// Source: Kafka `GroupCoordinatorService.throwIfStreamsGroupTopologyDescriptionUpdateInvalid`.
-pub(in super::super) fn check_description_update(
+pub fn check_description_update(
     request: &StreamsDescriptionUpdateRequest,
     config: &StreamsGroupConfig,
 ) -> Result<(), ApiError> {

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ottla_coordinator::group::{GroupRequest, StreamsHeartbeat};
+use ottla_coordinator::group::{GroupRequest, StreamsHeartbeat, check_description_update};
 use ottla_metadata::features::STREAMS_VERSION;
 use ottla_metadata::topic_name;
 use ottla_protocol::collect::CollectTree;
@@ -140,11 +140,16 @@ pub(super) fn update_description(
     request: StreamsGroupTopologyDescriptionUpdateRequest,
     now: Now,
 ) {
-    if !is_enabled(apis.cx) {
-        let error = ErrorCode::UNSUPPORTED_VERSION;
+    // These errors do not depend on the group, so a broker returns them even if it is not the coordinator.
+    let checked = if is_enabled(apis.cx) {
+        check_description_update(&request, &apis.cx.config.streams_groups)
+    } else {
+        Err(ErrorCode::UNSUPPORTED_VERSION.into())
+    };
+    if let Err(error) = checked {
         let response = StreamsGroupTopologyDescriptionUpdateResponse {
-            error_message: Some(error.message().to_owned()),
-            ..StreamsGroupTopologyDescriptionUpdateResponse::from_error(error)
+            error_message: Some(error.text().to_owned()),
+            ..StreamsGroupTopologyDescriptionUpdateResponse::from_error(error.code)
         };
         return apis.cx.respond_with(&origin, &response);
     }
