@@ -187,7 +187,7 @@ impl GroupResponse {
                 Self::DeleteShareGroupOffsets(delete_share_offsets_error(error))
             }
             // These responses are deferred for classic members of a consumer group.
-            Self::JoinGroup(response) => Self::JoinGroup(join_error(&response.member_id, error, api_version)),
+            Self::JoinGroup(_) => Self::JoinGroup(join_error("", error, api_version)),
             Self::SyncGroup(_) => Self::SyncGroup(sync_error(error)),
             Self::Heartbeat(_) => Self::Heartbeat(HeartbeatResponse {
                 error_code: error.into(),

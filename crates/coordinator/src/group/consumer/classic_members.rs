@@ -66,8 +66,7 @@ impl GroupCoordinator {
         let Self { groups, shared, topics, .. } = self;
         let Some(group) = groups.get_mut::<ConsumerGroup>(&request.group_id) else { return Ok(()) };
 
-        let reject =
-            |error: ApiError| RejectedJoin { member_id: request.member_id.clone(), code: error.code };
+        let reject = |error: ApiError| RejectedJoin { member_id: String::new(), code: error.code };
         let is_new = request.member_id.is_empty();
         let subscription = check_join(group, shared, request).map_err(reject)?;
 
@@ -238,7 +237,7 @@ pub(in super::super) struct ClassicJoin {
 
 /// The contents of the response to a JoinGroup that fails.
 struct RejectedJoin {
-    /// The member id of the request, or a new one for MEMBER_ID_REQUIRED.
+    /// The new member id for MEMBER_ID_REQUIRED, and empty for every other error.
     member_id: String,
     code: ErrorCode,
 }

@@ -56,7 +56,7 @@ fn classic_member_joins_consumer_group() {
                                 => beat b: epoch 2 has t:0,1
         after 1s                =>
         join a                  => join a: MEMBER_ID_REQUIRED m1
-        join a id=x type=connect => join a: INCONSISTENT_GROUP_PROTOCOL x
+        join a id=x type=connect => join a: INCONSISTENT_GROUP_PROTOCOL
         join a v3               => writes m2 reads t classic; writes g epoch 3; writes b wants t:0
                                 => writes m2 wants t:1; writes g target epoch 3
                                 => writes m2 @3 unreleased has nothing
