@@ -68,7 +68,7 @@ impl GroupCoordinator {
 
         let reject = |error: ApiError| RejectedJoin { member_id: String::new(), code: error.code };
         let is_new = request.member_id.is_empty();
-        let subscription = check_join(group, shared, request).map_err(reject)?;
+        check_join(group, shared, request).map_err(reject)?;
 
         // As in a classic group, a new dynamic member first gets an id, and then joins with it (KIP-394).
         let member_id: Arc<str> =
@@ -79,6 +79,11 @@ impl GroupCoordinator {
                 code: ErrorCode::MEMBER_ID_REQUIRED,
             });
         }
+
+        let subscription = request.protocols.first().and_then(|first| read_subscription(&first.metadata));
+        let Some(subscription) = subscription else {
+            return Err(reject(ErrorCode::INCONSISTENT_GROUP_PROTOCOL.into()));
+        };
 
         // If this member replaces the last one that uses the consumer protocol, the group is downgraded.
         let replaces_last = request
@@ -242,12 +247,8 @@ struct RejectedJoin {
     code: ErrorCode,
 }
 
-/// Validates a JoinGroup against the group, and returns its decoded subscription.
-fn check_join(
-    group: &ConsumerGroup,
-    shared: &Shared,
-    request: &JoinGroupRequest,
-) -> Result<ConsumerProtocolSubscription, ApiError> {
+/// Validates a JoinGroup against the group.
+fn check_join(group: &ConsumerGroup, shared: &Shared, request: &JoinGroupRequest) -> Result<(), ApiError> {
     let config = &shared.config.consumer_groups;
     let inconsistent = ApiError::from(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
     if config.migration_policy == MigrationPolicy::Disabled {
@@ -261,13 +262,7 @@ fn check_join(
         |name: &str| group.classic_protocols.get(name).copied().unwrap_or(0) == group.classic_count;
     let is_supported = request.protocol_type == CONSUMER_PROTOCOL_TYPE
         && request.protocols.iter().any(|protocol| is_offered_by_all(&protocol.name));
-    if !is_supported {
-        return Err(inconsistent);
-    }
-
-    let Some(first) = request.protocols.first() else { return Err(inconsistent) };
-    // Kafka also returns UNKNOWN_SERVER_ERROR for metadata that it cannot decode.
-    read_subscription(&first.metadata).ok_or_else(|| ErrorCode::UNKNOWN_SERVER_ERROR.into())
+    if is_supported { Ok(()) } else { Err(inconsistent) }
 }
 
 /// Decodes a consumer's subscription. Returns `None` if it is malformed.
