@@ -17,6 +17,7 @@
 //! changes for a rollback if the log rejects the records.
 //! Source: KIP-848; Kafka `ConsumerGroup`, `ModernGroup`, `GroupMetadataManager`.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -174,9 +175,11 @@ impl ConsumerGroup {
         self.members.get_key_value(self.static_members.get(instance_id)?)
     }
 
-    /// Returns the assignor that most members request, or the broker's default.
-    fn preferred_assignor<'a>(&'a self, config: &'a ConsumerGroupConfig) -> &'a str {
-        let preferred = self.server_assignors.iter().max_by_key(|(_, count)| **count);
-        preferred.map_or_else(|| config::default_assignor(config), |(name, _)| name)
+    /// Returns the configured assignor that most members request. The order of `group.consumer.assignors`
+    /// breaks a tie, so the first one is the default. Source: KAFKA-21566.
+    fn preferred_assignor<'a>(&self, config: &'a ConsumerGroupConfig) -> &'a str {
+        let votes = |name: &String| self.server_assignors.get(name).copied().unwrap_or(0);
+        let preferred = config.assignors.iter().min_by_key(|name| Reverse(votes(name)));
+        preferred.map_or(assignor::UNIFORM, String::as_str)
     }
 }

@@ -5,11 +5,6 @@ use ottla_metadata::image::MetadataImage;
 
 use super::super::config::{ConfigOverrides, GroupTimes};
 
-/// Returns the assignor of groups whose members prefer none.
-pub(super) fn default_assignor(config: &ConsumerGroupConfig) -> &str {
-    config.assignors.first().map_or(super::assignor::UNIFORM, String::as_str)
-}
-
 /// Returns the effective timeouts and intervals of the group `group_id`.
 pub(super) fn group_times(group_id: &str, config: &ConsumerGroupConfig, image: &MetadataImage) -> GroupTimes {
     let overrides = ConfigOverrides::of(group_id, image);

@@ -25,8 +25,8 @@ impl Decision<'_> {
         }
 
         let now_ms = shared.now.wall.0;
-        let assignor = group.preferred_assignor(&shared.config.consumer_groups).to_owned();
-        let changed = group.compute_target(&assignor, topics);
+        let assignor = group.preferred_assignor(&shared.config.consumer_groups);
+        let changed = group.compute_target(assignor, topics);
         let epoch = group.group_epoch;
 
         let targets = changed.into_iter().map(|(id, target)| Change::Target(id, Some(Arc::new(target))));
