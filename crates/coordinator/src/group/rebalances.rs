@@ -41,7 +41,7 @@ pub enum RebalanceCause {
     SyncTimeout,
     /// A member changed its subscription.
     SubscriptionChanged,
-    /// A member of a streams group changed its metadata, such as its endpoint or its tags.
+    /// A member changed its metadata: its assignor, or in a streams group its endpoint or its tags.
     MemberChanged,
     /// A new process took over the instance id of a static member.
     StaticMemberReplaced,

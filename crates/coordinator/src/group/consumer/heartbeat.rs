@@ -341,6 +341,7 @@ impl Decision<'_> {
     ) -> Result<SubscriptionChange, ApiError> {
         // Read this first, because the change may delete the resolution that it comes from.
         let refreshed = self.group.last_refresh();
+        let assignor_before = self.group.preferred_assignor(&shared.config.consumer_groups).to_owned();
 
         let mut have_names_changed = false;
         if let Some(metadata) = change(before.metadata()) {
@@ -372,8 +373,16 @@ impl Decision<'_> {
             self.add_cause(RebalanceCause::SubscriptionChanged, Some(member_id));
         }
 
-        if is_changed || self.group.may_topics_have_changed(topics) {
-            self.update_group_epoch(is_changed, topics);
+        // A static member that restarts with another assignor changes nothing else (KAFKA-20434).
+        let has_assignor_changed =
+            self.group.preferred_assignor(&shared.config.consumer_groups) != assignor_before;
+        if has_assignor_changed && !is_changed {
+            self.add_cause(RebalanceCause::MemberChanged, Some(member_id));
+        }
+
+        let needs_target = is_changed || has_assignor_changed;
+        if needs_target || self.group.may_topics_have_changed(topics) {
+            self.update_group_epoch(needs_target, topics);
         }
         Ok(SubscriptionChange { has_changed: have_names_changed || regex != RegexUpdate::Unchanged })
     }

@@ -312,14 +312,16 @@ fn most_requested_assignor_is_selected() {
                                 => writes g target epoch 3; writes b @3 unreleased has nothing
                                 => beat b: epoch 3 has nothing
         show g                  => show g: g Reconciling 3/3 range (a @2 t:0,1,2+u:0,1,2 wants t:0,1+u:0,1, b @3 nothing wants t:2+u:2)
-        beat a epoch=2 assignor=uniform owned=t:0,1,2+u:0,1,2 => writes a reads t+u
-                                => writes a @2 unrevoked has t:0,1+u:0,1 gives up t:2+u:2
-                                => beat a: epoch 2 has t:0,1+u:0,1
-        beat c epoch=0 topics=t+u assignor=uniform => writes c reads t+u; writes g epoch 4
-                                => writes a wants t:0,1; writes c wants u:0,1
-                                => writes g target epoch 4; writes c @4 unreleased has nothing
-                                => beat c: epoch 4 has nothing
-        show g                  => show g: g Reconciling 4/4 uniform (a @2 t:0,1,2+u:0,1,2 wants t:0,1, b @3 nothing wants t:2+u:2, c @4 nothing wants u:0,1)
+        beat a epoch=2 assignor=uniform owned=t:0,1,2+u:0,1,2 => writes a reads t+u; writes g epoch 4
+                                => writes a wants t:0,1+u:0; writes b wants t:2+u:1,2
+                                => writes g target epoch 4
+                                => writes a @2 unrevoked has t:0,1+u:0 gives up t:2+u:1,2
+                                => beat a: epoch 2 has t:0,1+u:0
+        beat c epoch=0 topics=t+u assignor=uniform => writes c reads t+u; writes g epoch 5
+                                => writes a wants t:0,1; writes b wants t:2+u:1; writes c wants u:0,2
+                                => writes g target epoch 5; writes c @5 unreleased has nothing
+                                => beat c: epoch 5 has nothing
+        show g                  => show g: g Reconciling 5/5 uniform (a @2 t:0,1,2+u:0,1,2 wants t:0,1, b @3 nothing wants t:2+u:1, c @5 nothing wants u:0,2)
     ",
     );
 }
