@@ -14,7 +14,7 @@ use super::super::snapshot::Observable;
 use super::super::topics::TopicsView;
 use super::change::MemberMetadata;
 use super::describe::GROUP_TYPE;
-use super::member::{CurrentAssignment, HeldPartitions, Member, is_subset};
+use super::member::{CurrentAssignment, HeldPartitions, Member, NO_METADATA, is_subset};
 use super::regexes::RegexUpdate;
 use super::{Change, ConsumerGroup, Decision};
 use crate::host::RequestToken;
@@ -276,7 +276,15 @@ impl RequestContext {
         request: &ConsumerGroupHeartbeatRequest,
         metadata: &MemberMetadata,
     ) -> Option<MemberMetadata> {
-        // A heartbeat omits the fields that have not changed: they are null, or -1 for the timeout.
+        // A joining member sends all of its settings. So a static member that restarts without a rack, an
+        // assignor or a regular expression must not inherit those of its previous process.
+        if request.member_epoch == JOIN_EPOCH {
+            let blank = MemberMetadata { instance_id: metadata.instance_id.clone(), ..NO_METADATA.clone() };
+            let next = self.merge(request, &blank);
+            return (next != *metadata).then_some(next);
+        }
+
+        // Other heartbeats omit the fields that have not changed: they are null, or -1 for the timeout.
         let differs = |new: &Option<String>, old: &Option<String>| new.is_some() && new != old;
         let names = request.subscribed_topic_names.as_deref().map(sorted);
         let is_same = metadata.client_id == self.client_id
@@ -288,18 +296,19 @@ impl RequestContext {
             && !differs(&request.subscribed_topic_regex, &metadata.subscribed_topic_regex)
             && [-1, metadata.rebalance_timeout_ms].contains(&request.rebalance_timeout_ms)
             && names.as_ref().is_none_or(|names| names.iter().eq(&metadata.subscribed_topic_names));
-        if is_same {
-            return None;
-        }
+        (!is_same).then(|| self.merge(request, metadata))
+    }
 
+    /// Returns `metadata` with the fields that `request` contains.
+    fn merge(&self, request: &ConsumerGroupHeartbeatRequest, metadata: &MemberMetadata) -> MemberMetadata {
         let or = |new: &Option<String>, old: &Option<String>| new.clone().or_else(|| old.clone());
-        Some(MemberMetadata {
+        MemberMetadata {
             instance_id: or(&request.instance_id, &metadata.instance_id),
             rack_id: or(&request.rack_id, &metadata.rack_id),
             client_id: self.client_id.clone(),
             client_host: self.client_host.clone(),
-            subscribed_topic_names: match names {
-                Some(names) => names.into_iter().map(str::to_owned).collect(),
+            subscribed_topic_names: match &request.subscribed_topic_names {
+                Some(names) => sorted(names).into_iter().map(str::to_owned).collect(),
                 None => metadata.subscribed_topic_names.clone(),
             },
             subscribed_topic_regex: or(&request.subscribed_topic_regex, &metadata.subscribed_topic_regex),
@@ -309,7 +318,7 @@ impl RequestContext {
             },
             server_assignor: or(&request.server_assignor, &metadata.server_assignor),
             classic_member_metadata: None,
-        })
+        }
     }
 }
 

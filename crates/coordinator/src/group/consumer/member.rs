@@ -70,7 +70,8 @@ static NO_ASSIGNMENT: CurrentAssignment = CurrentAssignment {
     pending_revocation: BTreeMap::new(),
 };
 
-static NO_METADATA: MemberMetadata = MemberMetadata {
+/// The metadata of a new member.
+pub(super) static NO_METADATA: MemberMetadata = MemberMetadata {
     instance_id: None,
     rack_id: None,
     client_id: String::new(),
