@@ -36,8 +36,8 @@ mod assignor;
 mod change;
 mod classic_members;
 mod config;
-mod convert;
 mod describe;
+mod downgrade;
 mod heartbeat;
 mod leave;
 mod member;
@@ -51,13 +51,14 @@ mod static_member;
 mod subscription;
 mod target;
 mod timers;
+mod upgrade;
 
 pub(super) use change::Change;
-pub(super) use convert::read_assignment;
 pub(super) use describe::GROUP_TYPE as CONSUMER_GROUP_TYPE;
 pub(super) use heartbeat::check_request;
 pub(super) use record::{decode, is_consumer_record};
 pub use regexes::{RegexJob, ResolvedRegexes};
+pub(super) use upgrade::read_assignment;
 
 /// Estimated bytes of a group without its id and records, with the first nodes of its maps.
 const GROUP_SIZE: usize = 4_000;
