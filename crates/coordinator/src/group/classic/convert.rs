@@ -23,7 +23,7 @@ pub(in super::super) struct ClassicMemberView<'a> {
     pub(in super::super) rebalance_timeout_ms: i32,
     pub(in super::super) session_timeout_ms: i32,
     pub(in super::super) protocols: &'a [JoinGroupRequestProtocol],
-    /// The member's metadata for the group's selected protocol.
+    /// The member's metadata for a protocol that all members support.
     pub(in super::super) metadata: Bytes,
     pub(in super::super) assignment: &'a Bytes,
 }
@@ -54,8 +54,10 @@ impl ClassicGroup {
 
     /// Returns the members, ordered by id.
     pub(in super::super) fn views(&self) -> impl Iterator<Item = ClassicMemberView<'_>> {
-        // No protocol is selected before the first generation, so use the one that would be.
-        let protocol_name = self.protocol_name.clone().unwrap_or_else(|| self.select_protocol());
+        // The members have a protocol in common. But it need not be the selected one: none is selected before
+        // the first generation, and a member that has joined since the last one may lack it (KAFKA-21467).
+        let selected = self.protocol_name.clone().filter(|name| self.is_offered_by_all(name));
+        let protocol_name = selected.unwrap_or_else(|| self.select_protocol());
         self.members.iter().map(move |(id, member)| ClassicMemberView {
             id,
             group_instance_id: member.group_instance_id.as_deref(),

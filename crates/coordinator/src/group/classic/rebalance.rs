@@ -239,7 +239,7 @@ impl ClassicGroup {
             && protocols.iter().any(|protocol| self.is_offered_by_all(&protocol.name))
     }
 
-    fn is_offered_by_all(&self, protocol_name: &str) -> bool {
+    pub(super) fn is_offered_by_all(&self, protocol_name: &str) -> bool {
         self.protocol_counts.get(protocol_name).copied().unwrap_or(0) == self.members.len()
     }
 
