@@ -418,13 +418,14 @@ impl ConsumerGroup {
         let (id, member) = self.classic_member(&request.member_id, instance_id, request.generation_id)?;
 
         let classic = member.classic();
-        let first = classic.and_then(|classic| classic.supported_protocols.first());
-        let differs = |requested: &Option<String>, ours: &str| {
-            requested.as_deref().is_some_and(|requested| requested != ours)
-        };
-        if differs(&request.protocol_type, CONSUMER_PROTOCOL_TYPE)
-            || differs(&request.protocol_name, first.map_or("", |protocol| &protocol.name))
-        {
+
+        // A consumer group names the member's first protocol in a JoinGroup response. But before an upgrade,
+        // the classic group may have named any other one (KAFKA-21719).
+        let mut protocols = classic.into_iter().flat_map(|classic| &classic.supported_protocols);
+        let protocol = protocols
+            .find(|protocol| request.protocol_name.as_ref().is_none_or(|name| *name == protocol.name));
+        let Some(protocol) = protocol else { return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL.into()) };
+        if request.protocol_type.as_ref().is_some_and(|name| name != CONSUMER_PROTOCOL_TYPE) {
             return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL.into());
         }
 
@@ -437,11 +438,10 @@ impl ConsumerGroup {
 
         self.timers.cancel(shared, MemberTimer::Sync, &id);
         self.arm_session_timer(shared, &id, classic.map_or(0, |classic| classic.session_timeout_ms));
-        let metadata = first.map_or_else(Bytes::new, |protocol| protocol.metadata.clone());
         Ok(SyncGroupResponse {
             protocol_type: request.protocol_type.clone(),
             protocol_name: request.protocol_name.clone(),
-            assignment: classic_assignment(&current.assigned, &metadata, topics),
+            assignment: classic_assignment(&current.assigned, &protocol.metadata, topics),
             ..SyncGroupResponse::default()
         })
     }
