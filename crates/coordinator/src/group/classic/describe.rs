@@ -1,5 +1,7 @@
 //! DescribeGroups and ListGroups.
 
+use bytes::Bytes;
+
 use super::super::consumer::CONSUMER_GROUP_TYPE;
 use super::super::coordinator::GroupCoordinator;
 use super::super::groups::Group;
@@ -96,16 +98,18 @@ impl GroupCoordinator {
 }
 
 impl ClassicGroup {
-    /// Describes the group. The protocol and the members' metadata are included only if the group is stable.
+    /// Describes the group. The protocol and the members' metadata and assignments are included only if the
+    /// group is stable: during a rebalance the members may have given up their partitions (KAFKA-21648).
     fn describe(&self) -> DescribedGroup {
-        let protocol = if self.state == ClassicState::Stable { self.protocol_name.as_deref() } else { None };
+        let is_stable = self.state == ClassicState::Stable;
+        let protocol = if is_stable { self.protocol_name.as_deref() } else { None };
         let members = self.members.iter().map(|(id, member)| DescribedGroupMember {
             member_id: id.to_string(),
             group_instance_id: member.group_instance_id.clone(),
             client_id: member.client_id.clone(),
             client_host: member.client_host.clone(),
             member_metadata: protocol.map(|name| member.metadata(name)).unwrap_or_default(),
-            member_assignment: member.assignment.clone(),
+            member_assignment: if is_stable { member.assignment.clone() } else { Bytes::new() },
         });
 
         DescribedGroup {
