@@ -99,7 +99,8 @@ struct Member {
     session_timeout_ms: i32,
     /// The supported protocols, in order of preference. After a load only the selected protocol is known.
     protocols: Vec<JoinGroupRequestProtocol>,
-    /// The member's latest assignment from the leader.
+    /// The member's latest assignment from the leader. It is kept during a rebalance, because a cooperative
+    /// member keeps its partitions, and an upgrade of the group must know their owner (KAFKA-21645).
     assignment: Bytes,
     waiting_join: Option<WaitingJoin>,
     waiting_sync: Option<RequestToken>,

@@ -38,7 +38,7 @@ impl ClassicGroup {
     pub(super) fn prepare_rebalance(&mut self, shared: &mut Shared) -> EmptyGroupRecord {
         // An assignment for the generation that is now ending must not reach any member.
         if self.state == ClassicState::CompletingRebalance {
-            self.reset_assignment(shared, ErrorCode::REBALANCE_IN_PROGRESS);
+            self.fail_pending_syncs(shared, ErrorCode::REBALANCE_IN_PROGRESS);
         }
         self.pending_syncs.clear();
         shared.timers.cancel(&mut self.sync_timer);

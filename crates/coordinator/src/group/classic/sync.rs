@@ -72,7 +72,7 @@ impl GroupCoordinator {
                 None
             }
             Some(error) => {
-                group.reset_assignment(shared, from_append(error));
+                group.fail_pending_syncs(shared, from_append(error));
                 group.record_rebalance(shared, RebalanceCause::WriteFailed, None, None);
                 group.rebalance(shared)
             }
@@ -170,13 +170,9 @@ impl ClassicGroup {
         self.transition_to(ClassicState::Stable, shared.now.wall);
     }
 
-    /// Clears all assignments, and fails pending SyncGroup requests with `error`.
-    pub(super) fn reset_assignment(&mut self, shared: &mut Shared, error: ErrorCode) {
+    /// Fails all pending SyncGroup requests with `error`.
+    pub(super) fn fail_pending_syncs(&mut self, shared: &mut Shared, error: ErrorCode) {
         for member_id in self.members.keys().cloned().collect::<Vec<_>>() {
-            if let Some(member) = self.members.get_mut(&member_id) {
-                member.assignment = Bytes::new();
-                member.update_memory();
-            }
             self.fail_pending_sync(shared, &member_id, error);
         }
     }
