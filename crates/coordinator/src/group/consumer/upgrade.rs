@@ -1,26 +1,38 @@
 //! The online upgrade of a classic group, when the first member with the consumer protocol joins it.
+//!
+//! The classic members keep consuming meanwhile. So each partition that one of them may be consuming starts
+//! with that member as its owner, and moves only by reconciliation.
 //! Source: KIP-848; Kafka `convertToConsumerGroup`, `ClassicGroupConverter`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
-use ottla_protocol::collect::CollectTree;
 use ottla_protocol::message::Message;
+use ottla_protocol::types::TopicId;
 use ottla_protocol::wire::Reader;
 
 use super::super::classic::{ClassicGroup, ClassicMemberView};
-use super::super::config::GroupConfigs;
-use super::super::coordinator::GroupCoordinator;
+use super::super::coordinator::{GroupCoordinator, Shared};
 use super::super::error::not_found;
 use super::super::modern::GroupUpdate;
 use super::super::topics::TopicsView;
 use super::change::{MemberMetadata, Partitions};
 use super::classic_members::read_subscription;
 use super::heartbeat::sorted;
-use super::member::{CurrentAssignment, MemberState};
+use super::member::{CurrentAssignment, HeldPartitions, MemberState, without_epochs};
 use super::{Change, ConsumerGroup, Decision};
-use crate::messages::{ClassicMemberMetadata, ClassicProtocol, ConsumerProtocolAssignment, ErrorCode};
+use crate::messages::{
+    ClassicMemberMetadata, ClassicProtocol, ConsumerProtocolAssignment, ConsumerProtocolSubscription,
+    ErrorCode,
+};
+
+/// A classic member with its decoded subscription and last assignment.
+struct DecodedMember<'a> {
+    view: ClassicMemberView<'a>,
+    subscription: ConsumerProtocolSubscription,
+    assignment: ConsumerProtocolAssignment,
+}
 
 /// The consumer group records of an upgraded classic member.
 struct UpgradedMember {
@@ -28,6 +40,13 @@ struct UpgradedMember {
     metadata: Arc<MemberMetadata>,
     target: Arc<Partitions>,
     current: Arc<CurrentAssignment>,
+}
+
+/// The contents of the consumer group that replaces a classic group.
+struct UpgradedGroup {
+    members: Vec<UpgradedMember>,
+    /// The assignment epoch, and the epoch of every member.
+    epoch: i32,
 }
 
 impl GroupCoordinator {
@@ -39,40 +58,28 @@ impl GroupCoordinator {
         };
 
         let group = Arc::clone(&classic.id);
-        let mut members = Vec::new();
-        let generation = classic.generation();
-        if !classic.is_empty() {
-            classic.check_upgrade(&shared.config)?;
-
-            // The records of an upgrade are atomic, so they must fit one batch. Every check comes before the
-            // first change, so that a group that cannot be upgraded goes on as it is.
-            let metadata_size: usize =
-                classic.views().map(|member| member.metadata.len() + member.assignment.len()).sum();
-            if metadata_size > shared.journal.decision_size_max() {
-                return Err(not_found(format!(
-                    "Cannot upgrade classic group {group} to consumer group because its records do not fit one batch."
-                )));
-            }
-
-            members = upgraded_members(classic, topics)?;
-            classic.fail_pending_requests(shared, ErrorCode::REBALANCE_IN_PROGRESS);
+        if classic.is_empty() {
+            return Ok(self.replace_classic_group(&group));
         }
 
+        // Every check comes before the first change, so that a group that cannot be upgraded goes on as it
+        // is.
+        classic.check_upgrade(shared)?;
+        let upgraded = UpgradedGroup::of(classic, topics)?;
+
+        classic.fail_pending_requests(shared, ErrorCode::REBALANCE_IN_PROGRESS);
         let mut update = self.replace_classic_group(&group);
-        if members.is_empty() {
-            return Ok(update);
-        }
 
         let Self { groups, shared, topics, .. } = self;
         let Some(consumer) = groups.get_mut::<ConsumerGroup>(&group) else {
             return Err(not_found(String::new()));
         };
         let mut decision = Decision::new(consumer);
-        decision.write_upgraded(&members, generation, topics);
+        decision.write_upgraded(&upgraded, topics);
         update.append(decision);
 
         // The members now have the sessions of a consumer group, with the timeouts that they had before.
-        for member in &members {
+        for member in &upgraded.members {
             let timeout_ms = member.metadata.classic_member_metadata.as_ref();
             let timeout_ms = timeout_ms.map_or(0, |classic| classic.session_timeout_ms);
             consumer.arm_session_timer(shared, &member.id, timeout_ms);
@@ -82,19 +89,21 @@ impl GroupCoordinator {
 }
 
 impl Decision<'_> {
-    /// Writes the records of an upgraded group. The generation becomes the group epoch, the assignment epoch
-    /// and every member's epoch, so the group is stable and no partition moves.
-    fn write_upgraded(&mut self, members: &[UpgradedMember], generation: i32, topics: &mut TopicsView) {
-        for member in members {
+    /// Writes the records of an upgraded group.
+    fn write_upgraded(&mut self, upgraded: &UpgradedGroup, topics: &mut TopicsView) {
+        for member in &upgraded.members {
             self.apply(Change::Member(Arc::clone(&member.id), Some(Arc::clone(&member.metadata))));
         }
+
         let hash = self.group.topics_hash(topics);
-        self.apply(Change::Group(Some((generation, hash))));
-        for member in members {
+        self.apply(Change::Group(Some((upgraded.epoch, hash))));
+
+        for member in &upgraded.members {
             self.apply(Change::Target(Arc::clone(&member.id), Some(Arc::clone(&member.target))));
         }
-        self.apply(Change::TargetEpoch(Some((generation, 0))));
-        for member in members {
+        self.apply(Change::TargetEpoch(Some((upgraded.epoch, 0))));
+
+        for member in &upgraded.members {
             self.apply(Change::Current(Arc::clone(&member.id), Some(Arc::clone(&member.current))));
         }
     }
@@ -102,102 +111,148 @@ impl Decision<'_> {
 
 impl ClassicGroup {
     /// Checks that the non-empty group may be upgraded. Source: Kafka `validateOnlineUpgrade`.
-    fn check_upgrade(&self, config: &GroupConfigs) -> Result<(), ApiError> {
-        let reject = |why: &str| {
-            let id = &self.id;
-            Err(not_found(format!("Cannot upgrade classic group {id} to consumer group because {why}.")))
-        };
-        if !config.consumer_groups.migration_policy.is_upgrade_enabled() {
-            reject("online upgrade is disabled")
+    fn check_upgrade(&self, shared: &Shared) -> Result<(), ApiError> {
+        let config = &shared.config.consumer_groups;
+        let metadata_size: usize =
+            self.views().map(|member| member.metadata.len() + member.assignment.len()).sum();
+
+        let reason = if !config.migration_policy.is_upgrade_enabled() {
+            "online upgrade is disabled"
         } else if !self.is_consumer() {
-            reject("the group does not use the consumer embedded protocol")
-        } else if self.member_count() > config.consumer_groups.size_max {
-            reject("the group size exceeds the consumer group maximum size")
+            "the group does not use the consumer embedded protocol"
+        } else if self.member_count() > config.size_max {
+            "the group size exceeds the consumer group maximum size"
+        } else if metadata_size > shared.journal.decision_size_max() {
+            // The records of an upgrade are atomic.
+            "its records do not fit one batch"
         } else {
-            Ok(())
-        }
+            return Ok(());
+        };
+        Err(refusal(&self.id, reason))
     }
 }
 
-/// Converts the members of a classic group, with the assignments of its last generation.
-/// Errors: an assignment or subscription cannot be decoded, or an assignment has user data that would be
-/// lost.
-fn upgraded_members(group: &ClassicGroup, topics: &TopicsView) -> Result<Vec<UpgradedMember>, ApiError> {
-    group.views().map(|member| upgraded_member(group, &member, topics)).collect()
+impl UpgradedGroup {
+    /// Converts a classic group. Each member's last assignment becomes its target and its current assignment.
+    /// Errors: those of [`DecodedMember::new`].
+    fn of(group: &ClassicGroup, topics: &TopicsView) -> Result<Self, ApiError> {
+        let decoded = group.views().map(|view| DecodedMember::new(&group.id, view));
+        let decoded: Vec<_> = decoded.collect::<Result<_, _>>()?;
+
+        // The members go on sending the generation, so it becomes their epoch.
+        let epoch = group.generation();
+        let mut claims = Claims { topics, epoch, owned: BTreeSet::new() };
+
+        let mut assignments = Vec::new();
+        for member in &decoded {
+            let assigned = member.assignment.assigned_partitions.iter();
+            assignments.push(claims.claim(assigned.map(|topic| (&topic.topic, &topic.partitions))));
+        }
+
+        let mut members = Vec::new();
+        for (member, assigned) in decoded.iter().zip(assignments) {
+            let current = CurrentAssignment {
+                member_epoch: epoch,
+                previous_member_epoch: epoch,
+                state: MemberState::Stable,
+                assigned,
+                pending_revocation: HeldPartitions::new(),
+            };
+
+            members.push(UpgradedMember {
+                id: Arc::clone(member.view.id),
+                metadata: Arc::new(member.metadata()),
+                target: Arc::new(without_epochs(&current.assigned)),
+                current: Arc::new(current),
+            });
+        }
+        Ok(Self { members, epoch })
+    }
 }
 
-/// Converts one member. Its last assignment becomes both its target and its current assignment.
-fn upgraded_member(
-    group: &ClassicGroup,
-    member: &ClassicMemberView<'_>,
-    topics: &TopicsView,
-) -> Result<UpgradedMember, ApiError> {
-    let reject = |why: &str| {
-        let id = &group.id;
-        not_found(format!("Cannot upgrade classic group {id} to consumer group because {why}."))
-    };
-    const MALFORMED: &str = "the embedded consumer protocol is malformed";
+/// The partitions that have an owner so far.
+struct Claims<'a> {
+    topics: &'a TopicsView,
+    /// The assignment epoch of every partition.
+    epoch: i32,
+    owned: BTreeSet<(TopicId, i32)>,
+}
 
-    let generation = group.generation();
-    let subscription = read_subscription(&member.metadata).ok_or_else(|| reject(MALFORMED))?;
+impl Claims<'_> {
+    /// Returns those of the `wanted` partitions that exist and have no owner yet, and marks them as owned.
+    ///
+    /// A classic assignment may name others: its topic may have been created again with fewer partitions
+    /// (KAFKA-21649), and a client's assignor may give a partition to two members (KAFKA-21647).
+    fn claim<'a>(&mut self, wanted: impl Iterator<Item = (&'a String, &'a Vec<i32>)>) -> HeldPartitions {
+        let mut claimed = HeldPartitions::new();
+        for (name, partitions) in wanted {
+            let Some(topic) = self.topics.topic(name) else { continue };
+            for partition in partitions {
+                if topic.partitions.contains_key(partition) && self.owned.insert((topic.id, *partition)) {
+                    claimed.entry(topic.id).or_default().insert(*partition, self.epoch);
+                }
+            }
+        }
+        claimed
+    }
+}
 
-    // A member that has never received an assignment has empty bytes.
-    let target = if member.assignment.is_empty() {
-        Partitions::new()
-    } else {
-        let assignment = read_assignment(member.assignment).ok_or_else(|| reject(MALFORMED))?;
-        if assignment.user_data.is_some_and(|data| !data.is_empty()) {
-            return Err(reject(
+impl<'a> DecodedMember<'a> {
+    /// Decodes a member of the group `group_id`.
+    /// Errors: its assignment or subscription is malformed, or its assignment has user data that would be
+    /// lost.
+    fn new(group_id: &str, view: ClassicMemberView<'a>) -> Result<Self, ApiError> {
+        let malformed = || refusal(group_id, "the embedded consumer protocol is malformed");
+        let subscription = read_subscription(&view.metadata).ok_or_else(malformed)?;
+
+        // A member that has never received an assignment has empty bytes.
+        let assignment = if view.assignment.is_empty() {
+            ConsumerProtocolAssignment::default()
+        } else {
+            read_assignment(view.assignment).ok_or_else(malformed)?
+        };
+        if assignment.user_data.as_ref().is_some_and(|data| !data.is_empty()) {
+            return Err(refusal(
+                group_id,
                 "an unsupported custom assignor is in use. Please refer to the documentation or switch to a \
                  default assignor before re-attempting the upgrade",
             ));
         }
 
-        // A consumer group identifies topics by id, so those that no longer exist are dropped.
-        let assigned =
-            assignment.assigned_partitions.into_iter().filter(|topic| !topic.partitions.is_empty());
-        let assigned = assigned.filter_map(|assigned| {
-            Some((topics.topic(&assigned.topic)?.id, assigned.partitions.into_iter().collect()))
+        Ok(Self { view, subscription, assignment })
+    }
+
+    /// Returns the member's metadata in the consumer group.
+    fn metadata(&self) -> MemberMetadata {
+        let view = &self.view;
+        let protocols = view.protocols.iter().map(|protocol| ClassicProtocol {
+            name: protocol.name.clone(),
+            metadata: protocol.metadata.clone(),
         });
-        assigned.collect_map()
-    };
 
-    let with_epoch = |partitions: &BTreeSet<i32>| -> BTreeMap<i32, i32> {
-        partitions.iter().map(|partition| (*partition, generation)).collect()
-    };
-    let current = CurrentAssignment {
-        member_epoch: generation,
-        previous_member_epoch: generation,
-        state: MemberState::Stable,
-        assigned: target.iter().map(|(topic, partitions)| (*topic, with_epoch(partitions))).collect_map(),
-        pending_revocation: BTreeMap::new(),
-    };
+        MemberMetadata {
+            instance_id: view.group_instance_id.map(str::to_owned),
+            rack_id: self.subscription.rack_id.clone().filter(|rack| !rack.is_empty()),
+            client_id: view.client_id.to_owned(),
+            client_host: view.client_host.to_owned(),
+            subscribed_topic_names: sorted(&self.subscription.topics)
+                .into_iter()
+                .map(str::to_owned)
+                .collect(),
+            subscribed_topic_regex: Some(String::new()),
+            rebalance_timeout_ms: view.rebalance_timeout_ms,
+            server_assignor: None,
+            classic_member_metadata: Some(ClassicMemberMetadata {
+                session_timeout_ms: view.session_timeout_ms,
+                supported_protocols: protocols.collect(),
+            }),
+        }
+    }
+}
 
-    let protocols = member
-        .protocols
-        .iter()
-        .map(|protocol| ClassicProtocol { name: protocol.name.clone(), metadata: protocol.metadata.clone() });
-    let metadata = MemberMetadata {
-        instance_id: member.group_instance_id.map(str::to_owned),
-        rack_id: subscription.rack_id.filter(|rack| !rack.is_empty()),
-        client_id: member.client_id.to_owned(),
-        client_host: member.client_host.to_owned(),
-        subscribed_topic_names: sorted(&subscription.topics).into_iter().map(str::to_owned).collect(),
-        subscribed_topic_regex: Some(String::new()),
-        rebalance_timeout_ms: member.rebalance_timeout_ms,
-        server_assignor: None,
-        classic_member_metadata: Some(ClassicMemberMetadata {
-            session_timeout_ms: member.session_timeout_ms,
-            supported_protocols: protocols.collect(),
-        }),
-    };
-
-    Ok(UpgradedMember {
-        id: Arc::clone(member.id),
-        metadata: Arc::new(metadata),
-        target: Arc::new(target),
-        current: Arc::new(current),
-    })
+/// Returns the error for a member whose group cannot be upgraded.
+fn refusal(group_id: &str, reason: &str) -> ApiError {
+    not_found(format!("Cannot upgrade classic group {group_id} to consumer group because {reason}."))
 }
 
 /// Decodes a consumer's assignment. Returns `None` if it is malformed.
