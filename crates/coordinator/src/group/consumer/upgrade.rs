@@ -151,12 +151,23 @@ impl UpgradedGroup {
 
         let mut members = Vec::new();
         for (member, assigned) in decoded.iter().zip(assignments) {
+            // A cooperative leader leaves a moving partition out of every assignment. The member that
+            // reported it in its last JoinGroup may still be consuming it, and must revoke it first
+            // (KAFKA-21684).
+            let reported = member.subscription.owned_partitions.iter();
+            let pending_revocation = claims.claim(reported.map(|topic| (&topic.topic, &topic.partitions)));
+            let state = if pending_revocation.is_empty() {
+                MemberState::Stable
+            } else {
+                MemberState::UnrevokedPartitions
+            };
+
             let current = CurrentAssignment {
                 member_epoch: epoch,
                 previous_member_epoch: epoch,
-                state: MemberState::Stable,
+                state,
                 assigned,
-                pending_revocation: HeldPartitions::new(),
+                pending_revocation,
             };
 
             members.push(UpgradedMember {
