@@ -47,6 +47,11 @@ impl ClassicGroup {
         self.generation
     }
 
+    /// Returns `true` if the group is in the `Stable` state.
+    pub(in super::super) fn is_stable(&self) -> bool {
+        self.state == ClassicState::Stable
+    }
+
     /// Returns the number of members.
     pub(in super::super) fn member_count(&self) -> usize {
         self.members.len()

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::message::Message;
 use ottla_protocol::types::TopicId;
 use ottla_protocol::wire::Reader;
@@ -15,7 +16,7 @@ use ottla_protocol::wire::Reader;
 use super::super::classic::{ClassicGroup, ClassicMemberView};
 use super::super::coordinator::{GroupCoordinator, Shared};
 use super::super::error::not_found;
-use super::super::modern::GroupUpdate;
+use super::super::modern::{FIRST_EPOCH, GroupUpdate};
 use super::super::topics::TopicsView;
 use super::change::{MemberMetadata, Partitions};
 use super::classic_members::read_subscription;
@@ -47,6 +48,8 @@ struct UpgradedGroup {
     members: Vec<UpgradedMember>,
     /// The assignment epoch, and the epoch of every member.
     epoch: i32,
+    /// The last classic assignment is not final, so the group needs a new target assignment.
+    is_stale: bool,
 }
 
 impl GroupCoordinator {
@@ -95,8 +98,10 @@ impl Decision<'_> {
             self.apply(Change::Member(Arc::clone(&member.id), Some(Arc::clone(&member.metadata))));
         }
 
+        // The joining member need not bump the epoch: it may replace a static member (KAFKA-21581).
         let hash = self.group.topics_hash(topics);
-        self.apply(Change::Group(Some((upgraded.epoch, hash))));
+        let group_epoch = upgraded.epoch.saturating_add(upgraded.is_stale.into());
+        self.apply(Change::Group(Some((group_epoch, hash))));
 
         for member in &upgraded.members {
             self.apply(Change::Target(Arc::clone(&member.id), Some(Arc::clone(&member.target))));
@@ -139,8 +144,9 @@ impl UpgradedGroup {
         let decoded = group.views().map(|view| DecodedMember::new(&group.id, view));
         let decoded: Vec<_> = decoded.collect::<Result<_, _>>()?;
 
-        // The members go on sending the generation, so it becomes their epoch.
-        let epoch = group.generation();
+        // The members go on sending the generation, so it becomes their epoch. They have never received
+        // generation 0, and epoch 0 would mark them as joining (KAFKA-21584).
+        let epoch = group.generation().max(FIRST_EPOCH);
         let mut claims = Claims { topics, epoch, owned: BTreeSet::new() };
 
         let mut assignments = Vec::new();
@@ -177,8 +183,32 @@ impl UpgradedGroup {
                 current: Arc::new(current),
             });
         }
-        Ok(Self { members, epoch })
+
+        let is_stale = !group.is_stable() || !is_complete(&decoded, topics);
+        Ok(Self { members, epoch, is_stale })
     }
+}
+
+/// Returns `true` if the assignments give each partition of the subscribed topics to exactly one member, and
+/// no member a topic that it does not subscribe to. Partitions that do not exist are ignored.
+fn is_complete(members: &[DecodedMember<'_>], topics: &TopicsView) -> bool {
+    let mut subscribed = BTreeSet::new();
+    let mut assigned = BTreeSet::new();
+    for member in members {
+        let own_topics = member.subscription.topics.iter().collect_set();
+        for entry in &member.assignment.assigned_partitions {
+            let Some(topic) = topics.topic(&entry.topic) else { continue };
+            for partition in entry.partitions.iter().filter(|index| topic.partitions.contains_key(*index)) {
+                if !own_topics.contains(&entry.topic) || !assigned.insert((topic.id, *partition)) {
+                    return false;
+                }
+            }
+        }
+        subscribed.extend(own_topics);
+    }
+
+    let existing = subscribed.into_iter().filter_map(|name| topics.topic(name));
+    assigned.len() == existing.map(|topic| topic.partitions.len()).sum::<usize>()
 }
 
 /// The partitions that have an owner so far.

@@ -315,19 +315,17 @@ fn classic_group_upgrades_during_rebalance() {
         topics t=2              =>
         join a v3               => writes g gen 0 none leader none
         join c v3               =>
-        beat b epoch=0          => join a: REBALANCE_IN_PROGRESS a1
-                                => join c: REBALANCE_IN_PROGRESS c1; writes g gone
-                                => writes a1 reads t classic; writes c1 reads t classic
-                                => writes g epoch 0; writes a1 wants nothing
-                                => writes c1 wants nothing; writes g target epoch 0
-                                => writes a1 @0 has nothing; writes c1 @0 has nothing
-                                => writes b reads t; writes g epoch 1; writes b wants t:0
-                                => writes c1 wants t:1; writes g target epoch 1
-                                => writes b @1 has t:0; beat b: epoch 1 has t:0
+        beat b epoch=0          => join a: REBALANCE_IN_PROGRESS a1; join c: REBALANCE_IN_PROGRESS c1
+                                => writes g gone; writes a1 reads t classic; writes c1 reads t classic
+                                => writes g epoch 2; writes a1 wants nothing; writes c1 wants nothing
+                                => writes g target epoch 1; writes a1 @1 has nothing
+                                => writes c1 @1 has nothing; writes b reads t; writes g epoch 3
+                                => writes b wants t:0; writes c1 wants t:1; writes g target epoch 3
+                                => writes b @3 has t:0; beat b: epoch 3 has t:0
         after 6s                =>
-        beat b epoch=0          => beat b: epoch 1 has t:0
-        sync a1 gen=1           => sync a1: ILLEGAL_GENERATION
-        show g                  => show g: g Reconciling 1/1 uniform (a1 @0 classic nothing, b @1 t:0, c1 @0 classic nothing wants t:1)
+        beat b epoch=0          => beat b: epoch 3 has t:0
+        sync a1 gen=1           => sync a1: REBALANCE_IN_PROGRESS
+        show g                  => show g: g Reconciling 3/3 uniform (a1 @1 classic nothing, b @3 t:0, c1 @1 classic nothing wants t:1)
     ",
     );
 }
