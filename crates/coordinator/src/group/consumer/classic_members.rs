@@ -150,23 +150,31 @@ impl GroupCoordinator {
         api_version: i16,
         request: &HeartbeatRequest,
     ) {
-        let Self { groups, shared, .. } = self;
+        let Self { groups, shared, topics, .. } = self;
         let Some(group) = groups.get_mut::<ConsumerGroup>(&request.group_id) else { return };
-
         let response_with = |error: ErrorCode| {
             let error_code = error.into();
             GroupResponse::Heartbeat(HeartbeatResponse { error_code, ..HeartbeatResponse::default() })
         };
-        match group.classic_heartbeat(shared, request) {
-            Ok(error) => {
-                // This update has no records. It delays the response until the state that it reflects is
-                // committed.
-                let reply = Some(Reply { token, api_version, response: response_with(error) });
-                let update = GroupUpdate::<ConsumerGroup>::new(&group.id, reply);
-                self.write_update(update);
-            }
-            Err(error) => shared.respond(token, response_with(error.code)),
+
+        let instance_id = request.group_instance_id.as_deref();
+        let (id, member) = match group.classic_member(&request.member_id, instance_id, request.generation_id)
+        {
+            Ok(found) => found,
+            Err(error) => return shared.respond(token, response_with(error.code)),
+        };
+
+        // All members may be classic. None of them is a leader that watches the topics, so only their
+        // heartbeats can notice new partitions, and compute a target that is due (KAFKA-21458).
+        let mut decision = Decision::new(group);
+        if decision.group.may_topics_have_changed(topics) {
+            decision.update_group_epoch(false, topics);
         }
+        decision.update_target(shared, topics);
+
+        let error = decision.group.classic_heartbeat(shared, &id, &member);
+        let update = decision.into_update(Some(Reply { token, api_version, response: response_with(error) }));
+        self.write_update(update);
     }
 
     /// Handles a LeaveGroup for a consumer group. An administrator may use it to remove members of either
@@ -447,33 +455,25 @@ impl ConsumerGroup {
     }
 
     /// Renews the member's session. Returns REBALANCE_IN_PROGRESS if the member must rejoin, and NONE
-    /// otherwise. Errors: the member is unknown, is not classic, or has another generation.
-    fn classic_heartbeat(
-        &mut self,
-        shared: &mut Shared,
-        request: &HeartbeatRequest,
-    ) -> Result<ErrorCode, ApiError> {
-        let instance_id = request.group_instance_id.as_deref();
-        let (id, member) = self.classic_member(&request.member_id, instance_id, request.generation_id)?;
-        self.arm_session_timer(shared, &id, member.classic().map_or(0, |classic| classic.session_timeout_ms));
+    /// otherwise.
+    fn classic_heartbeat(&mut self, shared: &mut Shared, id: &Arc<str>, member: &Member) -> ErrorCode {
+        self.arm_session_timer(shared, id, member.classic().map_or(0, |classic| classic.session_timeout_ms));
 
         // A classic member advances towards its target only in a JoinGroup. So it must rejoin whenever it can
         // advance: to a newer target, by revoking partitions, or by taking some that others have released.
         let must_join = member.epoch() < self.target.epoch
-            // If all members are classic, only a JoinGroup computes the target that is due.
-            || self.is_target_due(shared.now.wall)
             || match member.current().state {
                 MemberState::UnrevokedPartitions => true,
-                MemberState::UnreleasedPartitions => !self.waits_for_others(&id, &member),
+                MemberState::UnreleasedPartitions => !self.waits_for_others(id, member),
                 MemberState::Stable | MemberState::Unknown => false,
             };
 
         if !must_join {
-            return Ok(ErrorCode::NONE);
+            return ErrorCode::NONE;
         }
 
-        self.arm_join_timer(shared, &id, member.metadata().rebalance_timeout_ms);
-        Ok(ErrorCode::REBALANCE_IN_PROGRESS)
+        self.arm_join_timer(shared, id, member.metadata().rebalance_timeout_ms);
+        ErrorCode::REBALANCE_IN_PROGRESS
     }
 
     /// Returns `true` if another member still owns a partition of this member's target.

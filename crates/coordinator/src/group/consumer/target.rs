@@ -39,7 +39,7 @@ impl Decision<'_> {
 
 impl ConsumerGroup {
     /// Returns `true` if the assignment epoch lags the group epoch and the assignment interval has elapsed.
-    pub(super) fn is_target_due(&self, now: Timestamp) -> bool {
+    fn is_target_due(&self, now: Timestamp) -> bool {
         self.target.epoch < self.group_epoch
             && self.target.has_interval_elapsed(self.times.assignment_interval_ms, now)
     }

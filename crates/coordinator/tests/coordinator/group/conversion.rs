@@ -123,9 +123,9 @@ fn classic_members_get_partitions_of_last_consumer_protocol_member() {
         heartbeat m1 gen=3      => heartbeat m1: ok
         # The next target is due a second after the last.
         after 1s                =>
-        heartbeat m1 gen=3      => heartbeat m1: REBALANCE_IN_PROGRESS
-        join a id=m1 v3         => writes m1 wants t:0,1; writes g target epoch 4
-                                => writes m1 @4 has t:0,1; join a: m1 gen 4 range leader
+        heartbeat m1 gen=3      => writes m1 wants t:0,1; writes g target epoch 4
+                                => heartbeat m1: REBALANCE_IN_PROGRESS
+        join a id=m1 v3         => writes m1 @4 has t:0,1; join a: m1 gen 4 range leader
     ",
     );
 }
