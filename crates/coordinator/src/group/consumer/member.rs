@@ -92,8 +92,13 @@ impl GroupMember for Member {
     }
 
     fn revocation_timeout_ms(&self) -> Option<i32> {
-        let is_revoking = self.current().state == MemberState::UnrevokedPartitions;
+        // Classic members have the join and sync timers instead.
+        let is_revoking = self.current().state == MemberState::UnrevokedPartitions && !self.is_classic();
         is_revoking.then(|| self.metadata().rebalance_timeout_ms)
+    }
+
+    fn session_timeout_ms(&self) -> Option<i32> {
+        self.classic().map(|classic| classic.session_timeout_ms)
     }
 
     fn is_classic(&self) -> bool {

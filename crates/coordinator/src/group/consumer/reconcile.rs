@@ -48,13 +48,8 @@ impl Decision<'_> {
             return Ok(());
         }
 
-        let uses_classic = member.classic().is_some();
         self.apply(Change::Current(Arc::clone(member_id), Some(Arc::new(next))));
-
-        // Classic members use the join and sync timers instead.
-        if !uses_classic {
-            self.group.timers.update_rebalance(shared, member_id, &self.group.members[member_id]);
-        }
+        self.group.timers.update_rebalance(shared, member_id, &self.group.members[member_id]);
         Ok(())
     }
 }

@@ -16,7 +16,7 @@ use ottla_protocol::wire::Reader;
 use super::super::classic::{ClassicGroup, ClassicMemberView};
 use super::super::coordinator::{GroupCoordinator, Shared};
 use super::super::error::not_found;
-use super::super::modern::{FIRST_EPOCH, GroupUpdate};
+use super::super::modern::{FIRST_EPOCH, GroupUpdate, ModernGroup};
 use super::super::topics::TopicsView;
 use super::change::{MemberMetadata, Partitions};
 use super::classic_members::read_subscription;
@@ -81,12 +81,7 @@ impl GroupCoordinator {
         decision.write_upgraded(&upgraded, topics);
         update.append(decision);
 
-        // The members now have the sessions of a consumer group, with the timeouts that they had before.
-        for member in &upgraded.members {
-            let timeout_ms = member.metadata.classic_member_metadata.as_ref();
-            let timeout_ms = timeout_ms.map_or(0, |classic| classic.session_timeout_ms);
-            consumer.arm_session_timer(shared, &member.id, timeout_ms);
-        }
+        consumer.resume(shared);
         Ok(update)
     }
 }

@@ -35,6 +35,11 @@ pub(in super::super) trait GroupMember {
         None
     }
 
+    /// Returns the member's session timeout in milliseconds, if it has chosen one itself.
+    fn session_timeout_ms(&self) -> Option<i32> {
+        None
+    }
+
     /// Returns `true` if the member uses the classic protocol.
     fn is_classic(&self) -> bool {
         false

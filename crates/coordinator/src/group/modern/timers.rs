@@ -85,7 +85,8 @@ impl MemberTimers {
         }
     }
 
-    /// Starts the timers of all `members` whose session timer is not running.
+    /// Starts the timers of all `members` whose session timer is not running. `session_timeout_ms` applies to
+    /// those that have not chosen their own.
     pub(in super::super) fn resume(
         &mut self,
         shared: &mut Shared,
@@ -94,7 +95,8 @@ impl MemberTimers {
     ) {
         for (id, member) in members {
             if !self.is_set(MemberTimer::Session, id) {
-                self.arm(shared, MemberTimer::Session, id, session_timeout_ms);
+                let timeout_ms = member.session_timeout_ms().unwrap_or(session_timeout_ms);
+                self.arm(shared, MemberTimer::Session, id, timeout_ms);
                 if member.revocation_timeout_ms().is_some() {
                     self.update_rebalance(shared, id, member);
                 }
