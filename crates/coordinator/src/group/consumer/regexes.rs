@@ -232,9 +232,10 @@ impl GroupCoordinator {
             let Some(group) = self.groups.get_mut::<ConsumerGroup>(&found.group) else { return };
             let mut decision = Decision::new(group);
             if let Some((regex, resolved)) = resolved.pop_first() {
+                // The first resolution counts as a change even without topics: its members have not bumped
+                // the epoch, and their target may have partitions of an earlier subscription (KAFKA-21409).
                 let before = decision.group.regexes.get(&regex);
-                let differs =
-                    before.map_or(!resolved.topics.is_empty(), |before| before.topics != resolved.topics);
+                let differs = before.is_none_or(|before| before.topics != resolved.topics);
                 let change = Change::Regex(regex, Some(resolved));
                 is_changed |=
                     decision.try_apply([change], &self.shared.memory, Growth::Existing).is_ok() && differs;
