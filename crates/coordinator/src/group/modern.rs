@@ -15,7 +15,7 @@ mod timers;
 pub(super) use decision::{Decision, GroupUpdate};
 pub(super) use member::{GroupMember, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_STATIC_EPOCH, Member, update_member};
 pub(super) use offsets::{Admission, admit_commit, admit_fetch};
-pub(super) use static_member::{check_instance, unreleased_instance};
+pub(super) use static_member::{check_instance, check_same_instance, unreleased_instance};
 pub(super) use target::TargetAssignment;
 pub(super) use timers::{MemberTimer, MemberTimers};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_metadata::api_error::ApiError;
 
 use super::super::modern::{
-    GroupMember, JOIN_EPOCH, LEAVE_STATIC_EPOCH, check_instance, unreleased_instance,
+    GroupMember, JOIN_EPOCH, LEAVE_STATIC_EPOCH, check_instance, check_same_instance, unreleased_instance,
 };
 use super::super::rebalances::RebalanceEvent;
 use super::member::{CurrentAssignment, Member};
@@ -42,9 +42,12 @@ impl Decision<'_> {
         instance_id: &str,
         is_classic: bool,
     ) -> Result<(Arc<str>, Member), ApiError> {
+        if let Some(known) = self.group.members.get(&member_id) {
+            check_same_instance(&member_id, instance_id, known.metadata().instance_id.as_deref())?;
+        }
+
         let Some((old_id, old)) = self.group.static_member(instance_id) else {
-            let known = self.group.members.get(&member_id).cloned().unwrap_or_default();
-            return Ok((member_id, known));
+            return Ok((member_id, Member::default()));
         };
 
         // In the consumer protocol the previous owner must leave first, to release the instance id.

@@ -28,6 +28,22 @@ pub(in super::super) fn check_instance<'a, M>(
     Ok((id, member))
 }
 
+/// Checks that a member which is already in the group joins with the instance id that it has, `known`.
+/// Otherwise it would take over the records of another member, and its own partitions would have no owner.
+pub(in super::super) fn check_same_instance(
+    member_id: &str,
+    instance_id: &str,
+    known: Option<&str>,
+) -> Result<(), ApiError> {
+    if known == Some(instance_id) {
+        return Ok(());
+    }
+
+    Err(ApiError::invalid_request(format!(
+        "Member {member_id} is already in the group, and cannot change its instance id to {instance_id}."
+    )))
+}
+
 /// Returns the error for a member that joins with the instance id of `owner`, which has not left.
 pub(in super::super) fn unreleased_instance(member_id: &str, instance_id: &str, owner: &str) -> ApiError {
     let message = format!(

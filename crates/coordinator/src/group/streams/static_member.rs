@@ -8,7 +8,7 @@ use std::sync::Arc;
 use ottla_metadata::api_error::ApiError;
 
 use super::super::modern::{
-    GroupMember, JOIN_EPOCH, LEAVE_STATIC_EPOCH, check_instance, unreleased_instance,
+    GroupMember, JOIN_EPOCH, LEAVE_STATIC_EPOCH, check_instance, check_same_instance, unreleased_instance,
 };
 use super::super::rebalances::RebalanceEvent;
 use super::change::MemberMetadata;
@@ -41,13 +41,18 @@ impl StreamsGroup {
 impl Decision<'_> {
     /// Gives a joining member the records of the departed member with `instance_id`, if there is one.
     ///
-    /// Errors: another member has the instance id and has not left, or `budget` is exhausted.
+    /// Errors: another member has the instance id and has not left, the member has another instance id, or
+    /// `budget` is exhausted.
     pub(super) fn maybe_replace_static(
         &mut self,
         member_id: &str,
         instance_id: &str,
         budget: &MemoryBudget,
     ) -> Result<(), ApiError> {
+        if let Some(known) = self.group.members.get(member_id) {
+            check_same_instance(member_id, instance_id, known.metadata().instance_id.as_deref())?;
+        }
+
         let Some((old_id, old)) = self.group.owner(instance_id, member_id) else { return Ok(()) };
 
         // An owner that has not left keeps the instance id, but may itself join again.
