@@ -507,7 +507,7 @@ pub(super) fn classic_assignment(assigned: &HeldPartitions, metadata: &[u8], top
     encode_assignment(&without_epochs(assigned), metadata, topics)
 }
 
-/// Like [`classic_assignment`], for a target assignment.
+/// Like [`classic_assignment`], for partitions without epochs.
 pub(super) fn encode_assignment(
     partitions: &super::change::Partitions,
     metadata: &[u8],

@@ -11,7 +11,7 @@ use super::super::coordinator::GroupCoordinator;
 use super::super::topics::TopicsView;
 use super::ConsumerGroup;
 use super::change::Partitions;
-use super::member::{self, Member};
+use super::member::Member;
 use crate::messages::{
     ConsumerDescribedGroup, ConsumerDescribedMember, DescribeAssignment, DescribeTopicPartitions, ErrorCode,
     ListedGroup,
@@ -64,12 +64,6 @@ impl ConsumerGroup {
         let metadata = member.metadata();
         let current = member.current();
 
-        // A member owns partitions until their revocation completes.
-        let mut held = member::without_epochs(&current.assigned);
-        for (topic, partitions) in member::without_epochs(&current.pending_revocation) {
-            held.entry(topic).or_default().extend(partitions);
-        }
-
         ConsumerDescribedMember {
             member_id: id.to_string(),
             instance_id: metadata.instance_id.clone(),
@@ -79,7 +73,7 @@ impl ConsumerGroup {
             client_host: metadata.client_host.clone(),
             subscribed_topic_names: metadata.subscribed_topic_names.clone(),
             subscribed_topic_regex: metadata.subscribed_topic_regex.clone(),
-            assignment: assignment(&held, topics),
+            assignment: assignment(&current.owned(), topics),
             target_assignment: assignment(&self.target.get(id), topics),
             member_type: if member.classic().is_some() { MEMBER_TYPE_CLASSIC } else { MEMBER_TYPE_CONSUMER },
         }

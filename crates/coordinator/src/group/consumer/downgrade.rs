@@ -11,8 +11,8 @@ use super::super::coordinator::{GroupCoordinator, Reply};
 use super::super::modern::GroupUpdate;
 use super::super::rebalances::RebalanceEvent;
 use super::super::topics::TopicsView;
-use super::ConsumerGroup;
 use super::classic_members::encode_assignment;
+use super::{ConsumerGroup, ConsumerState};
 use crate::journal::{DECISION_SIZE_MAX, RECORD_OVERHEAD};
 
 impl GroupCoordinator {
@@ -31,7 +31,8 @@ impl GroupCoordinator {
     /// with the consumer protocol.
     pub(super) fn downgrade_replacing(&mut self, update: GroupUpdate<ConsumerGroup>) {
         let Some(group) = self.groups.get::<ConsumerGroup>(&update.group) else { return };
-        let is_stale = group.target.epoch < group.group_epoch;
+        // A classic group hands out its assignments without waiting for revocations.
+        let is_stale = group.state() != ConsumerState::Stable;
         self.downgrade(update, &[], is_stale);
     }
 
@@ -101,9 +102,10 @@ impl ConsumerGroup {
             let protocols = member.classic().into_iter().flat_map(|classic| &classic.supported_protocols);
             let subscription =
                 protocols.map(|protocol| protocol.name.len() + protocol.metadata.len()).max().unwrap_or(0);
-            let target = self.target.members.get(id).into_iter().flat_map(|target| target.values());
+            let held = member.current().held();
             // The names of the assigned topics also occur in the subscription.
-            let assignment = subscription + target.map(|partitions| 4 + 4 * partitions.len()).sum::<usize>();
+            let assignment =
+                subscription + held.map(|(_, partitions)| 4 + 4 * partitions.len()).sum::<usize>();
             let entry =
                 FIELDS_SIZE + id.len() + texts.map(String::len).sum::<usize>() + subscription + assignment;
             3 * tombstone_size(id) + entry
@@ -125,7 +127,8 @@ impl ConsumerGroup {
             && self.downgrade_fits_batch(config)
     }
 
-    /// Converts the remaining members, with their target assignments.
+    /// Converts the remaining members, with the partitions that they own. Those differ from the targets only
+    /// if the classic group rebalances, and an upgrade during that rebalance must find the true owners.
     fn downgraded_members(&self, leaving: &[Arc<str>], topics: &TopicsView) -> Vec<ConvertedMember> {
         let leaving = leaving.iter().collect_set();
         let staying = self.members.iter().filter(|(id, _)| !leaving.contains(id));
@@ -147,7 +150,7 @@ impl ConsumerGroup {
                 protocols: protocols
                     .map(|protocol| (protocol.name.clone(), protocol.metadata.clone()))
                     .collect(),
-                assignment: encode_assignment(&self.target.get(id), &subscription, topics),
+                assignment: encode_assignment(&member.current().owned(), &subscription, topics),
             })
         });
         members.collect()

@@ -61,6 +61,23 @@ pub(in super::super) struct CurrentAssignment {
     pub(super) pending_revocation: HeldPartitions,
 }
 
+impl CurrentAssignment {
+    /// Returns all partitions that the member owns, including those pending revocation. A topic may occur
+    /// twice.
+    pub(super) fn held(&self) -> impl Iterator<Item = (&TopicId, &BTreeMap<i32, i32>)> {
+        self.assigned.iter().chain(&self.pending_revocation)
+    }
+
+    /// Returns the partitions of [`Self::held`] without their assignment epochs.
+    pub(super) fn owned(&self) -> Partitions {
+        let mut owned = Partitions::new();
+        for (topic, partitions) in self.held() {
+            owned.entry(*topic).or_default().extend(partitions.keys());
+        }
+        owned
+    }
+}
+
 /// The current assignment of a new member.
 static NO_ASSIGNMENT: CurrentAssignment = CurrentAssignment {
     member_epoch: JOIN_EPOCH,

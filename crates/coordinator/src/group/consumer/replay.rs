@@ -240,13 +240,6 @@ impl ConsumerGroup {
     }
 }
 
-impl CurrentAssignment {
-    /// Returns all partitions that the member owns, including those pending revocation.
-    fn held(&self) -> impl Iterator<Item = (&ottla_protocol::types::TopicId, &BTreeMap<i32, i32>)> {
-        self.assigned.iter().chain(&self.pending_revocation)
-    }
-}
-
 /// Returns the distinct names of a classic member's protocols. A JoinGroup may list a name twice.
 fn protocol_names(classic: &ClassicMemberMetadata) -> BTreeSet<&str> {
     classic.supported_protocols.iter().map(|protocol| protocol.name.as_str()).collect_set()

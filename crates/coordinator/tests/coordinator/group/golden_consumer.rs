@@ -116,9 +116,30 @@ fn normalize(record: &Record) -> Record {
     Record { key: record.key.clone(), value }
 }
 
+/// Removes from the records of one request what Kafka 4.3.1 gets wrong. Scenarios check those parts.
+fn remove_known_differences(records: &mut Vec<Record>) {
+    let [.., previous, last] = records.as_mut_slice() else { return };
+    match (record_type(previous), record_type(last), last.value.is_some()) {
+        // In a downgrade Kafka stores the targets as if the members had reached them, and does not mark the
+        // group as rebalancing.
+        (3, 2, true) if value::<GroupMetadataValue>(last).is_some_and(|group| !group.members.is_empty()) => {
+            let mut group: GroupMetadataValue = value(last).unwrap();
+            group.leader = None;
+            group.members.iter_mut().for_each(|member| member.assignment = Bytes::new());
+            last.value = Some([vec![0, 3], group.to_vec(3)].concat().into());
+        }
+        // Kafka does not advance the assignment epoch of a group that becomes empty (KAFKA-20442).
+        (3, 6, true) if timestamp_of(last).is_none() => {
+            records.pop();
+        }
+        _ => {}
+    }
+}
+
 /// Normalizes the records, and sorts each run of one record type by key.
 fn normalize_all(records: &[Record]) -> Vec<Record> {
     let mut records: Vec<Record> = records.iter().map(normalize).collect();
+    remove_known_differences(&mut records);
     for run in records.chunk_by_mut(|a, b| record_type(a) == record_type(b)) {
         run.sort_by(|a, b| a.key.cmp(&b.key));
     }
