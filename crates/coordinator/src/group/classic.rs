@@ -102,6 +102,9 @@ struct Member {
     /// The member's latest assignment from the leader. It is kept during a rebalance, because a cooperative
     /// member keeps its partitions, and an upgrade of the group must know their owner (KAFKA-21645).
     assignment: Bytes,
+    /// The member's epoch in the consumer group that was downgraded to this group, until the next generation.
+    /// The member sends it as its generation.
+    downgraded_epoch: Option<i32>,
     waiting_join: Option<WaitingJoin>,
     waiting_sync: Option<RequestToken>,
     /// The first JoinGroup response is pending, so the member may not know its id and cannot send heartbeats.
@@ -267,6 +270,16 @@ impl ClassicGroup {
         if self.members.contains_key(member_id) { Ok(()) } else { Err(ErrorCode::UNKNOWN_MEMBER_ID) }
     }
 
+    /// Checks that `generation` is the current one of the member.
+    ///
+    /// After a downgrade, that may be a member epoch below the group's generation. ILLEGAL_GENERATION would
+    /// make such a member drop its partitions without a commit, and their records would be processed twice.
+    fn validate_generation(&self, member_id: &str, generation: i32) -> Result<(), ErrorCode> {
+        let is_current = generation == self.generation
+            || self.members.get(member_id).is_some_and(|member| member.downgraded_epoch == Some(generation));
+        if is_current { Ok(()) } else { Err(ErrorCode::ILLEGAL_GENERATION) }
+    }
+
     /// Checks that `committer` may commit offsets. In the states in which a consumer polls, a commit also
     /// renews its session.
     /// Source: Kafka `ClassicGroup.validateOffsetCommit`, `OffsetMetadataManager.validateOffsetCommit`.
@@ -291,9 +304,7 @@ impl ClassicGroup {
                 return Ok(());
             }
             self.validate_member(member_id, group_instance_id)?;
-            if generation != self.generation {
-                return Err(ErrorCode::ILLEGAL_GENERATION);
-            }
+            self.validate_generation(member_id, generation)?;
         } else if !is_transactional {
             return Err(ErrorCode::UNKNOWN_MEMBER_ID);
         }

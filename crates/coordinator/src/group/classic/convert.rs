@@ -39,6 +39,8 @@ pub(in super::super) struct ConvertedMember {
     /// Protocol names and metadata, in order of preference.
     pub(in super::super) protocols: Vec<(String, Bytes)>,
     pub(in super::super) assignment: Bytes,
+    /// The member epoch.
+    pub(in super::super) epoch: i32,
 }
 
 impl ClassicGroup {
@@ -118,6 +120,7 @@ impl ClassicGroup {
                 .map(|(name, metadata)| JoinGroupRequestProtocol { name, metadata })
                 .collect(),
             assignment,
+            downgraded_epoch: Some(converted.epoch),
             waiting_join: None,
             waiting_sync: None,
             is_new: false,

@@ -41,8 +41,8 @@ impl ClassicGroup {
         if let Err(error) = self.validate_member(member_id, request.group_instance_id.as_deref()) {
             return error;
         }
-        if request.generation_id != self.generation {
-            return ErrorCode::ILLEGAL_GENERATION;
+        if let Err(error) = self.validate_generation(member_id, request.generation_id) {
+            return error;
         }
 
         self.renew_session(shared, member_id);

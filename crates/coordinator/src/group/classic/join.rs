@@ -252,6 +252,7 @@ impl ClassicGroup {
             waiting_join: Some(join.waiting()),
             protocols: join.request.protocols,
             assignment: Bytes::new(),
+            downgraded_epoch: None,
             waiting_sync: None,
             is_new: true,
             session: Timer::default(),

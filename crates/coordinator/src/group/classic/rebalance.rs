@@ -189,6 +189,7 @@ impl ClassicGroup {
             self.renew_session(shared, &member_id);
             if let Some(member) = self.members.get_mut(&member_id) {
                 member.is_new = false;
+                member.downgraded_epoch = None;
             }
             self.pending_syncs.insert(member_id);
         }

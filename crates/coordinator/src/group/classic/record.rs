@@ -123,6 +123,7 @@ impl ClassicGroup {
                 metadata: metadata.subscription,
             }],
             assignment: metadata.assignment,
+            downgraded_epoch: None,
             waiting_join: None,
             waiting_sync: None,
             is_new: false,

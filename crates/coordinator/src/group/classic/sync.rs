@@ -87,9 +87,7 @@ impl GroupCoordinator {
 impl ClassicGroup {
     fn validate_sync(&self, request: &SyncGroupRequest) -> Result<(), ErrorCode> {
         self.validate_member(&request.member_id, request.group_instance_id.as_deref())?;
-        if request.generation_id != self.generation {
-            return Err(ErrorCode::ILLEGAL_GENERATION);
-        }
+        self.validate_generation(&request.member_id, request.generation_id)?;
 
         let differs =
             |requested: &Option<String>, ours: &Option<String>| requested.is_some() && requested != ours;

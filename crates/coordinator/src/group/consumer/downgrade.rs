@@ -151,6 +151,7 @@ impl ConsumerGroup {
                     .map(|protocol| (protocol.name.clone(), protocol.metadata.clone()))
                     .collect(),
                 assignment: encode_assignment(&member.current().owned(), &subscription, topics),
+                epoch: member.current().member_epoch,
             })
         });
         members.collect()
