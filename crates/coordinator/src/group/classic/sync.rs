@@ -91,12 +91,22 @@ impl ClassicGroup {
 
         let differs =
             |requested: &Option<String>, ours: &Option<String>| requested.is_some() && requested != ours;
-        if differs(&request.protocol_type, &self.protocol_type)
-            || differs(&request.protocol_name, &self.protocol_name)
-        {
+        if differs(&request.protocol_type, &self.protocol_type) {
             return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
         }
-        Ok(())
+        if !differs(&request.protocol_name, &self.protocol_name) {
+            return Ok(());
+        }
+
+        // Before a downgrade, the consumer group has named each member's own first protocol. Such a member
+        // learns the selected one by joining again. INCONSISTENT_GROUP_PROTOCOL would be fatal for its
+        // client.
+        let member = self.members.get(request.member_id.as_str());
+        if member.is_some_and(|member| member.downgraded_epoch.is_some()) {
+            Err(ErrorCode::REBALANCE_IN_PROGRESS)
+        } else {
+            Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL)
+        }
     }
 
     /// Handles a valid SyncGroup. Only the leader's contains assignments.
