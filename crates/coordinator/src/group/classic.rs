@@ -47,7 +47,7 @@ mod sync;
 pub(super) use convert::{ClassicMemberView, ConvertedMember};
 pub use describe::reduce_list_filters;
 pub(super) use leave::response as leave_response;
-pub(super) use static_member::StaticReplacement;
+pub(super) use static_member::{SKIP_ASSIGNMENT_FROM, StaticReplacement};
 pub(super) use sync::Assignments;
 
 /// The protocol type of consumers. The coordinator cannot decode the subscriptions of other types, such as

@@ -7,7 +7,6 @@ use ottla_protocol::time::Timestamp;
 
 use super::super::coordinator::Shared;
 use super::super::rebalances::RebalanceCause;
-use super::rebalance::EmptyGroupRecord;
 use super::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, ClassicState, JoinPhase, Member};
 use crate::host::Record;
 use crate::memory::MemoryBudget;
@@ -140,14 +139,20 @@ impl ClassicGroup {
         self.to_record(&self.assignments())
     }
 
-    /// Starts the sessions of a downgraded group, and a rebalance if `has_to_rebalance` is set.
-    pub(in super::super) fn begin_after_downgrade(
-        &mut self,
-        shared: &mut Shared,
-        has_to_rebalance: bool,
-    ) -> EmptyGroupRecord {
+    /// Starts the sessions of a downgraded group. It stays stable with a `leader`, and rebalances without
+    /// one.
+    pub(in super::super) fn begin_after_downgrade(&mut self, shared: &mut Shared, leader: Option<&Arc<str>>) {
         self.renew_all_sessions(shared);
-        if has_to_rebalance { self.prepare_rebalance(shared) } else { None }
+
+        if let Some(leader) = leader {
+            self.leader = Some(Arc::clone(leader));
+        } else {
+            let record = self.prepare_rebalance(shared);
+            debug_assert!(
+                record.is_none(),
+                "a group with members that have yet to rejoin does not become empty"
+            );
+        }
     }
 
     /// Restarts the timers after the group's conversion was rolled back. Its pending requests have already

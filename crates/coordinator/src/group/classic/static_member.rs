@@ -19,7 +19,7 @@ use crate::timers::Timer;
 
 /// First version of JoinGroup that can notify a returning leader that it must skip the assignment. Source:
 /// KIP-814.
-const SKIP_ASSIGNMENT_FROM: i16 = 9;
+pub(in super::super) const SKIP_ASSIGNMENT_FROM: i16 = 9;
 
 /// A replacement in a stable group whose record is in flight: the pending JoinGroup and the state for a
 /// rollback.
@@ -125,6 +125,18 @@ impl ClassicGroup {
         self.members.iter().map(|(id, member)| (Arc::clone(id), member.assignment.clone())).collect_map()
     }
 
+    /// Builds the JoinGroup response of a member that joins a generation which already has its assignment.
+    pub(in super::super) fn resumed_join_response(
+        &self,
+        member_id: &str,
+        api_version: i16,
+    ) -> JoinGroupResponse {
+        JoinGroupResponse {
+            skip_assignment: self.is_leader(member_id),
+            ..self.join_response(member_id, api_version)
+        }
+    }
+
     /// Responds to the JoinGroup of a replacement whose record is committed.
     fn static_replaced(&mut self, shared: &mut Shared, replacement: &StaticReplacement) {
         let StaticReplacement { new_member_id, join, leader_before, .. } = replacement;
@@ -137,10 +149,7 @@ impl ClassicGroup {
 
         // The assignment of this generation exists, so a returning leader must not compute another.
         let response = if join.api_version >= SKIP_ASSIGNMENT_FROM {
-            JoinGroupResponse {
-                skip_assignment: self.is_leader(new_member_id),
-                ..self.join_response(new_member_id, join.api_version)
-            }
+            self.resumed_join_response(new_member_id, join.api_version)
         } else {
             // With the previous leader id and no members in the response, the client acts as a follower.
             JoinGroupResponse {

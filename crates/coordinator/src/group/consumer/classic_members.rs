@@ -105,7 +105,7 @@ impl GroupCoordinator {
                 let response = GroupResponse::JoinGroup(response);
                 update.reply = Some(Reply { token, api_version, response });
                 if replaces_last {
-                    self.downgrade_replacing(update);
+                    self.downgrade_replacing(update, &member_id, api_version);
                     return Ok(());
                 }
 

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use ottla_protocol::collect::CollectTree;
 
-use super::super::classic::{ClassicGroup, ConvertedMember};
+use super::super::classic::{ClassicGroup, ConvertedMember, SKIP_ASSIGNMENT_FROM};
 use super::super::config::GroupConfigs;
 use super::super::coordinator::{GroupCoordinator, Reply};
+use super::super::interface::GroupResponse;
 use super::super::modern::GroupUpdate;
 use super::super::rebalances::RebalanceEvent;
 use super::super::topics::TopicsView;
@@ -24,25 +25,35 @@ impl GroupCoordinator {
         rebalances: Vec<RebalanceEvent>,
         reply: Option<Reply>,
     ) {
-        self.downgrade(GroupUpdate { rebalances, ..GroupUpdate::new(group_id, reply) }, leaving, true);
+        self.downgrade(GroupUpdate { rebalances, ..GroupUpdate::new(group_id, reply) }, leaving, None);
     }
 
-    /// Downgrades the group after `update`, in which a static classic member has replaced the last member
-    /// with the consumer protocol.
-    pub(super) fn downgrade_replacing(&mut self, update: GroupUpdate<ConsumerGroup>) {
+    /// Downgrades the group after `update`, in which the static classic member `member_id` has replaced the
+    /// last member with the consumer protocol. `api_version` is that of its JoinGroup.
+    pub(super) fn downgrade_replacing(
+        &mut self,
+        update: GroupUpdate<ConsumerGroup>,
+        member_id: &Arc<str>,
+        api_version: i16,
+    ) {
         let Some(group) = self.groups.get::<ConsumerGroup>(&update.group) else { return };
-        // A classic group hands out its assignments without waiting for revocations.
-        let is_stale = group.state() != ConsumerState::Stable;
-        self.downgrade(update, &[], is_stale);
+
+        // A classic group hands out its assignments without waiting for revocations. It also needs a leader
+        // that knows of its role, because only the leader watches the topics for new partitions. Without a
+        // rebalance, only the joining member can be told, and only if it can skip the assignment.
+        let keeps_generation = group.state() == ConsumerState::Stable && api_version >= SKIP_ASSIGNMENT_FROM;
+        self.downgrade(update, &[], keeps_generation.then_some(member_id));
     }
 
     /// Replaces the consumer group with a classic group of the members that are not `leaving`. The tombstones
     /// of the one and the record of the other are added to `update`, so that they are atomic.
+    ///
+    /// The classic group rebalances, unless the reply of `update` is to make a joining member its `leader`.
     fn downgrade(
         &mut self,
         mut update: GroupUpdate<ConsumerGroup>,
         leaving: &[Arc<str>],
-        has_to_rebalance: bool,
+        leader: Option<&Arc<str>>,
     ) {
         let Some(mut consumer) = self.groups.remove::<ConsumerGroup>(&update.group) else { return };
         update.records.append(&mut consumer.tombstones());
@@ -58,12 +69,15 @@ impl GroupCoordinator {
             &self.shared.memory,
         );
 
+        classic.begin_after_downgrade(&mut self.shared, leader);
+        if let (Some(leader), Some(reply)) = (leader, &mut update.reply) {
+            reply.response =
+                GroupResponse::JoinGroup(classic.resumed_join_response(leader, reply.api_version));
+        }
+
         update.records.push(classic.to_stored_record());
         update.removed = Some(Box::new(consumer));
         update.is_classic_created = true;
-
-        let record = classic.begin_after_downgrade(&mut self.shared, has_to_rebalance);
-        debug_assert!(record.is_none(), "a group with members that have yet to rejoin does not become empty");
 
         // The group must be in the map first: an oversized decision is rolled back at once.
         self.groups.insert(classic);
