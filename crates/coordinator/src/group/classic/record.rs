@@ -35,11 +35,16 @@ impl ClassicGroup {
             assignment: assignments.get(id).cloned().unwrap_or_default(),
         });
 
+        // Only a downgrade logs members while they must rejoin. No field of the record is meant for that, so
+        // it has no leader. Kafka then makes the first member the leader.
+        let leader =
+            if self.state == ClassicState::PreparingRebalance { None } else { self.leader.as_deref() };
+
         let value = GroupMetadataValue {
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
             generation: self.generation,
             protocol: self.protocol_name.clone(),
-            leader: self.leader.as_deref().map(str::to_owned),
+            leader: leader.map(str::to_owned),
             current_state_timestamp: self.state_timestamp.unwrap_or(Timestamp::NONE).0,
             members: members.collect(),
         };
@@ -78,15 +83,18 @@ impl ClassicGroup {
         }
         group.protocol_name = protocol_name;
 
+        // Members are logged together with their assignments. Without a leader those are not final, and
+        // `loaded` starts a rebalance.
+        if !group.members.is_empty() {
+            group.state =
+                if value.leader.is_some() { ClassicState::Stable } else { ClassicState::CompletingRebalance };
+        }
+
         // A group with members must have one of them as its leader, even if the record names none.
         let is_member = |leader: &String| group.members.contains_key(leader.as_str());
         let leader = value.leader.filter(is_member).map(|leader| leader.into());
         group.leader = leader.or_else(|| group.members.keys().next().cloned());
 
-        // Members are logged only together with their assignments.
-        if !group.members.is_empty() {
-            group.state = ClassicState::Stable;
-        }
         group.update_subscribed_topics();
         group
     }
@@ -143,6 +151,9 @@ impl ClassicGroup {
             self.renew_session(shared, &member_id);
         }
 
+        if self.state == ClassicState::CompletingRebalance {
+            return self.prepare_rebalance(shared);
+        }
         if self.members.len() <= shared.config.groups.size_max {
             return None;
         }

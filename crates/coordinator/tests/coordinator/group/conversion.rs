@@ -33,10 +33,10 @@ fn classic_group_upgrades_and_downgrades_with_consumer_protocol_member() {
         commit t-0=1 member=a1 gen=3 id=116 => commit t-0=1: ILLEGAL_GENERATION
         # The last consumer protocol member leaves, so the group is downgraded.
         beat b epoch=-1         => writes a1 current gone; writes b current gone
-                                => writes a1 target gone; writes b target gone
-                                => writes g target gone; writes a1 member gone
-                                => writes b member gone; writes topics gone; writes g gone
-                                => writes g gen 2 range leader a1 a1:t:0; beat b: epoch -1
+                                => writes a1 target gone; writes b target gone; writes g target gone
+                                => writes a1 member gone; writes b member gone; writes topics gone
+                                => writes g gone; writes g gen 2 range leader none a1:t:0
+                                => beat b: epoch -1
         list                    => list: g PreparingRebalance consumer classic
         heartbeat a1 gen=2      => heartbeat a1: REBALANCE_IN_PROGRESS
         join a id=a1            => join a: a1 gen 3 range leader a1 leads a1
@@ -263,10 +263,9 @@ fn conversion_is_rolled_back_on_append_failure() {
                                 => writes b @2 unreleased has nothing; beat b: epoch 2 has nothing
         log hold                =>
         beat b epoch=-1         => writes a1 current gone; writes b current gone
-                                => writes a1 target gone; writes b target gone
-                                => writes g target gone; writes a1 member gone
-                                => writes b member gone; writes topics gone; writes g gone
-                                => writes g gen 2 range leader a1 a1:t:0
+                                => writes a1 target gone; writes b target gone; writes g target gone
+                                => writes a1 member gone; writes b member gone; writes topics gone
+                                => writes g gone; writes g gen 2 range leader none a1:t:0,1
         log fails NOT_ENOUGH_REPLICAS => beat b: COORDINATOR_NOT_AVAILABLE
         log auto                =>
         show g                  => show g: g Reconciling 2/2 uniform (a1 @1 classic t:0,1 wants t:0, b @2 nothing wants t:1)
@@ -292,18 +291,17 @@ fn group_downgrades_when_static_classic_member_replaces_last_consumer_protocol_m
                                 => writes b @2 unrevoked has t:0 gives up t:1
                                 => beat b: epoch 2 has t:0
         beat b epoch=2 owned=t:0 instance=i => writes b @3 has t:0; beat b: epoch 3
-        join s instance=i       => writes b current gone; writes b target gone
-                                => writes b member gone; writes m2 reads t; writes m2 wants t:0
-                                => writes m2 @0 has t:0; writes m2 reads t classic
-                                => writes m2 @3 has t:0; writes m1 current gone
-                                => writes m2 current gone; writes m1 target gone
-                                => writes m2 target gone; writes g target gone
+        join s instance=i       => writes b current gone; writes b target gone; writes b member gone
+                                => writes m2 reads t; writes m2 wants t:0; writes m2 @0 has t:0
+                                => writes m2 reads t classic; writes m2 @3 has t:0
+                                => writes m1 current gone; writes m2 current gone
+                                => writes m1 target gone; writes m2 target gone; writes g target gone
                                 => writes m1 member gone; writes m2 member gone; writes topics gone
-                                => writes g gone; writes g gen 3 range leader m1 m1:t:1 m2:t:0
+                                => writes g gone; writes g gen 3 range leader none m1:nothing m2:t:0
                                 => join s: m2 gen 3 range leader
-        list                    => list: g Stable consumer classic
-        heartbeat m1 gen=3      => heartbeat m1: ok
-        describe g              => describe g: g Stable consumer range (m1*:t:1 m2*:t:0)
+        list                    => list: g PreparingRebalance consumer classic
+        heartbeat m1 gen=3      => heartbeat m1: REBALANCE_IN_PROGRESS
+        describe g              => describe g: g PreparingRebalance consumer (m1:- m2:-)
     ",
     );
 }
