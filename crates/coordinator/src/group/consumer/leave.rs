@@ -97,6 +97,12 @@ impl GroupCoordinator {
             let hash = decision.group.topics_hash(topics);
             let epoch = decision.group.group_epoch.saturating_add(1);
             decision.apply(Change::Group(Some((epoch, hash))));
+
+            // An empty group has nothing to assign. Without a timestamp, the assignment interval does not
+            // delay its next member (KAFKA-20442).
+            if decision.group.is_empty() {
+                decision.apply(Change::TargetEpoch(Some((epoch, 0))));
+            }
         }
 
         let update = decision.into_update(reply);

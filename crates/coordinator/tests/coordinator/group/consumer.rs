@@ -107,9 +107,9 @@ fn member_is_removed_on_session_timeout() {
         beat a epoch=2          => beat a: epoch 2
         after 44999ms           =>
         show g                  => show g: g Stable 2/2 uniform (a @2 t:0,1)
-        after 1ms               => writes a current gone; writes a target gone
-                                => writes a member gone; writes g epoch 3
-        show g                  => show g: g Empty 2/3 uniform ()
+        after 1ms               => writes a current gone; writes a target gone; writes a member gone
+                                => writes g epoch 3; writes g target epoch 3
+        show g                  => show g: g Empty 3/3 uniform ()
         beat a epoch=2          => beat a: UNKNOWN_MEMBER_ID
     ",
     );
@@ -126,8 +126,8 @@ fn group_config_overrides_session_timeout() {
                                 => beat a: epoch 2 has t:0,1
         after 49999ms           =>
         show g                  => show g: g Stable 2/2 uniform (a @2 t:0,1)
-        after 1ms               => writes a current gone; writes a target gone
-                                => writes a member gone; writes g epoch 3
+        after 1ms               => writes a current gone; writes a target gone; writes a member gone
+                                => writes g epoch 3; writes g target epoch 3
         # An out-of-range value is clamped.
         group-config g session=70000 =>
         beat a epoch=0          => writes a reads t; writes g epoch 4; writes a wants t:0,1
@@ -135,8 +135,8 @@ fn group_config_overrides_session_timeout() {
                                 => beat a: epoch 4 has t:0,1
         after 59999ms           =>
         show g                  => show g: g Stable 4/4 uniform (a @4 t:0,1)
-        after 1ms               => writes a current gone; writes a target gone
-                                => writes a member gone; writes g epoch 5
+        after 1ms               => writes a current gone; writes a target gone; writes a member gone
+                                => writes g epoch 5; writes g target epoch 5
     ",
     );
 }
@@ -149,12 +149,13 @@ fn leave_removes_member() {
         beat a epoch=0          => writes a reads t; writes g epoch 2; writes a wants t:0,1
                                 => writes g target epoch 2; writes a @2 has t:0,1
                                 => beat a: epoch 2 has t:0,1
-        beat a epoch=-1         => writes a current gone; writes a target gone
-                                => writes a member gone; writes g epoch 3; beat a: epoch -1
-        show g                  => show g: g Empty 2/3 uniform ()
+        beat a epoch=-1         => writes a current gone; writes a target gone; writes a member gone
+                                => writes g epoch 3; writes g target epoch 3; beat a: epoch -1
+        show g                  => show g: g Empty 3/3 uniform ()
         beat a epoch=2          => beat a: UNKNOWN_MEMBER_ID
-        beat a epoch=0          => writes a reads t; writes g epoch 4; writes a @2 has nothing
-                                => beat a: epoch 2 has nothing
+        beat a epoch=0          => writes a reads t; writes g epoch 4; writes a wants t:0,1
+                                => writes g target epoch 4; writes a @4 has t:0,1
+                                => beat a: epoch 4 has t:0,1
     ",
     );
 }
@@ -349,7 +350,8 @@ fn static_member_keeps_partitions_during_temporary_leave() {
         beat b epoch=2 instance=i => beat b: epoch 2
         show g                  => show g: g Stable 2/2 uniform (b @2 t:0,1)
         beat b epoch=-1 instance=i => writes b current gone; writes b target gone
-                                => writes b member gone; writes g epoch 3; beat b: epoch -1
+                                => writes b member gone; writes g epoch 3; writes g target epoch 3
+                                => beat b: epoch -1
     ",
     );
 }
@@ -378,9 +380,9 @@ fn departed_static_member_is_removed_on_session_timeout() {
                                 => writes g target epoch 2; writes a @2 has t:0,1
                                 => beat a: epoch 2 has t:0,1
         beat a epoch=-2 instance=i => writes a @-2 has t:0,1; beat a: epoch -2
-        after 45s               => writes a current gone; writes a target gone
-                                => writes a member gone; writes g epoch 3
-        show g                  => show g: g Empty 2/3 uniform ()
+        after 45s               => writes a current gone; writes a target gone; writes a member gone
+                                => writes g epoch 3; writes g target epoch 3
+        show g                  => show g: g Empty 3/3 uniform ()
         beat b epoch=0 instance=i => writes b reads t; writes g epoch 4; writes b wants t:0,1
                                 => writes g target epoch 4; writes b @4 has t:0,1
                                 => beat b: epoch 4 has t:0,1
@@ -419,8 +421,8 @@ fn regex_is_resolved_asynchronously() {
         # The regex is deleted with its last subscriber.
         beat a epoch=-1         => writes a current gone; writes a target gone
                                 => writes a member gone; writes g epoch 5; beat a: epoch -1
-        beat b epoch=-1         => writes b current gone; writes b target gone
-                                => writes b member gone; writes /topic-.*/ gone; writes g epoch 6
+        beat b epoch=-1         => writes b current gone; writes b target gone; writes b member gone
+                                => writes /topic-.*/ gone; writes g epoch 6; writes g target epoch 6
                                 => beat b: epoch -1
     ",
     );
@@ -524,8 +526,8 @@ fn offsets_of_subscribed_topics_are_retained() {
         fetch all               => fetch all: t-0=1
         offset-delete u-0       => offset-delete u-0: ok
         delete g                => delete g: NON_EMPTY_GROUP
-        beat a epoch=-1         => writes a current gone; writes a target gone
-                                => writes a member gone; writes g epoch 3; beat a: epoch -1
+        beat a epoch=-1         => writes a current gone; writes a target gone; writes a member gone
+                                => writes g epoch 3; writes g target epoch 3; beat a: epoch -1
         # The offset is old, but the group has only just become empty.
         after 2m                =>
         after 2m                => writes g t-0 gone; writes g target gone; writes topics gone
@@ -545,8 +547,8 @@ fn empty_group_can_be_deleted() {
                                 => beat a: epoch 2 has t:0
         commit t-0=1 member=a gen=2 => writes g t-0=1; commit t-0=1: ok
         delete g                => delete g: NON_EMPTY_GROUP
-        beat a epoch=-1         => writes a current gone; writes a target gone
-                                => writes a member gone; writes g epoch 3; beat a: epoch -1
+        beat a epoch=-1         => writes a current gone; writes a target gone; writes a member gone
+                                => writes g epoch 3; writes g target epoch 3; beat a: epoch -1
         commit t-0=2            => writes g t-0=2; commit t-0=2: ok
         delete g                => writes g t-0 gone; writes g target gone; writes topics gone
                                 => writes g gone; delete g: ok

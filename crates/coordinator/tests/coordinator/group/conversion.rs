@@ -176,8 +176,8 @@ fn empty_group_changes_type_regardless_of_policy() {
         beat b epoch=0          => writes g gone; writes b reads t; writes g epoch 2
                                 => writes b wants t:0,1; writes g target epoch 2
                                 => writes b @2 has t:0,1; beat b: epoch 2 has t:0,1
-        beat b epoch=-1         => writes b current gone; writes b target gone
-                                => writes b member gone; writes g epoch 3; beat b: epoch -1
+        beat b epoch=-1         => writes b current gone; writes b target gone; writes b member gone
+                                => writes g epoch 3; writes g target epoch 3; beat b: epoch -1
         join a v3               => writes g target gone; writes topics gone; writes g gone
                                 => writes g gen 0 none leader none
         after 3s                => join a: a1 gen 1 range leader a1 leads a1
@@ -229,11 +229,11 @@ fn admin_leave_group_removes_consumer_group_members() {
                                 => beat a: epoch 2 has t:0,1
         beat b epoch=0          => writes b reads t; writes g epoch 3; writes b @2 has nothing
                                 => beat b: epoch 2 has nothing
-        leave /i b x            => writes a current gone; writes a target gone
-                                => writes a member gone; writes b current gone
-                                => writes b target gone; writes b member gone; writes g epoch 4
+        leave /i b x            => writes a current gone; writes a target gone; writes a member gone
+                                => writes b current gone; writes b target gone; writes b member gone
+                                => writes g epoch 4; writes g target epoch 4
                                 => leave /i: ok ok UNKNOWN_MEMBER_ID
-        show g                  => show g: g Empty 2/4 uniform ()
+        show g                  => show g: g Empty 4/4 uniform ()
     ",
     );
 }
