@@ -40,7 +40,7 @@ use crate::memory::{MemoryBudget, adjust};
 pub(super) const FIRST_EPOCH: i32 = 1;
 
 /// A new value, or a tombstone, for one key of a modern group.
-pub(super) trait GroupChange {
+pub(super) trait GroupChange: Sized {
     /// Encodes the change as a record of the group `group_id`.
     fn to_record(&self, group_id: &str) -> Record;
 
@@ -52,6 +52,10 @@ pub(super) trait GroupChange {
 
     /// Returns `true` for the tombstone of the group's metadata record, which deletes the whole group.
     fn deletes_group(&self) -> bool;
+
+    /// Returns the tombstones that are always written just before this change: those of a member's current
+    /// and target assignment, if this is the tombstone of its metadata.
+    fn preceding_tombstones(&self) -> Vec<Self>;
 }
 
 /// A consumer, streams or share group.
@@ -111,9 +115,14 @@ impl GroupCoordinator {
             self.groups.insert(G::new(self.groups.intern(group_id), &self.shared.memory));
         }
 
-        if let Some(group) = self.groups.get_mut::<G>(group_id) {
-            group.replay(change);
+        let Some(group) = self.groups.get_mut::<G>(group_id) else { return };
+
+        // A compaction during the load may remove the first tombstones of a batch, after the values that they
+        // delete have been read (KAFKA-21102).
+        for tombstone in change.preceding_tombstones() {
+            group.replay(tombstone);
         }
+        group.replay(change);
     }
 
     /// Starts the sessions of all groups of type `G` after the log is loaded.

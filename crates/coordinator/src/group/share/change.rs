@@ -74,6 +74,11 @@ impl GroupChange for Change {
         matches!(self, Self::Group(None))
     }
 
+    fn preceding_tombstones(&self) -> Vec<Self> {
+        let Self::Member(id, None) = self else { return Vec::new() };
+        vec![Self::Current(Arc::clone(id), None), Self::Target(Arc::clone(id), None)]
+    }
+
     /// Returns the estimated bytes that the value occupies in a group; 0 for a tombstone. A target includes
     /// the member's copy of it.
     fn memory_size(&self) -> usize {
