@@ -29,6 +29,7 @@
 //! states [INVALID_REQUEST]            the share coordinator completes or rejects its pending jobs
 //! show g                              ConsumerGroupDescribe    group-config g session=50s
 //! cluster version=21 rollback=true    sets metadata.version, and the marker of a takeover from ZooKeeper
+//! log drops a current gone            removes the records that are shown like this, as a compaction does
 //! log versions                        the version of every value in the log
 //! after 3s                            advances the clock, firing timers in deadline order
 //! log auto|hold|slow                  the log appends and commits at once, does neither, or only appends
@@ -43,8 +44,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_coordinator::group::{
-    Effect, GroupConfigs, GroupCoordinator, GroupRequest, Input, OffsetFetch, RegexJob, RequestContext,
-    RequestToken, ShareJob, TxnMarker, TxnResult,
+    BatchContents, Effect, GroupConfigs, GroupCoordinator, GroupRequest, Input, OffsetFetch, RegexJob,
+    RequestContext, RequestToken, ShareJob, TxnMarker, TxnResult,
 };
 use ottla_metadata::config::MigrationPolicy;
 use ottla_protocol::error::ErrorCode;
@@ -93,6 +94,17 @@ pub fn check(scenario: &str) {
     let mut world = World::new();
     let transcript = compare(scenario, |command| world.run(command));
     assert!(world.labels.is_empty(), "{transcript}\nrequests without a response: {:?}", world.labels);
+}
+
+/// Like [`check`], but ignores the records that are written.
+#[track_caller]
+pub fn check_responses(scenario: &str) {
+    let mut world = World::new();
+    compare(scenario, |command| {
+        let mut outputs = world.run(command);
+        outputs.retain(|output| !output.starts_with("writes "));
+        outputs
+    });
 }
 
 /// A coordinator, its log and its clock.
@@ -441,6 +453,9 @@ impl World {
         for (key, value) in &words.keyed {
             match *key {
                 "consumer_max" => self.config.consumer_groups.size_max = value.parse().unwrap(),
+                "assignors" => {
+                    self.config.consumer_groups.assignors = value.split(',').map(str::to_owned).collect()
+                }
                 "refresh" => self.config.consumer_groups.regex_refresh_interval_ms = millis(value),
                 "interval" => {
                     self.config.consumer_groups.assignment_interval_ms.default =
@@ -522,6 +537,17 @@ impl World {
                 for (_, contents) in &self.host.log {
                     self.out.extend(show_contents(&mut self.names, &self.topics, contents));
                 }
+            }
+            "drops" => {
+                let dropped = format!("writes {}", words.plain[1..].join(" "));
+                let mut count = 0;
+                for (_, contents) in &mut self.host.log {
+                    let mut shown = show_contents(&mut self.names, &self.topics, contents).into_iter();
+                    let BatchContents::Records(records) = contents else { continue };
+                    count += shown.as_slice().iter().filter(|line| **line == dropped).count();
+                    records.retain(|_| shown.next().is_some_and(|line| line != dropped));
+                }
+                assert!(count > 0, "the log has no such record: {dropped}");
             }
             "versions" => {
                 let values = self.host.records().filter_map(|record| record.value.as_deref());

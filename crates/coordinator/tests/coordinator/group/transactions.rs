@@ -1,6 +1,6 @@
 //! Transactional offset commits.
 
-use super::scenario::check;
+use super::scenario::{check, check_responses};
 
 #[test]
 fn transactional_commit_is_visible_after_marker() {
@@ -142,6 +142,23 @@ fn stable_fetch_waits_for_earlier_writes() {
         commit t-0=8                    => writes g t-0=8
         fetch t-0 stable                =>
         after 5s                        => commit t-0=8: COORDINATOR_NOT_AVAILABLE; fetch t-0: NOT_COORDINATOR
+    ",
+    );
+}
+
+/// KIP-1319.
+#[test]
+fn version_6_names_a_stale_epoch_and_an_unknown_group() {
+    check_responses(
+        r"
+        topics t=1                      =>
+        beat a epoch=0                  => beat a: epoch 2 has t:0
+        txn t-0=1 pid=1 member=a gen=3 v5 => txn t-0=1: ILLEGAL_GENERATION
+        txn t-0=1 pid=1 member=a gen=3 v6 => txn t-0=1: STALE_MEMBER_EPOCH
+        txn t-0=1 pid=1 member=a gen=1 v6 => txn t-0=1: STALE_MEMBER_EPOCH
+        txn t-0=1 pid=1 member=a gen=2 v6 => txn t-0=1: ok
+        txn t-0=1 pid=1 member=a gen=2 group=h v5 => txn t-0=1: ILLEGAL_GENERATION
+        txn t-0=1 pid=1 member=a gen=2 group=h v6 => txn t-0=1: GROUP_ID_NOT_FOUND
     ",
     );
 }
