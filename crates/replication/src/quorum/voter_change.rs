@@ -10,6 +10,7 @@
 //! the quorum does not stall on it. A leader that removes itself keeps leading, without counting itself,
 //! until the removal is committed. Source: KIP-853, KIP-1186; Kafka `AddVoterHandler`, `RemoveVoterHandler`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_protocol::error::ErrorCode;
@@ -22,11 +23,12 @@ use ottla_protocol::messages::remove_raft_voter_response::RemoveRaftVoterRespons
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, Offset};
 
+use super::connections::Destination;
 use super::control::ControlRecord;
 use super::leader::Leader;
 use super::membership::Membership;
 use super::role::State;
-use super::rpc::{RequestContext, RequestId};
+use super::rpc::{CorrelationId, RequestContext, RequestId};
 use super::voters::{KRaftVersion, ReplicaKey, Voter, VoterEndpoint, VoterSet};
 use super::{Effect, Quorum};
 
@@ -45,6 +47,8 @@ pub(super) struct VoterChanges {
     /// Whether a Voters record has been handed to the host but is not in the log yet. An update of a voter
     /// and an upgrade also write one, without a `current` change.
     is_record_pending: bool,
+    /// The report of each voter whose new address has got a probe (see `voter_update`). It blocks no change.
+    pub(super) moved: BTreeMap<BrokerId, Voter>,
 }
 
 impl VoterChanges {
@@ -264,16 +268,23 @@ impl Quorum {
             offset: None,
         });
 
-        let request = ApiVersionsRequest {
-            client_software_name: "ottla".into(),
-            client_software_version: env!("CARGO_PKG_VERSION").into(),
-            ..Default::default()
-        };
-        self.send(to, correlation_id, request.into());
+        self.send_probe(to, correlation_id);
         Ok(())
     }
 
-    /// Handles the new voter's ApiVersions response, and adds the voter if it qualifies.
+    /// Sends ApiVersions to a new or moved voter. From version 5 on, any other node rejects the request
+    /// (KIP-1242). For example, `localhost` may lead to this leader itself.
+    pub(super) fn send_probe(&mut self, to: Destination, correlation_id: CorrelationId) {
+        let request = ApiVersionsRequest {
+            client_software_name: "ottla".into(),
+            client_software_version: env!("CARGO_PKG_VERSION").into(),
+            cluster_id: Some(self.config.cluster_id.clone()),
+            node_id: to.id.0,
+        };
+        self.send(to, correlation_id, request.into());
+    }
+
+    /// Handles the response to a probe, and adds or updates the voter if it qualifies.
     pub(super) fn on_api_versions_response(
         &mut self,
         source: BrokerId,
@@ -282,7 +293,15 @@ impl Quorum {
     ) -> bool {
         let State::Leader(leader) = &mut self.state else { return true };
 
-        let Some(mut change) = leader.voter_changes.take_checking(source) else { return true };
+        let moved = leader.voter_changes.moved.remove(&source);
+        let Some(mut change) = leader.voter_changes.take_checking(source) else {
+            if response.error_code == 0
+                && let Some(voter) = moved
+            {
+                self.on_moved_voter_reached(&voter, now);
+            }
+            return true;
+        };
         let Kind::CheckingVersions(new_voter) = std::mem::replace(&mut change.kind, Kind::Adding) else {
             return true;
         };

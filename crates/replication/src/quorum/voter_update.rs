@@ -1,8 +1,13 @@
 //! Handling of UpdateRaftVoter, with which a voter reports its endpoints and supported `kraft.version` range.
 //!
 //! Under `kraft.version` 1 the update is appended like any other voter change. Under version 0 the log holds
-//! no voters, so the leader keeps it in memory for a later upgrade (see `upgrade`). Source: KIP-853; Kafka
-//! `UpdateVoterHandler`.
+//! no voters, so the leader keeps it in memory for a later upgrade (see `upgrade`).
+//!
+//! A new address is accepted only after the voter has responded there. Voters send their Vote requests to the
+//! addresses in the log, so wrong ones would go unnoticed until the next election, and prevent it. The
+//! request fails in the meantime, because the voter cannot fetch while it waits for the response.
+//!
+//! Source: KIP-853; KAFKA-20661; Kafka `UpdateVoterHandler`.
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::update_raft_voter_request::{Listener, UpdateRaftVoterRequest};
@@ -11,6 +16,7 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::LeaderEpoch;
 
 use super::Quorum;
+use super::connections::Destination;
 use super::role::State;
 use super::rpc::{RequestContext, leader_endpoint};
 use super::voters::{KRaftVersion, ReplicaKey, Voter, VoterEndpoint};
@@ -34,7 +40,7 @@ impl Quorum {
         }
     }
 
-    /// Validates a voter's report, and appends it or keeps it in memory, depending on the `kraft.version`.
+    /// Validates a voter's report, and stores it, unless its address must be probed first.
     fn update_voter(&mut self, request: &UpdateRaftVoterRequest, now: Now) -> Result<(), ErrorCode> {
         if !self.config.has_valid_cluster_id(request.cluster_id.as_deref()) {
             return Err(ErrorCode::INCONSISTENT_CLUSTER_ID);
@@ -53,33 +59,18 @@ impl Quorum {
 
         let is_valid = request.voter_id >= 0
             && key.directory_id.is_some()
-            && self.config.destination(key.id, &voter.endpoints).is_some()
             && voter.kraft_versions.0 >= 0
             && voter.supports(self.membership.kraft_version());
-        if !is_valid {
+        let (true, Some(address)) = (is_valid, self.config.destination(key.id, &voter.endpoints)) else {
             return Err(ErrorCode::INVALID_REQUEST);
-        }
+        };
 
-        match self.membership.kraft_version() {
-            KRaftVersion::Reconfigurable => {
-                let voters = self.check_voters_can_change(now).map_err(|(error, _)| error)?;
-                if !voters.is_voter(key) {
-                    return Err(ErrorCode::VOTER_NOT_FOUND);
-                }
-                if let Some(updated) = voters.updated_with(&voter) {
-                    self.append_voters(&updated);
-                }
-            }
-            KRaftVersion::Static => {
-                self.check_no_pending_change(now).map_err(|(error, _)| error)?;
-                let State::Leader(leader) = &mut self.state else {
-                    return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-                };
-                let in_memory = leader.in_memory_voters.as_ref().ok_or(ErrorCode::REQUEST_TIMED_OUT)?;
-                let updated = in_memory.updated_ignoring_directory(&voter);
-                leader.in_memory_voters = Some(updated.ok_or(ErrorCode::VOTER_NOT_FOUND)?);
-            }
+        let known = self.voter_to_update(key, now)?;
+        if self.config.destination(key.id, &known.endpoints).as_ref() != Some(&address) {
+            self.probe_moved_voter(voter, address, now);
+            return Err(ErrorCode::REQUEST_TIMED_OUT);
         }
+        self.store_voter(&voter);
 
         // The request names this leader's epoch, so it shows, like a fetch, that the voter follows this
         // leader.
@@ -87,5 +78,65 @@ impl Quorum {
             leader.update_check_quorum(key, &self.config.limits, now);
         }
         Ok(())
+    }
+
+    /// Checks that the entry of the voter `key` can be updated now, and returns it.
+    fn voter_to_update(&mut self, key: ReplicaKey, now: Now) -> Result<Voter, ErrorCode> {
+        let known = match self.membership.kraft_version() {
+            KRaftVersion::Reconfigurable => {
+                let voters = self.check_voters_can_change(now).map_err(|(error, _)| error)?;
+                if voters.is_voter(key) { voters.voter(key.id) } else { None }
+            }
+            KRaftVersion::Static => {
+                self.check_no_pending_change(now).map_err(|(error, _)| error)?;
+                let State::Leader(leader) = &self.state else {
+                    return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+                };
+                leader.in_memory_voters.as_ref().ok_or(ErrorCode::REQUEST_TIMED_OUT)?.voter(key.id)
+            }
+        };
+        known.cloned().ok_or(ErrorCode::VOTER_NOT_FOUND)
+    }
+
+    /// Appends `voter` or keeps it in memory, depending on the `kraft.version`. The caller has checked it
+    /// with [`Self::voter_to_update`].
+    fn store_voter(&mut self, voter: &Voter) {
+        match self.membership.kraft_version() {
+            KRaftVersion::Reconfigurable => {
+                if let Some(updated) = self.membership.voters().updated_with(voter) {
+                    self.append_voters(&updated);
+                }
+            }
+            KRaftVersion::Static => {
+                if let State::Leader(leader) = &mut self.state
+                    && let Some(in_memory) = &mut leader.in_memory_voters
+                    && let Some(updated) = in_memory.updated_ignoring_directory(voter)
+                {
+                    *in_memory = updated;
+                }
+            }
+        }
+    }
+
+    /// Sends a probe to the new `address` of `voter`. The update continues in
+    /// [`Self::on_moved_voter_reached`].
+    fn probe_moved_voter(&mut self, voter: Voter, address: Destination, now: Now) {
+        // The response to any earlier request must not count, because that may have gone to another address.
+        self.connections.reset(address.id);
+        let Ok(correlation_id) = self.connections.begin(address.id, now.mono) else { return };
+
+        if let State::Leader(leader) = &mut self.state {
+            leader.voter_changes.moved.insert(address.id, voter);
+        }
+        self.send_probe(address, correlation_id);
+    }
+
+    /// Stores the report of a `voter` that has responded at its new address. If another change is in
+    /// progress, the report is dropped, and the voter repeats it.
+    pub(super) fn on_moved_voter_reached(&mut self, voter: &Voter, now: Now) {
+        // The `kraft.version` may have been upgraded during the probe.
+        if voter.supports(self.membership.kraft_version()) && self.voter_to_update(voter.key, now).is_ok() {
+            self.store_voter(voter);
+        }
     }
 }

@@ -242,13 +242,58 @@ fn update_request(id: i32, epoch: i32, port: u16) -> update::UpdateRaftVoterRequ
     }
 }
 
+/// Lets voter 2 report another port. Returns the correlation id of the leader's probe.
+fn report_new_port(leader: &mut Replica, port: u16) -> CorrelationId {
+    leader.deliver(update_request(2, 5, port));
+    let mut probe = None;
+    for effect in leader.drain() {
+        match effect {
+            Effect::Respond { response: response @ Response::UpdateRaftVoter(_), .. } => {
+                assert_eq!(error_of(Some(response)), ErrorCode::REQUEST_TIMED_OUT);
+            }
+            Effect::Send { to, correlation_id, request: Request::ApiVersions(request) } => {
+                assert_eq!(to.port, port);
+                assert_eq!(request.cluster_id.as_deref(), Some("cluster"));
+                assert_eq!(request.node_id, 2);
+                probe = Some(correlation_id);
+            }
+            _ => {}
+        }
+    }
+    probe.expect("the leader probes a new address")
+}
+
+/// Source: KAFKA-20661.
+#[test]
+fn voter_endpoint_that_does_not_lead_to_the_voter_is_not_appended() {
+    let mut leader = Replica::leader(&[1, 2, 3], &[(4, 10)]);
+    leader.call(fetch_request(2, 5, log_position(11, 5)));
+
+    let correlation_id = report_new_port(&mut leader, 9999);
+    leader.handle(Input::Response { correlation_id, result: Err(RequestFailure::Disconnected) });
+
+    let probe = report_new_port(&mut leader, 9001);
+    let other_node =
+        ApiVersionsResponse { error_code: ErrorCode::REBOOTSTRAP_REQUIRED.into(), ..versions(1) };
+    leader.deliver_response(probe, other_node);
+
+    // The response from one address says nothing about the address that was reported after it.
+    let earlier = report_new_port(&mut leader, 9998);
+    report_new_port(&mut leader, 9999);
+    leader.deliver_response(earlier, versions(1));
+
+    assert_eq!(leader.write_control().len(), 0);
+    assert_eq!(leader.call(remove_request(3)), None, "a pending probe blocks no other change");
+}
+
 #[test]
 fn changed_voter_endpoint_is_appended_to_log() {
     let mut leader = Replica::leader(&[1, 2, 3], &[(4, 10)]);
     leader.call(fetch_request(2, 5, log_position(11, 5)));
     assert_eq!(error_of(leader.call(update_request(2, 5, 9002))), ErrorCode::NONE);
     assert_eq!(leader.write_control().len(), 0, "nothing is new");
-    leader.deliver(update_request(2, 5, 9999));
+    let probe = report_new_port(&mut leader, 9999);
+    leader.deliver_response(probe, versions(1));
     assert_eq!(leader.write_control().len(), 1);
     let moved = leader.quorum.membership().voters().voter(BrokerId(2)).unwrap().endpoints[0].port;
     assert_eq!(moved, 9999);
