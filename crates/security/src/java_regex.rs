@@ -1,6 +1,7 @@
-//! Java's `String.replaceAll` on the `regex` crate, whose matching time is linear in the client's subject.
+//! Java's replacement of a pattern on the `regex` crate, whose matching time is linear in the client's
+//! subject.
 
-use regex::bytes::{Regex, RegexBuilder};
+use regex::bytes::{Captures, Regex, RegexBuilder};
 
 /// Maximum size of a compiled pattern in bytes.
 const COMPILED_SIZE_MAX: usize = 1 << 20;
@@ -52,6 +53,14 @@ impl Substitution {
         self.whole.is_match(text.as_bytes())
     }
 
+    /// Returns the replacement for the match of the whole `text`, or `None` if there is no such match, or if
+    /// a group has split a character.
+    pub fn replace_whole(&self, text: &str) -> Option<String> {
+        let mut result = Vec::new();
+        self.expand(&self.whole.captures(text.as_bytes())?, &mut result);
+        String::from_utf8(result).ok()
+    }
+
     /// Replaces every match. Returns `None` if a group has split a character.
     pub fn replace_all(&self, text: &str) -> Option<String> {
         self.replace(text, usize::MAX)
@@ -71,15 +80,7 @@ impl Substitution {
         {
             let found = groups.get(0)?;
             result.extend_from_slice(&bytes[copied..found.start()]);
-
-            for piece in &self.replacement {
-                match *piece {
-                    Piece::Literal(character) => result.extend(character.encode_utf8(&mut [0; 4]).bytes()),
-                    Piece::Group(index) => {
-                        result.extend(groups.get(index).iter().flat_map(|group| group.as_bytes()))
-                    }
-                }
-            }
+            self.expand(&groups, &mut result);
 
             // After an empty match, the search continues at the next character, or it would find that match
             // again.
@@ -93,6 +94,18 @@ impl Substitution {
 
         result.extend_from_slice(&bytes[copied..]);
         String::from_utf8(result).ok()
+    }
+
+    /// Appends the replacement for one match to `result`.
+    fn expand(&self, groups: &Captures<'_>, result: &mut Vec<u8>) {
+        for piece in &self.replacement {
+            match *piece {
+                Piece::Literal(character) => result.extend(character.encode_utf8(&mut [0; 4]).bytes()),
+                Piece::Group(index) => {
+                    result.extend(groups.get(index).iter().flat_map(|group| group.as_bytes()));
+                }
+            }
+        }
     }
 }
 

@@ -58,7 +58,10 @@ impl PrincipalMappingRules {
         })?;
 
         let Rule::Replace(substitution, case) = rule else { return Some(subject.to_owned()) };
-        let name = substitution.replace_all(subject)?;
+
+        // Kafka 4.4 searches the subject again and replaces each match. For `CN=(.*?),OU=.*?`, that leaves
+        // the unit in the name, so that `CN=bob,OU=by` becomes `bobby`.
+        let name = substitution.replace_whole(subject)?;
         Some(match case {
             Case::Unchanged => name,
             Case::Lower => name.to_lowercase(),
@@ -118,8 +121,10 @@ mod tests {
             (r"RULE:(?i)^cn=([^,]+),ou=\p{Alpha}.*$/$1/", Some("Jörg_1")),
             (r"RULE:^.*\QKit\, Inc.\E$/kit/", Some("kit")),
             (r"RULE:^(x)?CN=(J).*$/$1$2/", Some("J")),
-            // Java's `replaceAll` also replaces the empty match at the end.
-            ("RULE:.*/x/", Some("xx")),
+            // Only the match of the whole subject counts, although a search finds others.
+            ("RULE:.*/x/", Some("x")),
+            ("RULE:CN=(.*?),OU=.*?/$1/", Some("Jörg_1")),
+            ("RULE:CN=J|CN=(.*?),.*/$1/", Some("Jörg_1")),
         ] {
             let name = PrincipalMappingRules::parse(rules).unwrap().apply(subject);
             assert_eq!(name.as_deref(), expected, "{rules}");
