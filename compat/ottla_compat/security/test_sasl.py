@@ -107,6 +107,12 @@ def test_failed_scram_login(connection, user):
     check_fails(connection, sasl.login(connection, SCRAM_256, user, "wrong"), INVALID + SCRAM_256)
 
 
+def test_only_kafka_reveals_an_unknown_scram_user(server, connection):
+    assert sasl.handshake(connection, SCRAM_256) == 0
+    response = sasl.authenticate(connection, sasl.Scram(SCRAM_256, "stranger", "wrong").first())
+    assert response["ErrorCode"] == (58 if server.kind == "kafka" else 0)
+
+
 def test_changed_scram_credential_keeps_its_sessions_only_in_kafka(server, connection):
     def error(secret):
         with server.connect("clear") as new:

@@ -20,6 +20,7 @@ use self::credential::StoredCredential;
 use super::Principal;
 
 mod credential;
+mod decoy;
 mod direct;
 mod gssapi;
 mod oauthbearer;
@@ -55,6 +56,8 @@ pub struct SaslListener {
     /// password ends no connection: the nodes learn the new one only at their restart, and the cluster would
     /// stop until then.
     pub node_user: Option<String>,
+    /// The secret from which the SCRAM salts of unknown users are derived.
+    pub decoy_key: [u8; 32],
 }
 
 /// A mechanism with its limits on one listener.

@@ -43,6 +43,7 @@ pub fn listener(session_lifetime_max: Option<Duration>) -> Arc<SaslListener> {
         receive_size_max: RECEIVE_SIZE_MAX,
         failure_delay: FAILURE_DELAY,
         node_user: Some("node".to_owned()),
+        decoy_key: [7; 32],
     })
 }
 

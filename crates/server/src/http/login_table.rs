@@ -85,8 +85,13 @@ mod tests {
     fn login(user: &str) -> Login {
         let mechanism = Mechanism::Plain([(user, "password")].into_iter().collect());
         let mechanisms = vec![EnabledMechanism { mechanism, session_lifetime_max: None, frame_size_max: 0 }];
-        let listener =
-            SaslListener { mechanisms, receive_size_max: 0, failure_delay: Duration::ZERO, node_user: None };
+        let listener = SaslListener {
+            mechanisms,
+            receive_size_max: 0,
+            failure_delay: Duration::ZERO,
+            node_user: None,
+            decoy_key: [0; 32],
+        };
         listener.check_password(&Default::default(), user, "password").unwrap()
     }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -130,7 +130,16 @@ fn resolve(
         receive_size_max: configs.parse(RECEIVE_SIZE)?,
         failure_delay: Duration::from_millis(configs.parse("connection.failed.authentication.delay.ms")?),
         node_user: None,
+        decoy_key: decoy_key()?,
     })
+}
+
+/// Returns the key for the salts of unknown users. All listeners share it, as they do the salts of real
+/// users.
+fn decoy_key() -> anyhow::Result<[u8; 32]> {
+    static KEY: OnceLock<[u8; 32]> = OnceLock::new();
+    let fresh = crate::seed::secret_seed()?;
+    Ok(*KEY.get_or_init(|| fresh))
 }
 
 /// Returns `true` if nothing sets `mechanism` up for this listener. Kafka starts all the same, so

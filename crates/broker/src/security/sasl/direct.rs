@@ -7,7 +7,7 @@ use ottla_protocol::scram::ScramMechanism;
 use ottla_protocol::time::Timestamp;
 use subtle::ConstantTimeEq;
 
-use super::{JwtError, Mechanism, SaslListener};
+use super::{JwtError, Mechanism, SaslListener, decoy};
 
 /// A user whose credential has been verified.
 #[derive(Clone, Debug)]
@@ -79,9 +79,15 @@ impl SaslListener {
                 let message = format!("\0{user}\0{password}");
                 users.authenticate(message.as_bytes()).ok().map(|_| Credential::Plain)
             }
-            Mechanism::Scram(mechanism) => stored(scram, *mechanism, &user)
-                .filter(|credential| is_password_of(credential, *mechanism, password))
-                .map(|credential| Credential::Scram(*mechanism, Arc::clone(credential))),
+            Mechanism::Scram(mechanism) => {
+                // An unknown user costs the same key derivation as a wrong password.
+                let decoy = decoy::credential(&self.decoy_key, *mechanism, &user, scram);
+                let credential = stored(scram, *mechanism, &user);
+                if !is_password_of(credential.map_or(&decoy, |stored| &**stored), *mechanism, password) {
+                    return None;
+                }
+                Some(Credential::Scram(*mechanism, Arc::clone(credential?)))
+            }
             Mechanism::OAuthBearer(_) | Mechanism::Gssapi(_) => None,
         });
 

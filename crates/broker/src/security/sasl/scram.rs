@@ -13,7 +13,7 @@ use ottla_protocol::time::Timestamp;
 use subtle::ConstantTimeEq;
 
 use super::{
-    Exchange, Failure, LoginContext, Step, StoredCredential, Success, decode_sasl_name, is_extension,
+    Exchange, Failure, LoginContext, Step, StoredCredential, Success, decode_sasl_name, decoy, is_extension,
     split_gs2_header,
 };
 use crate::security::{Principal, delegation_token};
@@ -41,6 +41,8 @@ struct Account {
 
 enum Secret {
     Stored(Arc<ScramCredential>),
+    /// The stand-in for an unknown user, whose login fails only at the proof.
+    Decoy(Arc<ScramCredential>),
     /// A delegation token's password, whose keys are derived for each login.
     Token {
         password: String,
@@ -69,20 +71,25 @@ struct ClientFinal<'a> {
 pub(super) fn first(
     mechanism: ScramMechanism,
     message: &[u8],
+    decoy_key: &[u8; 32],
     cx: &mut LoginContext<'_>,
 ) -> Result<Step, Failure> {
     let first = parse_first(message).ok_or_else(|| Failure::general("malformed first message"))?;
     let account = if first.is_token {
         token_account(&first.name, cx)?
     } else {
-        user_account(mechanism, &first.name, cx)?
+        // The decoy is made for every user, so that the time of the response does not depend on the name.
+        let decoy = decoy::credential(decoy_key, mechanism, &first.name, cx.scram);
+        user_account(mechanism, &first.name, decoy, cx)
     };
     if first.authorization_id.is_some_and(|id| id != first.name) {
         return Err(Failure::other_authorization_id());
     }
 
     let (salt, iterations) = match &account.secret {
-        Secret::Stored(credential) => (&credential.salt[..], i64::from(credential.iterations)),
+        Secret::Stored(credential) | Secret::Decoy(credential) => {
+            (&credential.salt[..], i64::from(credential.iterations))
+        }
         Secret::Token { salt, .. } => (&salt[..], i64::from(TOKEN_ITERATIONS)),
     };
     if iterations < ScramMechanism::ITERATIONS_MIN.into() {
@@ -106,7 +113,8 @@ pub(super) fn claimed_user(message: &[u8], cx: &LoginContext<'_>) -> Option<Arc<
     }
 
     let mechanisms = [ScramMechanism::Sha256, ScramMechanism::Sha512];
-    let exists = mechanisms.into_iter().any(|mechanism| user_account(mechanism, &first.name, cx).is_ok());
+    let mut keys = mechanisms.into_iter().map(|mechanism| credential_key(mechanism, &first.name));
+    let exists = keys.any(|key| cx.scram.credentials.contains_key(&key));
     exists.then(|| first.name.into())
 }
 
@@ -134,7 +142,9 @@ impl Challenged {
     fn check(self, proof: &[u8]) -> Result<Success, Failure> {
         let Self { mechanism, account, transcript, .. } = self;
         let (stored_key, server_key) = match &account.secret {
-            Secret::Stored(credential) => (credential.stored_key.clone(), credential.server_key.clone()),
+            Secret::Stored(credential) | Secret::Decoy(credential) => {
+                (credential.stored_key.clone(), credential.server_key.clone())
+            }
             Secret::Token { password, salt } => {
                 let salted = mechanism.salted_password(password, salt, TOKEN_ITERATIONS);
                 let record = mechanism.credential("", salt, &salted, TOKEN_ITERATIONS);
@@ -146,7 +156,11 @@ impl Challenged {
         // gives the key, whose hash must be the stored key.
         let signature = mechanism.hmac(&stored_key, transcript.as_bytes());
         let client_key: Vec<u8> = signature.iter().zip(proof).map(|(left, right)| left ^ right).collect();
-        if proof.len() != signature.len() || !bool::from(mechanism.hash(&client_key).ct_eq(&stored_key)) {
+        let is_proved = bool::from(mechanism.hash(&client_key).ct_eq(&stored_key));
+        if matches!(account.secret, Secret::Decoy(_)) {
+            return Err(Failure::general("unknown user"));
+        }
+        if proof.len() != signature.len() || !is_proved {
             return Err(Failure::general("wrong password"));
         }
 
@@ -162,15 +176,27 @@ impl Challenged {
     }
 }
 
-fn user_account(mechanism: ScramMechanism, name: &str, cx: &LoginContext<'_>) -> Result<Account, Failure> {
-    let key = (image::ScramMechanism(mechanism.wire_id()), Arc::<str>::from(name));
-    let credential = cx.scram.credentials.get(&key).ok_or_else(|| Failure::general("unknown user"))?;
-    Ok(Account {
+fn credential_key(mechanism: ScramMechanism, name: &str) -> (image::ScramMechanism, Arc<str>) {
+    (image::ScramMechanism(mechanism.wire_id()), Arc::from(name))
+}
+
+/// Returns the account of the user `name`, which has the `decoy` if the user has no credential.
+fn user_account(
+    mechanism: ScramMechanism,
+    name: &str,
+    decoy: ScramCredential,
+    cx: &LoginContext<'_>,
+) -> Account {
+    let key = credential_key(mechanism, name);
+    let stored = cx.scram.credentials.get(&key);
+    let credential = stored.map_or_else(|| Arc::new(decoy), Arc::clone);
+    let secret = if stored.is_some() { Secret::Stored } else { Secret::Decoy };
+    Account {
         principal: Principal::User(Arc::clone(&key.1)),
-        secret: Secret::Stored(Arc::clone(credential)),
+        secret: secret(Arc::clone(&credential)),
         expires_at: None,
-        credential: StoredCredential::Password { key, credential: Arc::clone(credential) },
-    })
+        credential: StoredCredential::Password { key, credential },
+    }
 }
 
 fn token_account(id: &str, cx: &mut LoginContext<'_>) -> Result<Account, Failure> {

@@ -350,7 +350,7 @@ impl Session {
         match exchange {
             Exchange::First => match &self.mechanism().mechanism {
                 Mechanism::Plain(users) => users.authenticate(token).map(Step::Success),
-                Mechanism::Scram(mechanism) => scram::first(*mechanism, token, cx),
+                Mechanism::Scram(mechanism) => scram::first(*mechanism, token, &self.listener.decoy_key, cx),
                 Mechanism::OAuthBearer(validator) => oauthbearer::first(validator, token, cx.now.wall),
                 Mechanism::Gssapi(acceptor) => Ok(gssapi::step(acceptor.begin(), token)),
             },

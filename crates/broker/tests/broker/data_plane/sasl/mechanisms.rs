@@ -78,7 +78,6 @@ fn scram_rejects_invalid_first_messages() {
     for first in [
         "",
         "n,,n=,r=abc",
-        "n,,n=unknown,r=abc",
         "n,,n=a=2Cb=c,r=abc",
         "n,,n=a=2Cb=3Dc,r=",
         "n,,n=a=2Cb=3Dc,r=abc,",
@@ -91,6 +90,32 @@ fn scram_rejects_invalid_first_messages() {
     }
     client.begin("SCRAM-SHA-256");
     assert_eq!(client.rejected("n,a=admin,n=a=2Cb=3Dc,r=abc"), OTHER_AUTHORIZATION_ID);
+}
+
+#[test]
+fn scram_does_not_reveal_whether_a_user_exists() {
+    let mut client = scram_client();
+    let mut attempt = |name: &str| {
+        let first = format!("n,,n={name},r=abc");
+        client.begin("SCRAM-SHA-256");
+        let challenge = client.challenge(&first);
+        let (last, _) = scram_final(Sha256, "wrong", &first, &challenge, "");
+        assert_eq!(client.rejected(&last), general_failure("SCRAM-SHA-256"));
+
+        let (salt, iterations) = challenge.split_once(",s=").unwrap().1.split_once(",i=").unwrap();
+        assert_eq!(iterations, "4096");
+        BASE64.decode(salt).unwrap()
+    };
+
+    let real = attempt("a=2Cb=3Dc");
+    let decoy = attempt("carol");
+    assert_eq!(decoy.len(), real.len());
+    assert!(decoy.iter().all(u8::is_ascii_alphanumeric), "like the real salt");
+    assert_eq!(attempt("carol"), decoy);
+    assert_ne!(attempt("dave"), decoy);
+
+    client.begin("SCRAM-SHA-256");
+    assert_eq!(client.rejected("n,a=admin,n=carol,r=abc"), OTHER_AUTHORIZATION_ID);
 }
 
 #[test]
@@ -214,8 +239,8 @@ fn delegation_token_logs_in_as_owner_until_it_expires() {
 
     let (last, _) = begin_scram(&mut client, Sha256, first, "wrong");
     client.rejected(&last);
-    client.begin("SCRAM-SHA-256");
-    client.rejected("n,,n=id,r=abc");
+    let (as_user, _) = begin_scram(&mut client, Sha256, "n,,n=id,r=abc", &password);
+    client.rejected(&as_user);
 
     client.host.advance(std::time::Duration::from_secs(5));
     let (last, _) = begin_scram(&mut client, Sha256, first, &password);
