@@ -187,6 +187,8 @@ async fn describe(admin: &Admin, topics: &[Arc<Topic>], options: &Options) -> an
 
         // Each filter: whether it is selected, and whether the partition passes it.
         let filters = |partition: &Partition| {
+            // A partition with fewer replicas than the minimum accepts writes once all are in sync.
+            let min_isr = min_isr.min(factor(partition));
             [
                 (options.under_replicated_partitions, partition.isr.len() < factor(partition)),
                 (options.unavailable_partitions, partition.leader.is_none()),

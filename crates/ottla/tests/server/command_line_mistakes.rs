@@ -54,7 +54,7 @@ async fn filters_select_unhealthy_partitions() {
     let shell = Shell::default().with("OTTLA_BOOTSTRAP", first.address());
     shell.prints("topic create a --replica-assignment 1:2 -c min.insync.replicas=1", "", "created").await;
     shell.run("topic create b --replica-assignment 1:2 -c min.insync.replicas=2", "").unwrap();
-    shell.run("topic create c --replica-assignment 1", "").unwrap();
+    shell.run("topic create c --replica-assignment 1 -c min.insync.replicas=2", "").unwrap();
     second.stop(Signal::TERM).await;
     shell.prints("topic --describe --under-replicated-partitions", "", "a (1 partition").await;
     for (filter, expected) in [("under-replicated", "ab"), ("under-min-isr", "b"), ("unavailable", "")] {

@@ -20,6 +20,9 @@ impl PartitionFilter {
         let selected = topic.partitions.iter().filter(|partition| {
             let in_sync = partition.isr.len();
             let is_offline = partition.leader.is_none();
+
+            // A partition with fewer replicas than the minimum accepts writes once all are in sync.
+            let min_isr = partition.replicas.len().min(min_isr);
             !self.is_active()
                 || (self.under_replicated_partitions && in_sync < partition.replicas.len())
                 || (self.under_min_isr_partitions && (is_offline || in_sync < min_isr))
