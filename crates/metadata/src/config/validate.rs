@@ -321,9 +321,8 @@ pub fn client_metrics_configs(name: &str, configs: &Configs) -> Result<(), ApiEr
             }
             ("match", Some(ConfigValue::List(patterns))) => {
                 let is_valid = |pattern: &&String| {
-                    let mut parts = pattern.split('=');
-                    let selector = parts.next().is_some_and(|selector| SELECTORS.contains(&selector.trim()));
-                    selector && parts.next().is_some_and(is_regex) && parts.next().is_none()
+                    let Some((selector, regex)) = pattern.split_once('=') else { return false };
+                    SELECTORS.contains(&selector.trim()) && is_regex(regex)
                 };
                 if let Some(pattern) = patterns.iter().find(|pattern| !is_valid(pattern)) {
                     return Err(ApiError::invalid_config(format!(
@@ -599,6 +598,7 @@ mod tests {
         assert_eq!(check(&[("interval.ms", "100"), ("match", "client_id=a.*,client_software_name=x")]), 0);
         assert_eq!(check(&[("interval.ms", "99")]), 42);
         assert_eq!(check(&[("interval.ms", "x")]), 40);
+        assert_eq!(check(&[("match", "client_id=team=a")]), 0, "only the first `=` separates");
         assert_eq!(check(&[("match", "nope=1")]), 40);
         assert_eq!(check(&[("match", "client_id")]), 40);
         assert_eq!(check(&[("match", "client_id=(a")]), 40);
