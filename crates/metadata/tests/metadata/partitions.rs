@@ -589,3 +589,16 @@ fn reassignment_may_keep_but_not_add_a_cordoned_broker() {
     assert_eq!(reassign(&mut scenario, None, true).0, 0, "its cancellation");
     assert_eq!(assignment(&scenario), "1,2 + -");
 }
+
+/// Source: KAFKA-21266.
+#[test]
+fn elr_follows_the_replication_factor_of_its_own_partition() {
+    let mut scenario = Scenario::new(&[1, 2, 3]);
+    let topic = assigned("a", &[&[1, 2], &[1, 2]]);
+    scenario.create_ok(with_configs(topic, &[("min.insync.replicas", Some("2"))]));
+    move_partition_0(&mut scenario, &[1]);
+    assert_eq!(electable(&scenario, 0), "1 / 1 / ", "the removed replica is not eligible");
+
+    set_fenced(&mut scenario, 2, true);
+    assert_eq!(electable(&scenario, 1), "1 / 1 / 2");
+}
