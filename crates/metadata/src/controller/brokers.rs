@@ -538,7 +538,8 @@ impl Controller {
     }
 
     /// Handles an UnregisterController request. The set of voters does not change, and a running controller
-    /// registers again.
+    /// registers again. A voter may be unregistered (unlike since KAFKA-20865), because no feature can change
+    /// until it has registered again.
     ///
     /// Errors: `INVALID_REQUEST` for the active controller; `UNSUPPORTED_VERSION` before `metadata.version`
     /// 4.4-IV2; `CONTROLLER_ID_NOT_REGISTERED`.

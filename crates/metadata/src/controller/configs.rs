@@ -542,8 +542,11 @@ impl Controller {
             ConfigResourceType::Broker if !resource.name.is_empty() => {
                 // The name has already been validated as a number.
                 let id = resource.name.parse().map(BrokerId);
+                let cluster = &self.latest.cluster;
                 let is_known = id.is_ok_and(|id| {
-                    self.latest.cluster.broker(id).is_some() || self.config.quorum_node_ids.contains(&id)
+                    cluster.broker(id).is_some()
+                        || cluster.controllers.contains_key(&id)
+                        || self.config.quorum_node_ids.contains(&id)
                 });
                 if !is_known {
                     let reason = format!("No node with id {} found.", resource.name);

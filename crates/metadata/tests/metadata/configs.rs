@@ -13,6 +13,7 @@ use ottla_metadata::image::{ConfigResource, ConfigResourceType, ZOOKEEPER_ROLLBA
 use ottla_metadata::testkit::{Scenario, assigned, topic, with_configs};
 use ottla_protocol::messages::alter_configs_request::{self, AlterConfigsRequest};
 use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+use ottla_protocol::messages::controller_registration_request::ControllerRegistrationRequest;
 use ottla_protocol::messages::create_topics_request::CreateTopicsRequest;
 use ottla_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use ottla_protocol::messages::incremental_alter_configs_request::{
@@ -802,4 +803,15 @@ fn synchronizer_epoch_is_granted_once_and_only_while_its_mirror_runs() {
 
     scenario.store_config(&ConfigResource::group(MIRROR), "ottla.mirror.topics", Some(".*"));
     assert_eq!(["9", "9", "8", "10"].map(|epoch| claim(&mut scenario, epoch)), [0, 44, 44, 0]);
+}
+
+#[test]
+fn controller_that_has_joined_later_can_have_configs() {
+    let mut scenario = scenario();
+    let change = [("max.connections", SET, Some("100"))];
+    assert_eq!(alter(&mut scenario, BROKER, "9", &change).0, 102);
+
+    let request = ControllerRegistrationRequest { controller_id: 9, ..Default::default() };
+    scenario.run(|controller, _| controller.register_controller(&request));
+    assert_eq!(alter(&mut scenario, BROKER, "9", &change), (0, String::new()));
 }
