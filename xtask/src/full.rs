@@ -135,7 +135,7 @@ pub const SUITES: &[Suite] = &[
     ),
     long(
         "groups",
-        "a consumer group whose broker is swapped for Apache Kafka",
+        "consumer groups that change their protocol, or whose broker is swapped for Apache Kafka",
         &["pytest compat/ottla_compat/groups -m full"],
     ),
     long("share", "share consumers under kill -9", &["pytest compat/ottla_compat/share -m full"]),

@@ -203,12 +203,12 @@ class Member:
 
 
 def driver_classes():
-    source = os.path.join(HERE, "java", "GroupDriver.java")
+    sources = [os.path.join(HERE, "java", name) for name in ("GroupDriver.java", "RollingRestart.java")]
     libs = paths.kafka_libs()
     return clients.once(
         "group-driver",
-        [source],
-        lambda directory: clients.javac(f"{libs}/*", directory, source),
+        sources,
+        lambda directory: clients.javac(f"{libs}/*", directory, *sources),
     )
 
 
