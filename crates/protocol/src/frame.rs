@@ -112,8 +112,12 @@ pub fn decode_request_head(frame: &[u8]) -> Result<RequestHead<'_>, RequestHeadE
 
     // The client id has the classic encoding in every version of the header.
     let client_id = reader.classic_nullable_str()?;
-    reader.set_flexible(RequestHeader::is_flexible(api_key.request_header_version(api_version)));
-    reader.skip_tagged_fields()?;
+
+    // An unknown version may have an unknown header, so nothing else of it is read (KAFKA-21160).
+    if api_key.has_version(api_version) {
+        reader.set_flexible(RequestHeader::is_flexible(api_key.request_header_version(api_version)));
+        reader.skip_tagged_fields()?;
+    }
 
     Ok(RequestHead { api_key, api_version, correlation_id, client_id, body_start: reader.position() })
 }
@@ -256,7 +260,7 @@ mod tests {
         assert_eq!(decode_request_head(&frame(4, 0, &[])), Err(RequestHeadError::UnknownApi(4)));
         let error = RequestHeadError::UnsupportedVersion { api_key: ApiKey::Produce, version: 2 };
         assert_eq!(decode_request_head(&frame(0, 2, &[])), Err(error));
-        for (version, rest) in [(6, &[0u8][..]), (i16::MAX, &[0]), (-1, &[])] {
+        for (version, rest) in [(6, &[0u8][..]), (i16::MAX, &[0]), (i16::MAX, b"\x7ffield"), (-1, &[])] {
             let frame = frame(18, version, rest);
             let head = decode_request_head(&frame).unwrap();
             assert_eq!((head.api_key, head.is_version_known()), (ApiKey::ApiVersions, false));
