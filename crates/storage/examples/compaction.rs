@@ -438,6 +438,7 @@ fn clean(log: &mut Log, disk: &dyn Disk, parameters: &LogParameters, now: i64) -
         io_buffer_size: 64 << 10,
         hash_secret: HashSecret([now as u64, 42]),
         keeps_deletions: false,
+        segment_size_max: ottla_storage::compaction::SEGMENT_SIZE_MAX,
     };
     let mut cleaning = log.plan_cleaning(&cleanable, options, Timestamp(now))?;
     let cleaned = loop {

@@ -68,7 +68,13 @@ pub struct CleanerOptions {
     /// Retain tombstones and markers past their delete horizon, because a replica may not have fetched them
     /// yet and still holds the records that they delete or end.
     pub keeps_deletions: bool,
+    /// Maximum size of a cleaned segment in bytes; at most [`SEGMENT_SIZE_MAX`]. Rewritten batches can be
+    /// larger than they were, and the rest of a group then goes into a further segment.
+    pub segment_size_max: u32,
 }
+
+/// Maximum size of a segment in bytes. Kafka's offset index stores positions as signed 32-bit numbers.
+pub const SEGMENT_SIZE_MAX: u32 = i32::MAX.cast_unsigned();
 
 /// Clean and dirty sections of a log. Source: Kafka `LogToClean`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,12 +123,6 @@ pub enum CleanError {
     /// A transaction index is missing or corrupt. [`crate::log::Log::recover_transaction_index`] rebuilds it.
     #[error("the transaction index of the segment at {base_offset} lacks entries")]
     TransactionIndex {
-        /// Base offset of the segment.
-        base_offset: Offset,
-    },
-    /// Recompressed batches have grown beyond the maximum size of a segment.
-    #[error("the segment at {base_offset} would exceed 2 GiB")]
-    TooLarge {
         /// Base offset of the segment.
         base_offset: Offset,
     },
@@ -215,13 +215,14 @@ enum Phase {
     Clean(Box<CleanPass>),
 }
 
-/// A cleaned segment that is ready to replace a group of source segments.
+/// The cleaned segments that are ready to replace a group of source segments.
 #[derive(Debug)]
 pub(crate) struct ReadyGroup {
     /// Indexes into [`Plan::sources`].
     pub sources: Range<usize>,
-    /// The cleaned segment, complete and synced under its `.cleaned` names.
-    pub segment: Segment,
+    /// The cleaned segments in offset order, complete and synced under their `.cleaned` names. The first has
+    /// the base offset of the first source. There are more only if the batches have outgrown one segment.
+    pub segments: Vec<Segment>,
 }
 
 impl Cleaning {
@@ -401,10 +402,11 @@ impl Cleaning {
 
     fn remove_cleaned(&mut self) {
         let Phase::Clean(pass) = &self.phase else { return };
-        let Some(base_offset) = pass.in_progress() else { return };
-        for kind in FileKind::OF_SEGMENT {
-            // On failure, the next round or the next open removes the file.
-            let _ = self.plan.disk.remove_file(&cleaned(base_offset, kind).in_dir(&self.plan.dir));
+        for base_offset in pass.in_progress() {
+            for kind in FileKind::OF_SEGMENT {
+                // On failure, the next round or the next open removes the file.
+                let _ = self.plan.disk.remove_file(&cleaned(*base_offset, kind).in_dir(&self.plan.dir));
+            }
         }
     }
 }

@@ -18,7 +18,7 @@ use super::{CleanError, CleaningStats, Plan, ReadyGroup};
 use crate::io::{DiskFile, OpenMode, StorageError};
 use crate::layout::{FileKind, FileName};
 use crate::log::EpochCheck;
-use crate::segment::open_segment;
+use crate::segment::{Segment, open_segment};
 
 /// The pass that builds the offset map. Source: Kafka `Cleaner.buildOffsetMap`.
 #[derive(Debug)]
@@ -171,8 +171,8 @@ pub(super) struct CleanPass {
     groups: VecDeque<Range<usize>>,
     group: Option<GroupPass>,
     ready: Option<ReadyGroup>,
-    /// Base offset of the segment that may have `.cleaned` files.
-    in_progress: Option<Offset>,
+    /// Base offsets of the segments that may have `.cleaned` files.
+    in_progress: Vec<Offset>,
     /// Legacy tombstones may be removed from segments last modified at or before this time.
     legacy_horizon: Timestamp,
 }
@@ -185,6 +185,8 @@ struct GroupPass {
     at: usize,
     reader: Option<BatchReader>,
     drops_legacy_tombstones: bool,
+    /// The group's cleaned segments that are full.
+    finished: Vec<Segment>,
     writer: CleanedSegment,
 }
 
@@ -207,7 +209,15 @@ impl CleanPass {
         };
 
         let transactions = TransactionTracker::default();
-        Ok(Self { map, transactions, groups, group: None, ready: None, in_progress: None, legacy_horizon })
+        Ok(Self {
+            map,
+            transactions,
+            groups,
+            group: None,
+            ready: None,
+            in_progress: Vec::new(),
+            legacy_horizon,
+        })
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -219,9 +229,9 @@ impl CleanPass {
         self.map.latest().next()
     }
 
-    /// Returns the base offset of the segment that may have `.cleaned` files.
-    pub(super) const fn in_progress(&self) -> Option<Offset> {
-        self.in_progress
+    /// Returns the base offsets of the segments that may have `.cleaned` files.
+    pub(super) fn in_progress(&self) -> &[Offset] {
+        &self.in_progress
     }
 
     /// Returns the group that is written and ready to be swapped in.
@@ -231,7 +241,7 @@ impl CleanPass {
 
     /// Removes the ready group, which the caller swaps in.
     pub(super) fn take_ready(&mut self) -> Option<ReadyGroup> {
-        self.in_progress = None;
+        self.in_progress.clear();
         self.ready.take()
     }
 
@@ -240,27 +250,27 @@ impl CleanPass {
         // Between two groups: start the next one.
         let Some(group) = &mut self.group else {
             let Some(sources) = self.groups.pop_front() else { return Ok(()) };
-            let base_offset = plan.sources[sources.start].base_offset;
-            let interval = plan.config.index_interval_bytes;
-
-            // This is set before any file is created, so that a failure removes the files again.
-            self.in_progress = Some(base_offset);
-            let writer = CleanedSegment::create(&*plan.disk, &plan.dir, base_offset, interval)?;
+            let writer = begin_segment(plan, plan.sources[sources.start].base_offset, &mut self.in_progress)?;
             let at = sources.start;
-            self.group =
-                Some(GroupPass { sources, at, reader: None, drops_legacy_tombstones: false, writer });
+            self.group = Some(GroupPass {
+                sources,
+                at,
+                reader: None,
+                drops_legacy_tombstones: false,
+                finished: Vec::new(),
+                writer,
+            });
             return Ok(());
         };
 
-        // The group's last segment is read: finish the cleaned segment. It takes over that segment's
-        // modification time, so that compaction does not make the records look newer.
+        // The group's last segment is read: finish the cleaned segment.
         if group.at == group.sources.end {
-            let GroupPass { sources, writer, .. } = self.group.take().expect("checked above");
-            let last_modified = modified(plan, plan.sources[sources.end - 1])?;
-            let segment = writer.finish(&*plan.disk, &plan.dir, last_modified)?;
-            stats.segments_written += 1;
+            let GroupPass { sources, finished: mut segments, writer, .. } =
+                self.group.take().expect("checked above");
+            segments.push(finish_segment(plan, writer, &sources)?);
+            stats.segments_written += segments.len() as u64;
             debug_assert!(self.ready.is_none(), "the previous group was not swapped in");
-            self.ready = Some(ReadyGroup { sources, segment });
+            self.ready = Some(ReadyGroup { sources, segments });
             return Ok(());
         }
 
@@ -310,6 +320,12 @@ impl CleanPass {
         };
         update_stats(stats, size, bytes.len(), &filtered);
         if !bytes.is_empty() {
+            // A batch that was compressed again can be larger than it was (KAFKA-20036).
+            if !group.writer.has_room(bytes.len(), plan.options.segment_size_max) {
+                let next = begin_segment(plan, group.writer.end_offset(), &mut self.in_progress)?;
+                let full = std::mem::replace(&mut group.writer, next);
+                group.finished.push(finish_segment(plan, full, &group.sources)?);
+            }
             group.writer.append(bytes)?;
         }
         if let Some(entry) = filtered.aborted {
@@ -317,6 +333,26 @@ impl CleanPass {
         }
         Ok(())
     }
+}
+
+/// Creates a cleaned segment. It is added to `in_progress` first, so that a failure removes its files again.
+fn begin_segment(
+    plan: &Plan,
+    base_offset: Offset,
+    in_progress: &mut Vec<Offset>,
+) -> Result<CleanedSegment, StorageError> {
+    in_progress.push(base_offset);
+    CleanedSegment::create(&*plan.disk, &plan.dir, base_offset, plan.config.index_interval_bytes)
+}
+
+/// Completes a cleaned segment of the group `sources`. It takes over the modification time of the last
+/// source, so that compaction does not make the records look newer.
+fn finish_segment(
+    plan: &Plan,
+    writer: CleanedSegment,
+    sources: &Range<usize>,
+) -> Result<Segment, StorageError> {
+    writer.finish(&*plan.disk, &plan.dir, modified(plan, plan.sources[sources.end - 1])?)
 }
 
 fn update_stats(stats: &mut CleaningStats, read: usize, written: usize, filtered: &Filtered) {

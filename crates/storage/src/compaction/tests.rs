@@ -34,6 +34,7 @@ pub(super) const OPTIONS: CleanerOptions = CleanerOptions {
     io_buffer_size: 512,
     hash_secret: HashSecret([3, 5]),
     keeps_deletions: false,
+    segment_size_max: SEGMENT_SIZE_MAX,
 };
 
 /// Returns the config of a compacted log with segments of this size.

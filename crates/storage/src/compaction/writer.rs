@@ -8,7 +8,6 @@ use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 
-use super::CleanError;
 use crate::index::transaction::AbortedTransactionEntry;
 use crate::io::{Disk, DiskFile, OpenMode, StorageError};
 use crate::layout::{FileKind, FileName, FileState};
@@ -24,6 +23,8 @@ const SYNC_SIZE: u64 = 8 << 20;
 pub(super) struct CleanedSegment {
     /// Indexes and sizes, including the batches that are still buffered.
     segment: Segment,
+    /// The offset after the last batch.
+    end_offset: Offset,
     file: Arc<dyn DiskFile>,
     /// Batches that are not written yet.
     buffer: Vec<u8>,
@@ -48,6 +49,7 @@ impl CleanedSegment {
 
         Ok(Self {
             segment: Segment::new(base_offset, Timestamp::NONE, 0),
+            end_offset: base_offset,
             file: disk.open(&cleaned(base_offset, FileKind::Log).in_dir(dir), OpenMode::Truncate)?,
             buffer: Vec::new(),
             written: 0,
@@ -56,14 +58,21 @@ impl CleanedSegment {
         })
     }
 
-    /// Appends a batch, which must come after the last one.
-    pub(super) fn append(&mut self, bytes: &[u8]) -> Result<(), CleanError> {
-        let header = AnyHeader::parse(bytes).expect("the batch is complete");
-        // Recompressed batches may be larger than they were.
-        if u64::from(self.segment.size) + bytes.len() as u64 > i32::MAX as u64 {
-            return Err(CleanError::TooLarge { base_offset: self.segment.base_offset });
-        }
+    /// Returns the offset after the last batch, at which a further segment begins.
+    pub(super) const fn end_offset(&self) -> Offset {
+        self.end_offset
+    }
 
+    /// Returns `true` if `size` more bytes fit into `size_max`. An empty segment takes any batch.
+    pub(super) fn has_room(&self, size: usize, size_max: u32) -> bool {
+        self.segment.size == 0 || u64::from(self.segment.size) + size as u64 <= u64::from(size_max)
+    }
+
+    /// Appends a batch, which must come after the last one, and for which the segment [has
+    /// room](Self::has_room).
+    pub(super) fn append(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
+        let header = AnyHeader::parse(bytes).expect("the batch is complete");
+        self.end_offset = header.next_offset();
         self.segment.on_batch_written(&header, self.index_interval_bytes);
         self.buffer.extend_from_slice(bytes);
         if self.buffer.len() >= BUFFER_SIZE {

@@ -74,7 +74,7 @@ impl Log {
         let Some(ready) = cleaning.ready() else { return Ok(None) };
 
         let sources = &plan.sources[ready.sources.clone()];
-        let first = self.segment_of(ready.segment.base_offset);
+        let first = self.segment_of(ready.segments[0].base_offset);
 
         // A source must not be the active segment, so at least one segment follows the group.
         let is_same = plan.generation == self.sync.generation()
@@ -89,7 +89,7 @@ impl Log {
 
     /// Performs the renames of a swap for the group that begins with the segment at index `first`.
     fn replace(&mut self, first: usize, ready: ReadyGroup) -> Result<Unlink, StorageError> {
-        let ReadyGroup { sources, mut segment } = ready;
+        let ReadyGroup { sources, segments } = ready;
         self.mark_swap(self.segments[first + sources.len()].base_offset)?;
 
         // From the first rename on, recovery may replace the sources.
@@ -99,28 +99,38 @@ impl Log {
 
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
-        let swap = |kind| FileName { state: FileState::Swap, ..cleaned(segment.base_offset, kind) };
-        for kind in segment.file_kinds() {
-            disk.rename(&cleaned(segment.base_offset, kind).in_dir(&dir), &swap(kind).in_dir(&dir))?;
+        let swap = |base_offset, kind| FileName { state: FileState::Swap, ..cleaned(base_offset, kind) };
+
+        // Recovery discards the `.swap` files that follow a `.cleaned` one, so the first segment commits all.
+        for segment in segments.iter().rev() {
+            for kind in segment.file_kinds() {
+                let from = cleaned(segment.base_offset, kind);
+                disk.rename(&from.in_dir(&dir), &swap(segment.base_offset, kind).in_dir(&dir))?;
+            }
         }
 
         let mut unlink = Unlink::default();
         // Keep the producer snapshot at the group's base offset, which now belongs to the new segment.
-        let has_snapshot = self.snapshots.forget(segment.base_offset);
+        let base_offset = segments[0].base_offset;
+        let has_snapshot = self.snapshots.forget(base_offset);
         for _ in sources {
             self.drop_segment(first, &mut unlink)?;
         }
         if has_snapshot {
-            self.snapshots.remember(segment.base_offset);
+            self.snapshots.remember(base_offset);
         }
 
-        for kind in segment.file_kinds() {
-            disk.rename(&swap(kind).in_dir(&dir), &segment.path(&dir, kind))?;
+        let indexes = first..first + segments.len();
+        for (index, mut segment) in indexes.clone().zip(segments) {
+            for kind in segment.file_kinds() {
+                disk.rename(&swap(segment.base_offset, kind).in_dir(&dir), &segment.path(&dir, kind))?;
+            }
+            segment.roll_jitter_ms = self.draw_jitter_ms();
+            self.segments.insert(index, segment);
         }
-
-        segment.roll_jitter_ms = self.draw_jitter_ms();
-        self.segments.insert(first, segment);
-        self.seal(first);
+        for index in indexes {
+            self.seal(index);
+        }
         self.sync.mark_dir_changed();
         Ok(unlink)
     }

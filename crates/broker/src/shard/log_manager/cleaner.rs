@@ -352,6 +352,7 @@ impl LogManager {
             io_buffer_size: usize::try_from(config.cleaner_io_buffer_bytes).unwrap_or(0) / rounds / 2,
             hash_secret,
             keeps_deletions: !is_isr_complete,
+            segment_size_max: ottla_storage::compaction::SEGMENT_SIZE_MAX,
         }
     }
 
@@ -529,7 +530,7 @@ impl LogManager {
                 return self.events.push_back(LogEvent::Failed { id, error });
             }
             CleanError::Corrupt { ref path, .. } => log.suspect_segment(path),
-            CleanError::Storage(_) | CleanError::TooLarge { .. } => {}
+            CleanError::Storage(_) => {}
         }
 
         tracing::error!(partition, %error, "compaction failed; the log is uncleanable until it is repaired, or the broker restarts");

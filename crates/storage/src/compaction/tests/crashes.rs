@@ -100,6 +100,17 @@ fn check_crash(disk: &SimulatedDisk, log: &Fixture, stage: &Stage, name: &str) {
 
 /// Alternately fills and compacts a log, and crashes at every operation of each round.
 fn check(name: &str, segment_bytes: u32, fill: impl Fn(&mut Fixture, usize), rounds: usize) {
+    check_with(name, segment_bytes, OPTIONS, fill, rounds);
+}
+
+/// Like [`check`], and returns the compacted log.
+fn check_with(
+    name: &str,
+    segment_bytes: u32,
+    options: CleanerOptions,
+    fill: impl Fn(&mut Fixture, usize),
+    rounds: usize,
+) -> Fixture {
     let mut log = Fixture::new(compacted(segment_bytes));
     let mut points = 0;
     let mut count = 0;
@@ -112,7 +123,7 @@ fn check(name: &str, segment_bytes: u32, fill: impl Fn(&mut Fixture, usize), rou
         let cleaned_up_to = log.log().cleaned_up_to();
         log.disk.record_forks();
         let from = log.disk.operations();
-        log.clean(5000);
+        log.clean_with(5000, options).unwrap();
         let after = content(&mut log);
         let stage = Stage { from, before, after, recovery_point, cleaned_up_to };
         let forks = log.disk.take_forks();
@@ -137,6 +148,7 @@ fn check(name: &str, segment_bytes: u32, fill: impl Fn(&mut Fixture, usize), rou
         }
     }
     println!("{name}: {points} operations, {count} crashes, all recovered");
+    log
 }
 
 fn plain(log: &mut Fixture, round: usize) {
@@ -176,6 +188,25 @@ fn rounds_over_transactions_survive_every_crash() {
     };
     check("transactions, one group", 1 << 20, transactions, 2);
     check("transactions, several groups", 250, transactions, 2);
+    check_with(
+        "transactions, split",
+        1 << 20,
+        CleanerOptions { segment_size_max: 160, ..OPTIONS },
+        transactions,
+        2,
+    );
+}
+
+/// KAFKA-20036.
+#[test]
+fn group_that_outgrows_a_segment_is_split_and_survives_every_crash() {
+    let mut split =
+        check_with("split", 1 << 20, CleanerOptions { segment_size_max: 160, ..OPTIONS }, plain, 2);
+    let mut whole = check_with("whole", 1 << 20, OPTIONS, plain, 2);
+    assert_eq!(content(&mut split), content(&mut whole));
+
+    let segment_count = |log: &Fixture| log.names().iter().filter(|name| name.ends_with(".log")).count();
+    assert!(segment_count(&split) > segment_count(&whole), "{:?}", split.names());
 }
 
 /// Builds three unsynced closed segments of two batches each.
