@@ -142,7 +142,8 @@ impl ClientInstance {
             validity
         };
 
-        self.is_terminating |= is_terminating;
+        // A client retries a failed push, also its last one (KAFKA-20898).
+        self.is_terminating |= is_terminating && result.is_ok();
         self.needs_subscription = matches!(
             result,
             Err(ErrorCode::UNKNOWN_SUBSCRIPTION_ID | ErrorCode::UNSUPPORTED_COMPRESSION_TYPE)

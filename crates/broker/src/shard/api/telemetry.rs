@@ -100,6 +100,10 @@ impl Telemetry {
             id = Uuid::from_random_bits(u128::from_be_bytes(cx.secrets.bytes())).unwrap_or(Uuid::ZERO);
         }
 
+        if is_reserved(id) {
+            return GetTelemetrySubscriptionsResponse::from_error(ErrorCode::INVALID_REQUEST);
+        }
+
         let response = self.subscription_of(cx, origin, id).and_then(|subscription| {
             cx.budgets.client_instances.update(
                 id,
@@ -147,8 +151,7 @@ impl Telemetry {
         let &PushView { instance_id, payload, .. } = request;
         let connection = origin.request.connection;
 
-        // Kafka reserves the ids 0 and 1 (`Uuid.RESERVED`).
-        if instance_id.as_u128() <= 1 {
+        if is_reserved(instance_id) {
             return Err(ErrorCode::INVALID_REQUEST);
         }
 
@@ -245,4 +248,9 @@ fn load(cx: &ShardContext) -> Subscriptions {
         subscriptions.log_unsupported_patterns();
     }
     subscriptions
+}
+
+/// Returns `true` for the ids 0 and 1, which no client instance may have. Source: Kafka `Uuid.RESERVED`.
+fn is_reserved(id: Uuid) -> bool {
+    id.as_u128() <= 1
 }

@@ -215,3 +215,18 @@ fn queue_keeps_latest_push_of_connection_and_is_bounded_across_shards() {
         assert_eq!(take_queued(&mut host), (vec![1 << 20; 15], 5));
     }
 }
+
+#[test]
+fn failed_terminating_push_can_be_repeated() {
+    let (mut host, request) = subscribed();
+    let last = PushTelemetryRequest { terminating: true, ..request };
+    let outdated = PushTelemetryRequest { subscription_id: last.subscription_id ^ 1, ..last.clone() };
+    assert_eq!(push(&mut host, &outdated), ErrorCode::UNKNOWN_SUBSCRIPTION_ID);
+    assert_eq!(push(&mut host, &last), ErrorCode::NONE);
+}
+
+#[test]
+fn reserved_instance_id_gets_no_subscription() {
+    let (mut host, _) = subscribed();
+    assert_eq!(ErrorCode(get(&mut host, Uuid::from_u128(1)).error_code), ErrorCode::INVALID_REQUEST);
+}
