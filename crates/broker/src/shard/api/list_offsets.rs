@@ -42,7 +42,7 @@ const EARLIEST: i64 = -2;
 /// The record with the largest timestamp.
 const MAX_TIMESTAMP: i64 = -3;
 /// The first offset on the broker's own disk: without tiering the log start offset.
-const EARLIEST_LOCAL: i64 = -4;
+pub(super) const EARLIEST_LOCAL: i64 = -4;
 /// The last offset in tiered storage.
 const LATEST_TIERED: i64 = -5;
 /// The first offset that is not in tiered storage yet. A topic without tiering has none.

@@ -124,7 +124,19 @@ pub fn cases(on: &Secured, api: ApiKey, version: i16, listener: Listener) -> Vec
                 r.replica_state.replica_id = 2;
             }
             if !is_broker => [cluster(ClusterAction)] { *r = on.fetch(&[TOPIC]) };
-        ListOffsets: [topic(Describe)] { add_topic!(r.topics, { name: TOPIC }, partitions.partition_index); };
+        ListOffsets:
+            [topic(Describe)] {
+                r.replica_id = -1;
+                add_topic!(r.topics, { name: TOPIC }, partitions.partition_index);
+            }
+            [cluster(ClusterAction).or(ErrorCode::TOPIC_AUTHORIZATION_FAILED)] {
+                r.replica_id = 2;
+                add_topic!(r.topics, { name: TOPIC }, partitions.partition_index);
+            }
+            [cluster(ClusterAction).or(ErrorCode::TOPIC_AUTHORIZATION_FAILED)] {
+                r.replica_id = -2;
+                add_topic!(r.topics, { name: TOPIC }, partitions.partition_index);
+            };
         Metadata:
             [topic(Describe)] { add(r.topics.get_or_insert_default()).name = Some(TOPIC.into()) }
             if version >= 12 => [topic(Describe)] {

@@ -1,6 +1,7 @@
 //! The guards of the APIs that read or truncate the logs of partitions.
 
 use ottla_metadata::topic_name;
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::delete_records_request::DeleteRecordsRequest;
 use ottla_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
@@ -22,17 +23,30 @@ use super::resources::{Decision, message, remove_denied, sort_like};
 use crate::security::access::Access;
 use crate::security::authorizer::ResourceType;
 use crate::security::operations::AclOperation::{ClusterAction, Delete, Describe, Read};
+use crate::shard::api::list_offsets::{DEBUGGING_REPLICA_ID, EARLIEST_LOCAL};
 use crate::shard::context::ShardContext;
 
-/// Guards ListOffsets, which needs `DESCRIBE` on each topic.
+/// Guards ListOffsets, which needs `DESCRIBE` on each topic. A request with a replica id also searches
+/// records that are not committed, so it needs `CLUSTER_ACTION` on the cluster instead.
 pub(super) fn list_offsets(
     _: &ShardContext,
     access: Access<'_>,
     request: &mut ListOffsetsRequest,
 ) -> Decision<ListOffsetsResponse> {
+    let needs_cluster_action = is_for_replicas(request);
+    if needs_cluster_action && access.allows_on_cluster(ClusterAction) {
+        return Decision::Allow;
+    }
+
     let denied = remove_denied(
         &mut request.topics,
-        |topic| access.check_topic(Describe, &topic.name),
+        |topic| {
+            if needs_cluster_action {
+                Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+            } else {
+                access.check_topic(Describe, &topic.name)
+            }
+        },
         |topic, error| {
             let partitions = topic.partitions.iter().map(|partition| ListOffsetsPartitionResponse {
                 partition_index: partition.partition_index,
@@ -44,6 +58,17 @@ pub(super) fn list_offsets(
     );
 
     Decision::with_denied(denied, |response: &mut ListOffsetsResponse, denied| response.topics.extend(denied))
+}
+
+/// Returns `true` if only brokers may send `request`. The start of a follower's local log reveals no record,
+/// and the owner of a topic needs it to turn tiered storage off.
+fn is_for_replicas(request: &ListOffsetsRequest) -> bool {
+    let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
+    match request.replica_id {
+        -1 => false,
+        DEBUGGING_REPLICA_ID => partitions.any(|partition| partition.timestamp != EARLIEST_LOCAL),
+        _ => true,
+    }
 }
 
 /// Guards OffsetForLeaderEpoch, which needs `CLUSTER_ACTION` on the cluster or `DESCRIBE` on each topic.
