@@ -1,5 +1,5 @@
 //! Runs a streams group through its lifecycle on a live Apache Kafka broker and prints every request with its
-//! response. The output is the fixture `crates/coordinator/tests/fixtures/streams_groups_4_3_1.txt`, which
+//! response. The output is the fixture `crates/coordinator/tests/fixtures/streams_groups_4_4_0.txt`, which
 //! must be recorded together with the segment of `__consumer_offsets-0`.
 //!
 //! `cargo run -p ottla-client --example record_streams_group -- localhost:9092`, on a broker with

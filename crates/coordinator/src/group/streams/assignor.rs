@@ -2,17 +2,22 @@
 //! stays balanced.
 //!
 //! ```text
-//!   active:   previous owner ─► previous standby ─► least loaded process, its least loaded member
-//!   standby:  previous owner ─► previous standby ─► least loaded process that has nothing of the task
+//!   active:   previous owner ─► member with its state ─► least loaded process, its least loaded member
+//!   standby:  previous owner ─► member with its state ─► least loaded process that has nothing of the task
 //! ```
+//! A member has a task's state if it had the standby task, or reports an offset for it from its disk. After a
+//! restart, members have new ids, so only the offsets tell where the state is.
+//!
 //! A member keeps tasks up to its quota, the even share. When a member reaches it, the quota is recomputed
 //! for the remaining members. Source: KIP-1071; Kafka `StickyTaskAssignor`, `ProcessState`.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_protocol::collect::CollectTree;
 
 use super::tasks::{ByKind, Tasks};
+use crate::messages::StreamsDescribedTaskOffset;
 
 /// A subtopology, as input to the assignor.
 pub(super) struct AssignedSubtopology<'a> {
@@ -27,6 +32,8 @@ pub(super) struct AssignedMember<'a> {
     pub(super) process_id: &'a str,
     /// The member's previous target assignment.
     pub(super) previous: &'a ByKind<Tasks>,
+    /// The tasks whose state the member has on its disk, with their changelog offsets.
+    pub(super) stored: &'a [StreamsDescribedTaskOffset],
 }
 
 /// Index of the subtopology, and partition.
@@ -66,7 +73,17 @@ pub(super) fn assign(
 /// The previous owners of each task.
 struct Previous {
     active: BTreeMap<TaskId, usize>,
-    standby: BTreeMap<TaskId, Vec<usize>>,
+    /// The members that have a copy of the task's state, by index.
+    copies: BTreeMap<TaskId, BTreeMap<usize, Freshness>>,
+}
+
+/// The quality of one copy of a task's state. A greater one needs less restoration.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Freshness {
+    /// The member had the standby task, which follows the changelogs.
+    is_standby: bool,
+    /// The reported sum of the changelog offsets, or 0.
+    offset: i64,
 }
 
 impl Previous {
@@ -76,7 +93,7 @@ impl Previous {
             .enumerate()
             .map(|(index, subtopology)| (subtopology.id, index))
             .collect_map();
-        let mut previous = Self { active: BTreeMap::new(), standby: BTreeMap::new() };
+        let mut previous = Self { active: BTreeMap::new(), copies: BTreeMap::new() };
         let flat = |tasks: &Tasks| -> Vec<TaskId> {
             let known =
                 tasks.iter().filter_map(|(id, partitions)| Some((*indexes.get(id.as_str())?, partitions)));
@@ -88,7 +105,12 @@ impl Previous {
         for (index, member) in members.iter().enumerate() {
             previous.active.extend(flat(&member.previous.active).into_iter().map(|task| (task, index)));
             for task in flat(&member.previous.standby) {
-                previous.standby.entry(task).or_default().push(index);
+                previous.copies.entry(task).or_default().entry(index).or_default().is_standby = true;
+            }
+            for stored in member.stored {
+                let Some(&subtopology) = indexes.get(stored.subtopology_id.as_str()) else { continue };
+                let copies = previous.copies.entry((subtopology, stored.partition)).or_default();
+                copies.entry(index).or_default().offset = stored.offset;
             }
         }
         previous
@@ -216,11 +238,29 @@ impl Load {
         process.members.first().map(|(_, member)| *member)
     }
 
-    /// Returns the least loaded of `members` whose process satisfies `may_have`.
-    fn least_of(&self, members: &[usize], may_have: impl Fn(&Process) -> bool) -> Option<usize> {
-        let process = |member: usize| &self.processes[self.members[member].process];
-        let able = members.iter().copied().filter(|&member| may_have(process(member)));
-        able.min_by_key(|&member| (process(member).load(), self.members[member].count()))
+    /// Returns the member with the best copy of `task` among those that satisfy `may_have`. Of equal copies,
+    /// that of the least loaded member wins.
+    fn best_copy(
+        &self,
+        task: TaskId,
+        previous: &Previous,
+        may_have: impl Fn(usize) -> bool,
+    ) -> Option<usize> {
+        let able = previous.copies.get(&task)?.iter().filter(|(member, _)| may_have(**member));
+        let best = able.min_by_key(|(member, freshness)| {
+            let member = &self.members[**member];
+            (Reverse(**freshness), self.processes[member.process].load(), member.count())
+        });
+        best.map(|(member, _)| *member)
+    }
+
+    fn may_have_active(&self, member: usize) -> bool {
+        self.members[member].count() < self.active_quota.share
+    }
+
+    fn may_have_standby(&self, member: usize, task: TaskId) -> bool {
+        let member = &self.members[member];
+        member.count() < self.quota.share && !self.processes[member.process].tasks.contains(&task)
     }
 
     fn assign_active(&mut self, mut tasks: Vec<TaskId>, previous: &Previous) {
@@ -233,10 +273,9 @@ impl Load {
             !self.try_add_active(owner, *task)
         });
 
-        // Otherwise it goes to a member that already has its state, because it had the standby task.
+        // Otherwise it goes to a member that already has its state.
         tasks.retain(|task| {
-            let copies = previous.standby.get(task).map_or(&[][..], Vec::as_slice);
-            let holder = self.least_of(copies, |_| true);
+            let holder = self.best_copy(*task, previous, |member| self.may_have_active(member));
             !self.try_add_active(holder, *task)
         });
 
@@ -253,7 +292,7 @@ impl Load {
     /// quota.
     fn try_add_active(&mut self, member: Option<usize>, task: TaskId) -> bool {
         let Some(member) = member else { return false };
-        if self.members[member].count() >= self.active_quota.share {
+        if !self.may_have_active(member) {
             return false;
         }
 
@@ -263,19 +302,16 @@ impl Load {
 
     /// Assigns up to `replicas` standby tasks for each of `tasks`. A process never gets the same task twice.
     fn assign_standby(&mut self, mut tasks: Vec<TaskId>, replicas: usize, previous: &Previous) {
-        tasks.sort_by_key(|(subtopology, partition)| std::cmp::Reverse((*partition, *subtopology)));
+        tasks.sort_by_key(|(subtopology, partition)| Reverse((*partition, *subtopology)));
 
         // Prefer the members that already have the task's state: its previous owner, and then those with a
-        // previous standby task. `left` gets the tasks that still lack replicas, with their number.
+        // copy. `left` gets the tasks that still lack replicas, with their number.
         let mut left = Vec::new();
         for task in tasks {
             for placed in 0..replicas {
-                let lacks = |process: &Process| !process.tasks.contains(&task);
-                let owner = previous.active.get(&task).map_or(&[][..], std::slice::from_ref);
-                let copies = previous.standby.get(&task).map_or(&[][..], Vec::as_slice);
-                let has_capacity = |member: &usize| self.members[*member].count() < self.quota.share;
-                let holder = self.least_of(owner, lacks).filter(has_capacity);
-                match holder.or_else(|| self.least_of(copies, lacks).filter(has_capacity)) {
+                let may_have = |member: usize| self.may_have_standby(member, task);
+                let owner = previous.active.get(&task).copied().filter(|owner| may_have(*owner));
+                match owner.or_else(|| self.best_copy(task, previous, may_have)) {
                     Some(member) => self.add(member, task, false),
                     None => {
                         left.push((task, replicas - placed));
@@ -335,8 +371,10 @@ mod tests {
             .iter()
             .map(|&(id, task_count, is_stateful)| AssignedSubtopology { id, task_count, is_stateful })
             .collect();
-        let assigned_members: Vec<_> =
-            members.iter().map(|(process_id, previous)| AssignedMember { process_id, previous }).collect();
+        let assigned_members: Vec<_> = members
+            .iter()
+            .map(|(process_id, previous)| AssignedMember { process_id, previous, stored: &[] })
+            .collect();
         let assignments = assign(&subtopologies, &assigned_members, replicas);
         let shown: Vec<String> = assignments.iter().map(show).collect();
         assert_eq!(shown, expected);
@@ -390,14 +428,28 @@ mod tests {
         check(&[("0", 2, true)], &[("a", new())], 2, &["0_0 0_1"]);
     }
 
+    /// KAFKA-21167.
+    #[test]
+    fn member_at_its_quota_does_not_hide_another_copy() {
+        let tasks =
+            |partitions: &[i32]| Tasks::from([("0".to_owned(), partitions.iter().copied().collect())]);
+        let full = ByKind { active: tasks(&[0]), standby: tasks(&[3]), ..ByKind::default() };
+        let has_copy = ByKind { standby: tasks(&[3]), ..ByKind::default() };
+        let busy = ByKind { active: tasks(&[1]), ..ByKind::default() };
+        let members = [("a", full), ("a", ByKind::default()), ("b", busy), ("b", has_copy)];
+        check(&[("0", 4, true)], &members, 0, &["0_0", "0_2", "0_1", "0_3"]);
+    }
+
     #[test]
     fn active_tasks_are_assigned_once_and_balanced() {
         for members in 1..12_usize {
             for tasks in [1, 7, 24, 100] {
                 let members: Vec<(String, ByKind<Tasks>)> =
                     (0..members).map(|index| (format!("p{}", index / 2), ByKind::default())).collect();
-                let assigned: Vec<_> =
-                    members.iter().map(|(p, previous)| AssignedMember { process_id: p, previous }).collect();
+                let assigned: Vec<_> = members
+                    .iter()
+                    .map(|(p, previous)| AssignedMember { process_id: p, previous, stored: &[] })
+                    .collect();
                 let subtopology = AssignedSubtopology { id: "0", task_count: tasks, is_stateful: true };
                 let result = assign(&[subtopology], &assigned, 1);
                 let counts: Vec<usize> =

@@ -117,6 +117,10 @@ impl StreamsGroup {
         let endpoint = metadata.user_endpoint.as_ref();
         let reported = self.task_offsets.get(id);
 
+        // A task belongs to its member until the member has revoked it.
+        let mut owned = current.assigned.clone();
+        owned.extend(&current.pending_revocation);
+
         StreamsDescribedMember {
             member_id: id.to_string(),
             member_epoch: current.member_epoch,
@@ -135,9 +139,11 @@ impl StreamsGroup {
                 .iter()
                 .map(|tag| StreamsDescribedKeyValue { key: tag.key.clone(), value: tag.value.clone() })
                 .collect(),
-            task_offsets: reported.map(|reported| reported.offsets.to_vec()).unwrap_or_default(),
-            task_end_offsets: reported.map(|reported| reported.end_offsets.to_vec()).unwrap_or_default(),
-            assignment: held_assignment(&current.assigned),
+            task_offsets: reported.map(|reported| reported.offsets.as_slice().to_vec()).unwrap_or_default(),
+            task_end_offsets: reported
+                .map(|reported| reported.end_offsets.as_slice().to_vec())
+                .unwrap_or_default(),
+            assignment: held_assignment(&owned),
             target_assignment: target_assignment(&self.target.get(id)),
             ..StreamsDescribedMember::default()
         }

@@ -98,9 +98,12 @@ impl Decision<'_> {
         let received = request.topology_epoch;
         let epoch = self.group.topology.as_ref().map_or(-1, |topology| topology.epoch);
         if received != epoch {
-            return Err(ApiError::invalid_request(format!(
-                "Topology epoch {received} does not match the group's current topology epoch {epoch}."
-            )));
+            return Err(ApiError::new(
+                ErrorCode::STREAMS_INVALID_TOPOLOGY_EPOCH,
+                format!(
+                    "Topology epoch {received} does not match the group's current topology epoch {epoch}."
+                ),
+            ));
         }
 
         // The description may be too large, or the memory may be exhausted. Both get this error, which ends

@@ -17,7 +17,7 @@ use super::describe::GROUP_TYPE;
 use super::member::{CurrentAssignment, Member};
 use super::request::error_response;
 use super::static_member::affects_assignment;
-use super::tasks::{ByKind, HeldTasks, OwnedTasks, is_subset, owns_exactly};
+use super::tasks::{ByKind, HeldTasks, OwnedTasks, is_covered, owns_exactly};
 use super::topology::{self, ConfiguredTopology, StatusCode};
 use super::{Change, Decision, StreamsGroup};
 use crate::host::RequestToken;
@@ -162,6 +162,9 @@ impl Heartbeat<'_> {
         if was_empty {
             decision.group.delay_assignment(self.shared);
         }
+
+        // The assignor returns tasks to the members that report their state, so the offsets are stored first.
+        decision.group.update_task_offsets(&member_id, request, &self.shared.memory);
         status.extend(decision.update_target(self.shared, &configured));
 
         let is_waiting = decision.group.initial_delay.is_set();
@@ -176,9 +179,8 @@ impl Heartbeat<'_> {
         if let Some(problem) = &configured.problem {
             status.push(problem.clone());
         }
-        decision.group.update_task_offsets(&member_id, request, &self.shared.memory);
 
-        let mut response = self.respond(decision.group, &member_id, before.current(), status);
+        let mut response = self.respond(decision.group, &member_id, &before, status);
         // A member with a stale topology would describe another version of the application.
         response.topology_description_required = topology_epoch == topology.epoch
             && self.maybe_request_description(decision.group, topology.epoch);
@@ -222,7 +224,7 @@ impl Heartbeat<'_> {
             rack_id, topology, process_id, user_endpoint, client_tags, ..
         } = self.request;
         let endpoint = user_endpoint.as_ref();
-        let endpoint = endpoint
+        let mut endpoint = endpoint
             .map(|endpoint| StreamsMemberEndpoint { host: endpoint.host.clone(), port: endpoint.port });
         let tags = client_tags.as_ref().map(|tags| {
             let mut tags: Vec<StreamsMemberTag> = tags
@@ -233,9 +235,16 @@ impl Heartbeat<'_> {
             tags
         });
 
+        // A joining member sends all that it has. In any other heartbeat, null means unchanged.
+        let mut rack_id = rack_id.clone();
+        if self.request.member_epoch != JOIN_EPOCH {
+            rack_id = rack_id.or_else(|| before.rack_id.clone());
+            endpoint = endpoint.or_else(|| before.user_endpoint.clone());
+        }
+
         MemberMetadata {
             instance_id: self.request.instance_id.clone().or_else(|| before.instance_id.clone()),
-            rack_id: rack_id.clone().or_else(|| before.rack_id.clone()),
+            rack_id,
             client_id: self.context.client_id.clone(),
             client_host: self.context.client_host.clone(),
             rebalance_timeout_ms: match self.request.rebalance_timeout_ms {
@@ -244,7 +253,7 @@ impl Heartbeat<'_> {
             },
             topology_epoch: topology.as_ref().map_or(before.topology_epoch, |topology| topology.epoch),
             process_id: process_id.clone().unwrap_or_else(|| before.process_id.clone()),
-            user_endpoint: endpoint.or_else(|| before.user_endpoint.clone()),
+            user_endpoint: endpoint,
             client_tags: tags.unwrap_or_else(|| before.client_tags.clone()),
         }
     }
@@ -301,12 +310,12 @@ impl Heartbeat<'_> {
         Ok(configured)
     }
 
-    /// Builds the response for a member whose assignment was `before` when its heartbeat arrived.
+    /// Builds the response for a member whose state was `before` when its heartbeat arrived.
     fn respond(
         &self,
         group: &mut StreamsGroup,
         member_id: &Arc<str>,
-        before: &CurrentAssignment,
+        before: &Member,
         mut status: Vec<StreamsStatus>,
     ) -> StreamsGroupHeartbeatResponse {
         if let Some(requested_by) = &group.shutdown_requested_by {
@@ -320,13 +329,16 @@ impl Heartbeat<'_> {
         // heartbeat return all endpoints.
         let member = group.members.get(member_id).cloned().unwrap_or_default();
         let CurrentAssignment { member_epoch, assigned, .. } = member.current();
-        let is_new_assignment = self.request.member_epoch == JOIN_EPOCH || *assigned != before.assigned;
-        if is_new_assignment && member.metadata().user_endpoint.is_some() {
+        let is_new_assignment =
+            self.request.member_epoch == JOIN_EPOCH || *assigned != before.current().assigned;
+        let has_endpoint = member.metadata().user_endpoint.is_some();
+        let had_endpoint = before.metadata().user_endpoint.is_some();
+        if is_new_assignment && (has_endpoint || had_endpoint) {
             group.endpoint_epoch = group.endpoint_epoch.saturating_add(1);
         }
 
-        // Resend the assignment if the member reports other tasks, because a response may be lost. Kafka
-        // sends it only once (docs/design/groups.md#resent-assignments).
+        // Resend the assignment if the member reports other tasks, because a response may be lost
+        // (docs/design/groups.md#resent-assignments).
         let sends_assignment =
             is_new_assignment || owned(self.request).is_some_and(|owned| !owns_exactly(&owned, assigned));
         let sends_endpoints = group.endpoint_epoch != self.request.endpoint_information_epoch;
@@ -365,8 +377,15 @@ impl Decision<'_> {
             // The member runs an older version of the application, and gets a stale topology status.
             (Some(known), Some(received)) if known.epoch > received.epoch => Ok(known),
             (Some(known), Some(received)) if is_same(&known, &received) => Ok(known),
+            (Some(known), Some(received)) if known.epoch == received.epoch => Err(ApiError::new(
+                ErrorCode::STREAMS_INVALID_TOPOLOGY_EPOCH,
+                format!(
+                    "The group already has another topology with the epoch {}. All members must run the same \
+                     topology.",
+                    known.epoch
+                ),
+            )),
             (Some(_), Some(_)) => Err(ApiError::invalid_request("Topology updates are not supported yet.")),
-            (None, Some(received)) if received.epoch < 0 => Err(ErrorCode::UNKNOWN_SERVER_ERROR.into()),
             (None, Some(received)) => {
                 let topology = Arc::new(received);
                 self.try_apply([Change::Topology(Some(Arc::clone(&topology)))], budget, Growth::New)?;
@@ -377,14 +396,27 @@ impl Decision<'_> {
     }
 }
 
-/// Returns `true` if the topologies are equal, ignoring the order of subtopologies.
+/// Returns `true` if the topologies are equal, ignoring the order of subtopologies, of co-partition groups,
+/// and of the topics in such a group. Kafka Streams takes those orders from hash tables.
 fn is_same(known: &StreamsGroupTopologyValue, received: &StreamsGroupTopologyValue) -> bool {
-    let sorted = |topology: &StreamsGroupTopologyValue| {
-        let mut topology = topology.clone();
-        topology.subtopologies.sort_by(|a, b| a.subtopology_id.cmp(&b.subtopology_id));
-        topology
-    };
     known.epoch == received.epoch && (known == received || sorted(known) == sorted(received))
+}
+
+fn sorted(topology: &StreamsGroupTopologyValue) -> StreamsGroupTopologyValue {
+    let mut topology = topology.clone();
+    topology.subtopologies.sort_by(|a, b| a.subtopology_id.cmp(&b.subtopology_id));
+
+    for subtopology in &mut topology.subtopologies {
+        for group in &mut subtopology.copartition_groups {
+            group.source_topics.sort_unstable();
+            group.repartition_source_topics.sort_unstable();
+        }
+        subtopology.copartition_groups.sort_by(|a, b| {
+            let by_sources = a.source_topics.cmp(&b.source_topics);
+            by_sources.then_with(|| a.repartition_source_topics.cmp(&b.repartition_source_topics))
+        });
+    }
+    topology
 }
 
 /// Converts the topology of a request to its record value.
@@ -465,7 +497,7 @@ fn check_epoch(
     owned: Option<&OwnedTasks<'_>>,
 ) -> Result<(), ApiError> {
     let known = current.member_epoch;
-    let is_previous = epoch == current.previous_member_epoch && is_subset(owned, &current.assigned);
+    let is_previous = epoch == current.previous_member_epoch && is_covered(owned, &current.assigned);
     if epoch == known || (epoch < known && is_previous) {
         return Ok(());
     }

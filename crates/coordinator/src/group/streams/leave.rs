@@ -86,6 +86,12 @@ impl GroupCoordinator {
         let metadata = StreamsGroupMetadataValue { epoch, ..(**metadata).clone() };
         decision.apply(Change::Group(Some(Arc::new(metadata))));
 
+        // An empty group has no heartbeats, so its empty target is complete at once. The time 0 lets the next
+        // member get its assignment without waiting for the assignment interval.
+        if decision.group.is_empty() {
+            decision.apply(Change::TargetEpoch(Some((epoch, 0))));
+        }
+
         let update = decision.into_update(reply);
         self.write_update(update);
     }

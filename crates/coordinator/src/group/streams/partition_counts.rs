@@ -181,10 +181,6 @@ fn copartition<'a>(
     let fixed: BTreeSet<&str> =
         repartition().filter(|topic| topic.partitions != 0).map(|topic| topic.name.as_str()).collect_set();
     let internal: BTreeSet<&str> = repartition().map(|topic| topic.name.as_str()).collect_set();
-    // `equalize` never changes the count of a fixed topic, so the distinct counts are collected once for all
-    // groups.
-    let fixed_counts: BTreeSet<i32> =
-        fixed.iter().filter_map(|topic| existing(topic).or_else(|| counts.get(topic).copied())).collect();
 
     for subtopology in ordered {
         for group in &subtopology.copartition_groups {
@@ -199,7 +195,7 @@ fn copartition<'a>(
 
             let topics: Option<BTreeSet<&'a str>> = external.chain(own).collect();
             let topics = topics.ok_or(CountError::Malformed)?;
-            equalize(&topics, &fixed, &fixed_counts, &internal, existing, counts)?;
+            equalize(&topics, &fixed, &internal, existing, counts)?;
         }
     }
     Ok(())
@@ -210,7 +206,6 @@ fn copartition<'a>(
 fn equalize<'a>(
     topics: &BTreeSet<&'a str>,
     fixed: &BTreeSet<&str>,
-    fixed_counts: &BTreeSet<i32>,
     internal: &BTreeSet<&str>,
     existing: &impl Fn(&str) -> Option<i32>,
     counts: &mut Counts<'a>,
@@ -224,16 +219,17 @@ fn equalize<'a>(
     let repartition = with_counts(true)?;
     let external = with_counts(false)?;
 
-    // The application's own topics cannot change, so they determine the count. Without any, the fixed topics
-    // do, and without those the largest repartition topic.
+    let fixed_counts = repartition.iter().filter(|(topic, _)| fixed.contains(*topic));
+    let fixed_counts: Vec<i32> = fixed_counts.map(|(_, partitions)| *partitions).collect();
+
+    // The application's own topics cannot change, so they determine the count. Without any, the group's fixed
+    // topics do, and without those its largest repartition topic.
     let common = if !external.is_empty() {
         common_count(&external, external.values().copied())?
-    } else if fixed.is_empty() {
+    } else if fixed_counts.is_empty() {
         repartition.values().copied().max()
     } else {
-        // All fixed topics of the topology count, including those outside this group. As in Kafka, the error
-        // lists the topics of this group, even if the conflict is between others.
-        common_count(&repartition, fixed_counts.iter().copied())?
+        common_count(&repartition, fixed_counts.into_iter())?
     };
     // A group without topics imposes no constraint.
     let Some(common) = common else { return Ok(()) };

@@ -1,20 +1,21 @@
 //! Reconciliation of a member's current assignment with its target assignment.
 //!
 //! A task moves in two steps. Its owner must revoke it, and stays the owner until its heartbeat confirms
-//! that. Only then is it assigned to the next member. Source: Kafka `CurrentAssignmentBuilder`,
-//! `GroupMetadataManager.maybeReconcile`.
+//! that. Only then is it assigned to the next member.
+//!
+//! A task that only changes its role on one member is in every assignment that the member gets meanwhile.
+//! Otherwise the client would close the task, and have to restore its in-memory stores from their changelogs.
+//! Source: Kafka `CurrentAssignmentBuilder`, `GroupMetadataManager.maybeReconcile`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
-use ottla_protocol::collect::CollectTree;
 
 use super::super::coordinator::Shared;
 use super::Decision;
 use super::member::{CurrentAssignment, Member, MemberState};
 use super::tasks::{ByKind, HeldTasks, OwnedTasks, TaskKind, Tasks, owns_any};
-use super::{Change, Holders, StreamsGroup};
+use super::{Change, StreamsGroup};
 use crate::messages::ErrorCode;
 
 impl Decision<'_> {
@@ -34,6 +35,7 @@ impl Decision<'_> {
 
         let reconciliation = Reconciliation {
             group: self.group,
+            member_id,
             member,
             current: member.current(),
             target: &target.unwrap_or_default(),
@@ -53,6 +55,7 @@ impl Decision<'_> {
 /// The inputs from which the next assignment of one member is computed.
 struct Reconciliation<'a> {
     group: &'a StreamsGroup,
+    member_id: &'a Arc<str>,
     member: &'a Member,
     current: &'a CurrentAssignment,
     target: &'a ByKind<Tasks>,
@@ -88,12 +91,7 @@ impl Reconciliation<'_> {
     /// Revokes tasks that are not in the target. If there are none, assigns the target's free tasks and moves
     /// to the target's epoch.
     fn towards_target(&self, member_epoch: i32) -> CurrentAssignment {
-        let mut split = Split::default();
-        let CurrentAssignment { assigned, .. } = self.current;
-        for ((kind, target), (_, held)) in self.target.iter().zip(assigned.iter()) {
-            self.split(kind, target, held, &mut split);
-        }
-        let Split { kept, revoked, free, has_unreleased } = split;
+        let Split { kept, revoked, free, has_unreleased } = self.split();
 
         // A member that reports none of the revoked tasks has nothing to give up, and advances at once.
         if !revoked.is_empty() && owns_any(self.owned, &revoked) {
@@ -107,12 +105,14 @@ impl Reconciliation<'_> {
         }
 
         let mut assigned = kept;
-        for (kind, tasks) in free.iter() {
-            for (subtopology, partitions) in tasks {
-                let entry = assigned.get_mut(kind).entry(subtopology.clone()).or_default();
-                entry.extend(partitions);
+        assigned.extend(&free);
+        for (subtopology, partitions) in &free.active {
+            for partition in partitions.keys() {
+                assigned.remove(TaskKind::Standby, subtopology, *partition);
+                assigned.remove(TaskKind::Warmup, subtopology, *partition);
             }
         }
+
         CurrentAssignment {
             member_epoch: self.group.target.epoch,
             previous_member_epoch: self.current.member_epoch,
@@ -122,58 +122,67 @@ impl Reconciliation<'_> {
         }
     }
 
-    /// Compares the `held` tasks of one kind with their `target`, and adds the result to `split`.
-    fn split(&self, kind: TaskKind, target: &Tasks, held: &HeldTasks, split: &mut Split) {
-        // Only an active task commits offsets, and so needs the epoch of its assignment.
-        let epoch = if kind == TaskKind::Active { self.group.target.epoch } else { 0 };
-        let no_target = BTreeSet::new();
-        let no_tasks = BTreeMap::new();
+    /// Compares the member's tasks with its target.
+    fn split(&self) -> Split {
+        let held = &self.current.assigned;
+        let mut split = Split::default();
 
-        let subtopologies: BTreeSet<&String> = target.keys().chain(held.keys()).collect_set();
-        for subtopology in subtopologies {
-            let target = target.get(subtopology).unwrap_or(&no_target);
-            let held = held.get(subtopology).unwrap_or(&no_tasks);
-            let (kept, revoked) = held.iter().partition(|(partition, _)| target.contains(partition));
-
-            let holders = self.group.holders.get(subtopology);
-            let mut free = BTreeMap::new();
-            for partition in target.iter().filter(|partition| !held.contains_key(partition)) {
-                if holders
-                    .and_then(|tasks| tasks.get(partition))
-                    .is_none_or(|owners| self.is_free(kind, owners))
-                {
-                    free.insert(*partition, epoch);
-                } else {
-                    split.has_unreleased = true;
-                }
+        // A standby task that is to become active is kept until the member can start the active one.
+        for (kind, subtopology, partitions) in held.subtopologies() {
+            for (&partition, &epoch) in partitions {
+                let is_wanted = |kind| {
+                    let wanted = self.target.get(kind).get(subtopology);
+                    wanted.is_some_and(|partitions| partitions.contains(&partition))
+                };
+                let is_kept = is_wanted(kind) || is_wanted(TaskKind::Active);
+                let into = if is_kept { &mut split.kept } else { &mut split.revoked };
+                into.insert(kind, subtopology, partition, epoch);
             }
+        }
 
-            for (into, tasks) in
-                [(&mut split.kept, kept), (&mut split.revoked, revoked), (&mut split.free, free)]
-            {
-                if !tasks.is_empty() {
-                    into.get_mut(kind).insert(subtopology.clone(), tasks);
+        for (kind, tasks) in self.target.iter() {
+            // Only an active task commits offsets, and so needs the epoch of its assignment.
+            let epoch = if kind == TaskKind::Active { self.group.target.epoch } else { 0 };
+            for (subtopology, partitions) in tasks {
+                for &partition in partitions {
+                    if held.has(kind, subtopology, partition) {
+                        continue;
+                    }
+
+                    if !self.is_free(kind, subtopology, partition) {
+                        split.has_unreleased = true;
+                    } else if held.has(TaskKind::Active, subtopology, partition) {
+                        // The standby task starts in the step that revokes the active one.
+                        split.kept.insert(kind, subtopology, partition, epoch);
+                    } else {
+                        split.free.insert(kind, subtopology, partition, epoch);
+                    }
                 }
             }
         }
+        split
     }
 
-    /// Returns `true` if the member may start the task: no member of its process owns it, and an active task
-    /// has no active owner.
-    fn is_free(&self, kind: TaskKind, holders: &Holders) -> bool {
+    /// Returns `true` if the member may start the task: no other member of its process owns it, and an active
+    /// task has no active owner.
+    fn is_free(&self, kind: TaskKind, subtopology: &str, partition: i32) -> bool {
+        let holders = self.group.holders.get(subtopology).and_then(|tasks| tasks.get(&partition));
+        let Some(holders) = holders else { return true };
+
         let process_id = self.member.process_id();
-        let is_own = |id: &Arc<str>| {
-            self.group.members.get(id).is_some_and(|member| member.process_id() == process_id)
+        let is_sibling = |id: &Arc<str>| {
+            id != self.member_id
+                && self.group.members.get(id).is_some_and(|member| member.process_id() == process_id)
         };
         let is_worked_on = kind == TaskKind::Active && !holders.active.is_empty();
-        !is_worked_on && !holders.iter().any(|(_, members)| members.iter().any(is_own))
+        !is_worked_on && !holders.iter().any(|(_, members)| members.iter().any(is_sibling))
     }
 }
 
 /// The difference between a member's current and target assignments.
 #[derive(Default)]
 struct Split {
-    /// Tasks in both assignments.
+    /// Tasks in both assignments, in the role that they have until the member may start the `free` ones.
     kept: ByKind<HeldTasks>,
     /// Tasks only in the current assignment.
     revoked: ByKind<HeldTasks>,

@@ -84,6 +84,7 @@ fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
             reject_if(has_any(standby.as_deref()), "StandbyTasks must be empty when (re-)joining.")?;
             reject_if(has_any(warmup.as_deref()), "WarmupTasks must be empty when (re-)joining.")?;
             reject_if(request.topology.is_none(), "Topology must be non-null when (re-)joining.")?;
+            check_topology_epoch(request)?;
             check_changelogs(request)?;
         }
         LEAVE_STATIC_EPOCH => reject_if(request.instance_id.is_none(), "InstanceId can't be null.")?,
@@ -103,6 +104,16 @@ fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
     task_offsets::check(request)?;
     let is_late = request.member_epoch != JOIN_EPOCH && request.topology.is_some();
     reject_if(is_late, "Topology can only be provided when (re-)joining.")
+}
+
+fn check_topology_epoch(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
+    match &request.topology {
+        Some(topology) if topology.epoch < 0 => Err(ApiError::new(
+            ErrorCode::STREAMS_INVALID_TOPOLOGY,
+            format!("The topology epoch is {}, but must not be negative.", topology.epoch),
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Rejects a changelog topic with a partition count, because it gets one partition per task.

@@ -87,6 +87,7 @@ impl StreamsGroup {
             let members = self.members.iter().map(|(id, member)| AssignedMember {
                 process_id: member.process_id(),
                 previous: self.target.members.get(id).map_or(&nothing, |target| target),
+                stored: self.task_offsets.get(id).map_or(&[], |reported| reported.offsets.as_slice()),
             });
             let configs = self.metadata.last_assignment_configs.as_deref();
             assignor::assign(&subtopologies, &members.collect::<Vec<_>>(), standby_replicas(configs))

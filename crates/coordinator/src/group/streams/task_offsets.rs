@@ -1,5 +1,5 @@
-//! The changelog offsets that members report for their tasks. StreamsGroupDescribe returns them; they are not
-//! written to the log. Source: Kafka `MemberTaskOffsets`.
+//! The changelog offsets that members report for their tasks. The assignor uses them, and
+//! StreamsGroupDescribe returns them. They are not written to the log. Source: Kafka `MemberTaskOffsets`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,15 +25,15 @@ pub(super) struct MemberTaskOffsets {
 pub(super) struct OffsetList(Option<(Vec<StreamsDescribedTaskOffset>, Reservation)>);
 
 impl OffsetList {
-    pub(super) fn to_vec(&self) -> Vec<StreamsDescribedTaskOffset> {
-        self.0.as_ref().map(|(offsets, _)| offsets.clone()).unwrap_or_default()
+    pub(super) fn as_slice(&self) -> &[StreamsDescribedTaskOffset] {
+        self.0.as_ref().map_or(&[], |(offsets, _)| offsets)
     }
 
     fn memory_size(&self) -> usize {
         self.0.as_ref().map_or(0, |(_, memory)| memory.amount())
     }
 
-    /// Replaces the offsets. They are only informational, so a list that exceeds `budget` is dropped instead
+    /// Replaces the offsets. They are only hints, so a list that exceeds `budget` is dropped instead
     /// of failing the heartbeat.
     fn replace(&mut self, reported: &[StreamsTaskOffset], budget: &MemoryBudget) {
         self.0 = None;

@@ -39,6 +39,14 @@ impl<T> ByKind<T> {
         .into_iter()
     }
 
+    pub(super) fn get(&self, kind: TaskKind) -> &T {
+        match kind {
+            TaskKind::Active => &self.active,
+            TaskKind::Standby => &self.standby,
+            TaskKind::Warmup => &self.warmup,
+        }
+    }
+
     pub(super) fn get_mut(&mut self, kind: TaskKind) -> &mut T {
         match kind {
             TaskKind::Active => &mut self.active,
@@ -51,6 +59,30 @@ impl<T> ByKind<T> {
 impl ByKind<HeldTasks> {
     pub(super) fn is_empty(&self) -> bool {
         self.iter().all(|(_, tasks)| tasks.is_empty())
+    }
+
+    pub(super) fn has(&self, kind: TaskKind, subtopology: &str, partition: i32) -> bool {
+        self.get(kind).get(subtopology).is_some_and(|partitions| partitions.contains_key(&partition))
+    }
+
+    pub(super) fn insert(&mut self, kind: TaskKind, subtopology: &str, partition: i32, epoch: i32) {
+        self.get_mut(kind).entry(subtopology.to_owned()).or_default().insert(partition, epoch);
+    }
+
+    pub(super) fn remove(&mut self, kind: TaskKind, subtopology: &str, partition: i32) {
+        let tasks = self.get_mut(kind);
+        let Some(partitions) = tasks.get_mut(subtopology) else { return };
+        partitions.remove(&partition);
+        if partitions.is_empty() {
+            tasks.remove(subtopology);
+        }
+    }
+
+    /// Adds the tasks of `other`.
+    pub(super) fn extend(&mut self, other: &Self) {
+        for (kind, subtopology, partitions) in other.subtopologies() {
+            self.get_mut(kind).entry(subtopology.clone()).or_default().extend(partitions);
+        }
     }
 
     /// Returns the tasks of each subtopology, with their kind.
@@ -73,13 +105,19 @@ pub(super) fn owns_any(owned: Option<&OwnedTasks<'_>>, held: &ByKind<HeldTasks>)
     })
 }
 
-/// Returns `true` if all of `owned` is in `held`. A member that reports nothing (`None`) may own anything.
-pub(super) fn is_subset(owned: Option<&OwnedTasks<'_>>, held: &ByKind<HeldTasks>) -> bool {
+/// Returns `true` if `held` has each task of `owned`, in the same role or as an active task. A member that
+/// reports nothing (`None`) may own anything.
+pub(super) fn is_covered(owned: Option<&OwnedTasks<'_>>, held: &ByKind<HeldTasks>) -> bool {
     let Some(owned) = owned else { return false };
-    owned.iter().zip(held.iter()).all(|((_, owned), (_, held))| {
+    all_owned(owned, |kind, id, partition| {
+        held.has(kind, id, partition) || held.has(TaskKind::Active, id, partition)
+    })
+}
+
+fn all_owned(owned: &OwnedTasks<'_>, is_true: impl Fn(TaskKind, &str, i32) -> bool) -> bool {
+    owned.iter().all(|(kind, owned)| {
         owned.iter().all(|tasks| {
-            let held = held.get(&tasks.subtopology_id);
-            tasks.partitions.iter().all(|partition| held.is_some_and(|held| held.contains_key(partition)))
+            tasks.partitions.iter().all(|partition| is_true(kind, &tasks.subtopology_id, *partition))
         })
     })
 }
@@ -88,5 +126,5 @@ pub(super) fn is_subset(owned: Option<&OwnedTasks<'_>>, held: &ByKind<HeldTasks>
 pub(super) fn owns_exactly(owned: &OwnedTasks<'_>, held: &ByKind<HeldTasks>) -> bool {
     let count: usize = owned.iter().flat_map(|(_, owned)| *owned).map(|tasks| tasks.partitions.len()).sum();
     count == held.subtopologies().map(|(_, _, partitions)| partitions.len()).sum()
-        && is_subset(Some(owned), held)
+        && all_owned(owned, |kind, id, partition| held.has(kind, id, partition))
 }

@@ -1,9 +1,9 @@
-//! Comparison of streams group responses and records with a recording of Apache Kafka 4.3.1.
+//! Comparison of streams group responses and records with a recording of Apache Kafka 4.4.0.
 //!
-//! `fixtures/streams_groups_4_3_1.txt` is the output of `client/examples/record_streams_group.rs`. It has one
-//! line per request to a Kafka 4.3.1 broker (API key, version, end offset of `__consumer_offsets-0` after the
+//! `fixtures/streams_groups_4_4_0.txt` is the output of `client/examples/record_streams_group.rs`. It has one
+//! line per request to a Kafka 4.4.0 broker (API key, version, end offset of `__consumer_offsets-0` after the
 //! request, request, response), and lines for the topics and configs that apply from that point on.
-//! `fixtures/streams_groups_4_3_1.log` is that partition's segment.
+//! `fixtures/streams_groups_4_4_0.log` is that partition's segment.
 //!
 //! Kafka's hash map iteration order is arbitrary, so members, tasks, topics and the messages that list them
 //! are sorted before comparing.
@@ -32,15 +32,17 @@ use ottla_protocol::types::{Offset, ProducerId, Uuid};
 
 use super::topics::Topics;
 
-const LOG: &[u8] = include_bytes!("../../fixtures/streams_groups_4_3_1.log");
-const REQUESTS: &str = include_str!("../../fixtures/streams_groups_4_3_1.txt");
-/// Fixture line in which a member reports fewer tasks than it was assigned. Ottla resends the assignment and
-/// Kafka does not (docs/design/groups.md#resent-assignments).
+const LOG: &[u8] = include_bytes!("../../fixtures/streams_groups_4_4_0.log");
+/// The segment that Kafka 4.3.1 writes for the same requests.
+const LOG_OF_4_3: &[u8] = include_bytes!("../../fixtures/streams_groups_4_3_1.log");
+const REQUESTS: &str = include_str!("../../fixtures/streams_groups_4_4_0.txt");
+/// Fixture line in which a member reports fewer tasks than it was assigned. Ottla resends the assignment, as
+/// Kafka does from 4.4.1 (KAFKA-21255).
 const RESENT_ASSIGNMENT_LINE: usize = 19;
 
-fn kafka_records() -> Vec<Record> {
+fn kafka_records(log: &[u8]) -> Vec<Record> {
     let mut all = Vec::new();
-    for batch in batches(LOG).map(Result::unwrap) {
+    for batch in batches(log).map(Result::unwrap) {
         for record in records(batch.records_bytes(), batch.header().record_count).map(Result::unwrap) {
             all.push(Record {
                 key: Bytes::copy_from_slice(record.key.unwrap()),
@@ -89,8 +91,6 @@ fn words(text: &str) -> String {
 }
 
 fn normalize_heartbeat(mut response: StreamsGroupHeartbeatResponse) -> StreamsGroupHeartbeatResponse {
-    // Kafka 4.3.1 accepts no task offsets, and leaves their interval at 0.
-    response.task_offset_interval_ms = 0;
     for status in response.status.iter_mut().flatten() {
         status.status_detail = words(&status.status_detail);
     }
@@ -223,7 +223,7 @@ fn encode_both(actual: &GroupResponse, version: i16, kafkas: &[u8]) -> (Vec<u8>,
 
 #[test]
 fn responses_and_records_match_kafka() {
-    let kafka = kafka_records();
+    let kafka = kafka_records(LOG);
     let mut config = GroupConfigs::default();
     config.groups.initial_rebalance_delay_ms = 0;
     config.streams_groups.assignment_interval_ms.default = 0;
@@ -278,11 +278,13 @@ fn responses_and_records_match_kafka() {
 }
 
 #[test]
-fn kafka_log_loads() {
-    let mut coordinator = GroupCoordinator::new(GroupConfigs::default(), 1);
-    for (offset, record) in (0..).zip(kafka_records()) {
-        let batch = LoadedBatch { producer_id: ProducerId::NONE };
-        coordinator.load(Offset(offset), batch, &record.key, record.value.as_deref()).unwrap();
+fn kafka_logs_load() {
+    for log in [LOG, LOG_OF_4_3] {
+        let mut coordinator = GroupCoordinator::new(GroupConfigs::default(), 1);
+        for (offset, record) in (0..).zip(kafka_records(log)) {
+            let batch = LoadedBatch { producer_id: ProducerId::NONE };
+            coordinator.load(Offset(offset), batch, &record.key, record.value.as_deref()).unwrap();
+        }
+        coordinator.loaded(Now::default());
     }
-    coordinator.loaded(Now::default());
 }

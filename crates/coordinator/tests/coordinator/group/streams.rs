@@ -36,6 +36,8 @@ fn task_moves_after_owner_revokes_it() {
                                     => stream b: epoch 3 has nothing
         stream a epoch=2            => writes a @2 unrevoked has 0:0 gives up 0:1; stream a: epoch 2 has 0:0
         stream a epoch=2 owned=0:0,1 => stream a: epoch 2 has 0:0
+        # A task belongs to its member until the member has revoked it (KAFKA-21182).
+        streams g                   => streams g: g Reconciling 3/3 (a @2 0:0,1 wants 0:0, b @3 nothing wants 0:1)
         stream b epoch=3            => writes b @3 unreleased has nothing; stream b: epoch 3
         stream a epoch=2 owned=0:0  => writes a @3 has 0:0; stream a: epoch 3
         stream b epoch=3            => writes b @3 has 0:1; stream b: epoch 3 has 0:1
@@ -126,6 +128,7 @@ fn invalid_topology_creates_no_group() {
         stream a epoch=0 topology=0:<x>y/1:<y>x   => stream a: STREAMS_INVALID_TOPOLOGY
         stream a epoch=0 topology=0:in/1:<nowhere => stream a: STREAMS_INVALID_TOPOLOGY
         stream a epoch=0 topology=0:in^log*3      => stream a: STREAMS_INVALID_TOPOLOGY
+        stream a epoch=0 version=-1               => stream a: STREAMS_INVALID_TOPOLOGY
         stream a epoch=0 topology=0:in/0:in       => stream a: UNKNOWN_SERVER_ERROR
         list                        => list:
     ",
@@ -139,7 +142,7 @@ fn topology_cannot_be_updated() {
         topics in=1 other=1         =>
         stream a epoch=0 version=1  => writes a in a; writes topology of 1; writes g epoch 2; writes a @1 has nothing
                                     => stream a: epoch 1 has nothing status 5
-        stream b epoch=0 version=1 topology=0:other => stream b: INVALID_REQUEST
+        stream b epoch=0 version=1 topology=0:other => stream b: STREAMS_INVALID_TOPOLOGY_EPOCH
         stream b epoch=0 version=2  => stream b: INVALID_REQUEST
         # A member with an older topology epoch gets a stale topology status.
         stream b epoch=0 version=0 topology=0:other => writes b in b; writes g epoch 3; writes b @1 has nothing
@@ -164,8 +167,8 @@ fn silent_and_leaving_members_are_removed() {
         stream b epoch=3            => writes b wants 0:0,1; writes target epoch 4; writes b @4 has 0:0,1
                                     => stream b: epoch 4 has 0:0,1
         stream b epoch=-1           => writes b current gone; writes b target gone; writes b member gone
-                                    => writes g epoch 5; stream b: epoch -1
-        streams g                   => streams g: g Empty 4/5 ()
+                                    => writes g epoch 5; writes target epoch 5; stream b: epoch -1
+        streams g                   => streams g: g Empty 5/5 ()
         delete g                    => writes target gone; writes g gone; writes topology gone; delete g: ok
         streams g                   => streams g: GROUP_ID_NOT_FOUND Group g not found.
     ",
@@ -186,11 +189,19 @@ fn standby_tasks_follow_group_config() {
         stream b epoch=0 topology=0:in^log => writes b in b; writes g epoch 3; writes a wants 0:0 (0:1)
                                     => writes b wants 0:1 (0:0); writes target epoch 3
                                     => writes b @3 unreleased has (0:0); stream b: epoch 3 has (0:0)
-        stream a epoch=2 owned=0:0,1 => writes a @2 unrevoked has 0:0 gives up 0:1; stream a: epoch 2 has 0:0
-        # a has revoked the task, and gets it as a standby once its process has released the state directory.
-        stream a epoch=2 owned=0:0  => writes a @3 unreleased has 0:0; stream a: epoch 3
-        stream a epoch=3            => writes a @3 has 0:0 (0:1); stream a: epoch 3 has 0:0 (0:1)
+        # An active task becomes a standby task in one step, so that the member keeps its state (KAFKA-20665).
+        stream a epoch=2 owned=0:0,1 => writes a @2 unrevoked has 0:0 (0:1) gives up 0:1
+                                    => stream a: epoch 2 has 0:0 (0:1)
+        stream b epoch=3            => writes b @3 unreleased has (0:0); stream b: epoch 3
+        stream a epoch=2 owned=0:0 standby=0:1 => writes a @3 has 0:0 (0:1); stream a: epoch 3
         stream b epoch=3            => writes b @3 has 0:1 (0:0); stream b: epoch 3 has 0:1 (0:0)
+        # So does a standby task that becomes active. The member may miss that response.
+        after 1s                    =>
+        stream a epoch=-1           => writes a current gone; writes a target gone; writes a member gone
+                                    => writes g epoch 4; stream a: epoch -1
+        stream b epoch=3 owned=0:1 standby=0:0 => writes b wants 0:0,1; writes target epoch 4
+                                    => writes b @4 has 0:0,1; stream b: epoch 4 has 0:0,1
+        stream b epoch=3 owned=0:1 standby=0:0 => stream b: epoch 4 has 0:0,1
     ",
     );
 }
@@ -226,11 +237,11 @@ fn shutdown_request_is_reported_to_all_members() {
                                     => writes g epoch 4; stream b: epoch -1
         stream a epoch=1            => stream a: epoch 1 status 5 status 4
         stream a epoch=-1           => writes a current gone; writes a target gone; writes a member gone
-                                    => writes g epoch 5; stream a: epoch -1
+                                    => writes g epoch 5; writes target epoch 5; stream a: epoch -1
         # The group became empty, which cleared the shutdown request.
         after 3s                    =>
-        stream a epoch=0            => writes a in a; writes g epoch 6; writes a @1 has nothing
-                                    => stream a: epoch 1 has nothing status 5
+        stream a epoch=0            => writes a in a; writes g epoch 6; writes a @5 has nothing
+                                    => stream a: epoch 5 has nothing status 5
     ",
     );
 }
@@ -243,13 +254,13 @@ fn shutdown_request_to_an_empty_group_does_not_reach_the_next_run() {
         stream a epoch=0            => writes a in a; writes topology of 1; writes g epoch 2; writes a @1 has nothing
                                     => stream a: epoch 1 has nothing status 5
         stream a epoch=-1           => writes a current gone; writes a target gone; writes a member gone
-                                    => writes g epoch 3; stream a: epoch -1
+                                    => writes g epoch 3; writes target epoch 3; stream a: epoch -1
         stream a epoch=-1 shutdown  => stream a: UNKNOWN_MEMBER_ID
-        stream b epoch=0            => writes b in b; writes g epoch 4; writes b @1 has nothing
-                                    => stream b: epoch 1 has nothing status 5
+        stream b epoch=0            => writes b in b; writes g epoch 4; writes b @3 has nothing
+                                    => stream b: epoch 3 has nothing status 5
         # While the group has members, a member that was removed can still shut them down.
         stream a epoch=-1 shutdown  => stream a: UNKNOWN_MEMBER_ID
-        stream b epoch=1            => stream b: epoch 1 status 5 status 4
+        stream b epoch=3            => stream b: epoch 3 status 5 status 4
     ",
     );
 }
@@ -308,8 +319,11 @@ fn empty_group_converts_between_classic_and_streams() {
         join c v3                   => join c: INCONSISTENT_GROUP_PROTOCOL
         beat b epoch=0              => beat b: GROUP_ID_NOT_FOUND
         stream a epoch=-1           => writes a current gone; writes a target gone; writes a member gone
-                                    => writes g epoch 3; stream a: epoch -1
+                                    => writes g epoch 3; writes target epoch 3; stream a: epoch -1
         beat b epoch=0              => beat b: GROUP_ID_NOT_FOUND
+        # A join that is refused leaves the group as it is (KAFKA-21646).
+        join c id=c1 v3             => join c: UNKNOWN_MEMBER_ID c1
+        list                        => list: g Empty streams streams
         join c v3                   => writes target gone; writes g gone; writes topology gone
                                     => writes g gen 0 none leader none
         after 3s                    => join c: c2 gen 1 range leader c2 leads c2
@@ -335,6 +349,7 @@ fn failed_append_is_rolled_back() {
         streams g                   => streams g: g Stable 2/2 (a @2 0:0)
         stream a epoch=2            => stream a: epoch 2
         after 45s                   => writes a current gone; writes a target gone; writes a member gone; writes g epoch 3
+                                    => writes target epoch 3
     ",
     );
 }
@@ -370,7 +385,82 @@ fn static_member_is_replaced_without_a_rebalance() {
                                     => stream c: epoch 3 has 0:0,1 h=in:0,1
         stream c epoch=-2 instance=i => writes c @-2 has 0:0,1; stream c: epoch -2
         after 45s                   => writes c current gone; writes c target gone; writes c member gone
-                                    => writes g epoch 4
+                                    => writes g epoch 4; writes target epoch 4
+    ",
+    );
+}
+
+/// KAFKA-21302.
+#[test]
+fn order_of_joined_topics_does_not_distinguish_topologies() {
+    check(
+        r"
+        topics in=1 more=1          =>
+        stream a epoch=0 topology=0:{in+more} => writes a in a; writes topology of 1; writes g epoch 2
+                                    => writes a @1 has nothing; stream a: epoch 1 has nothing status 5
+        stream b epoch=0 topology=0:{in+more} reversed => writes b in b; writes g epoch 3
+                                    => writes b @1 has nothing; stream b: epoch 1 has nothing status 5
+    ",
+    );
+}
+
+#[test]
+fn fixed_partition_count_does_not_affect_a_join_of_other_topics() {
+    check(
+        r"
+        topics in=2                 =>
+        stream a epoch=0 topology=0:in>l+r+x+y/1:{<l+r}/2:<x*3+y*5 => writes a in a; writes topology of 3
+                                    => writes g epoch 2 not ready; writes a @1 has nothing
+                                    => stream a: epoch 1 has nothing status 5 status 3 create l*2 create r*2 create x*3 create y*5
+    ",
+    );
+}
+
+/// KAFKA-21212.
+#[test]
+fn joining_member_does_not_inherit_a_rack_or_an_endpoint() {
+    check(
+        r"
+        topics in=1                 =>
+        stream a epoch=0 instance=i process=p rack=r endpoint=h => writes a in p; writes topology of 1
+                                    => writes g epoch 2; writes a @1 has nothing
+                                    => stream a: epoch 1 has nothing status 5 h=
+        streams g                   => streams g: g Assigning 1/2 (a @1 nothing in rack r)
+        stream a epoch=0 instance=i process=p => writes a in p; writes g epoch 3
+                                    => stream a: epoch 1 has nothing status 5
+        streams g                   => streams g: g Assigning 1/3 (a @1 nothing)
+    ",
+    );
+}
+
+/// KAFKA-20719.
+#[test]
+fn tasks_return_to_their_state_after_a_restart_of_all_members() {
+    check(
+        r"
+        topics in=2 log=2           =>
+        stream a epoch=0 topology=0:in^log stored=0:1 => writes a in a; writes topology of 1; writes g epoch 2
+                                    => writes a @1 has nothing; stream a: epoch 1 has nothing status 5
+        stream b epoch=0 topology=0:in^log stored=0:0 => writes b in b; writes g epoch 3
+                                    => writes b @1 has nothing; stream b: epoch 1 has nothing status 5
+        after 3s                    => writes a wants 0:1; writes b wants 0:0; writes target epoch 3
+    ",
+    );
+}
+
+/// KAFKA-21486.
+#[test]
+fn member_with_an_endpoint_may_join_before_its_topics_exist() {
+    check(
+        r"
+        config streams_delay=0s
+        stream a epoch=0 endpoint=h => writes a in a; writes topology of 1; writes g epoch 2 not ready
+                                    => writes a wants nothing; writes target epoch 2; writes a @2 has nothing
+                                    => stream a: epoch 2 has nothing status 1 h=
+        after 1s                    =>
+        topics in=1                 =>
+        stream a epoch=2 endpoints=1 => writes g epoch 3; writes a wants 0:0; writes target epoch 3
+                                    => writes a @3 has 0:0; stream a: epoch 3 has 0:0 h=in:0
     ",
     );
 }

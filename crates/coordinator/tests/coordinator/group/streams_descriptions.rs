@@ -236,7 +236,11 @@ fn invalid_update_is_rejected_and_keeps_stored_description() {
         (Update { member_id: String::new(), ..chain(3) }, invalid, "MemberId can't be empty"),
         (Update { group_id: "h".to_owned(), ..chain(3) }, ErrorCode::GROUP_ID_NOT_FOUND, "Group h not found"),
         (Update { member_id: "b".to_owned(), ..chain(3) }, ErrorCode::UNKNOWN_MEMBER_ID, "Member b is not"),
-        (Update { topology_epoch: 2, ..chain(3) }, invalid, "Topology epoch 2 does not match"),
+        (
+            Update { topology_epoch: 2, ..chain(3) },
+            ErrorCode::STREAMS_INVALID_TOPOLOGY_EPOCH,
+            "Topology epoch 2 does not match",
+        ),
         (update(vec![node("x", 4, &[])]), invalid, "Unknown topology node type: 4"),
         (update(vec![node("x", 1, &[]), node("x", 2, &[])]), invalid, "x occurs twice"),
         (update(vec![node("x", 1, &["y"])]), invalid, "y is a successor, but"),

@@ -13,7 +13,8 @@ use ottla_protocol::messages::streams_group_current_member_assignment_value::{
 };
 use ottla_protocol::messages::streams_group_describe_response::{Assignment, DescribedGroup};
 use ottla_protocol::messages::streams_group_heartbeat_request::{
-    CopartitionGroup, Endpoint, StreamsGroupHeartbeatRequest, Subtopology, TaskIds, TopicInfo, Topology,
+    CopartitionGroup, Endpoint, StreamsGroupHeartbeatRequest, Subtopology, TaskIds, TaskOffset, TopicInfo,
+    Topology,
 };
 use ottla_protocol::messages::streams_group_member_metadata_key::StreamsGroupMemberMetadataKey;
 use ottla_protocol::messages::streams_group_member_metadata_value::StreamsGroupMemberMetadataValue;
@@ -36,7 +37,7 @@ fn topics(text: &str) -> Vec<TopicInfo> {
     topics.collect()
 }
 
-fn subtopology(text: &str) -> Subtopology {
+fn subtopology(text: &str, is_reversed: bool) -> Subtopology {
     let (id, text) = text.split_once(':').unwrap();
     let is_joined = text.contains('{');
     let text = text.replace(['{', '}'], "");
@@ -53,7 +54,10 @@ fn subtopology(text: &str) -> Subtopology {
     };
     let source_topics = names(&part(' '));
     let repartition = topics(&part('<'));
-    let all = |count: usize| (0..i16::try_from(count).unwrap()).collect();
+    let all = |count: usize| {
+        let indexes = 0..i16::try_from(count).unwrap();
+        if is_reversed { indexes.rev().collect() } else { indexes.collect() }
+    };
     let joined = CopartitionGroup {
         source_topics: all(source_topics.len()),
         repartition_source_topics: all(repartition.len()),
@@ -79,8 +83,19 @@ fn tasks(text: &str) -> Vec<TaskIds> {
     tasks.collect()
 }
 
+fn task_offsets(text: &str) -> Vec<TaskOffset> {
+    let mut offsets = Vec::new();
+    for TaskIds { subtopology_id, partitions } in tasks(text) {
+        for partition in partitions {
+            offsets.push(TaskOffset { subtopology_id: subtopology_id.clone(), partition, offset: 100 });
+        }
+    }
+    offsets
+}
+
 /// Parses a heartbeat: `stream a epoch=0 [topology=..] [process=p] [owned=0:0] [standby=0:1] [endpoint=h]
-/// [instance=i]`. `shutdown` requests an application shutdown.
+/// [instance=i] [rack=r] [stored=0:1]`. `stored` are the tasks whose state the member has on its disk.
+/// `shutdown` requests an application shutdown, and `reversed` reverses the order of the joined topics.
 pub fn heartbeat(group: &str, plain: &[&str], keyed: &[(&str, &str)]) -> StreamsGroupHeartbeatRequest {
     let get = |wanted: &str| keyed.iter().find(|(key, _)| *key == wanted).map(|(_, value)| *value);
     let epoch: i32 = get("epoch").unwrap().parse().unwrap();
@@ -94,11 +109,14 @@ pub fn heartbeat(group: &str, plain: &[&str], keyed: &[(&str, &str)]) -> Streams
         member_epoch: epoch,
         endpoint_information_epoch: get("endpoints").map_or(-1, |epoch| epoch.parse().unwrap()),
         instance_id: get("instance").map(str::to_owned),
-        rack_id: None,
+        rack_id: get("rack").map(str::to_owned),
         rebalance_timeout_ms: if is_joining { 60_000 } else { -1 },
         topology: topology.map(|text| Topology {
             epoch: get("version").map_or(0, |epoch| epoch.parse().unwrap()),
-            subtopologies: text.split('/').map(subtopology).collect(),
+            subtopologies: text
+                .split('/')
+                .map(|text| subtopology(text, plain.contains(&"reversed")))
+                .collect(),
         }),
         active_tasks: owned.map(tasks),
         standby_tasks: owned.map(|_| tasks(get("standby").unwrap_or("none"))),
@@ -106,6 +124,7 @@ pub fn heartbeat(group: &str, plain: &[&str], keyed: &[(&str, &str)]) -> Streams
         process_id: is_joining.then(|| get("process").unwrap_or(member).to_owned()),
         user_endpoint: get("endpoint").map(|host| Endpoint { host: host.to_owned(), port: 80 }),
         client_tags: is_joining.then(Vec::new),
+        task_offsets: get("stored").map(task_offsets),
         shutdown_application: plain.contains(&"shutdown"),
         ..StreamsGroupHeartbeatRequest::default()
     }
@@ -173,7 +192,8 @@ pub fn show_group(group: &DescribedGroup) -> String {
         let has = list(&member.assignment);
         let wants = list(&member.target_assignment);
         let wants = if has == wants { String::new() } else { format!(" wants {wants}") };
-        format!("{} @{} {has}{wants}", member.member_id, member.member_epoch)
+        let rack = member.rack_id.as_ref().map(|rack| format!(" in rack {rack}")).unwrap_or_default();
+        format!("{} @{} {has}{wants}{rack}", member.member_id, member.member_epoch)
     });
     let members = members.collect::<Vec<_>>().join(", ");
     format!(
