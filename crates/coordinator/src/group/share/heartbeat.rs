@@ -175,6 +175,12 @@ impl GroupCoordinator {
         let epoch = decision.group.group_epoch.saturating_add(1);
         decision.apply(Change::Group(Some((epoch, hash))));
 
+        // An empty group gets no heartbeat, so its empty assignment is written here. Without a timestamp, the
+        // next member does not wait for the assignment interval. Source: KAFKA-20442.
+        if decision.group.is_empty() {
+            decision.apply(Change::TargetEpoch(Some((epoch, 0))));
+        }
+
         let update = decision.into_update(reply);
         self.write_update(update);
     }

@@ -89,7 +89,26 @@ fn member_is_removed_on_session_timeout() {
         after 44999ms           =>
         share-show g            => share-show g: g Stable 2/2 simple (a @2 nothing)
         after 1ms               => writes a current gone; writes a target gone; writes a member gone; writes g epoch 3
-        share-show g            => share-show g: g Empty 2/3 simple ()
+                                => writes target epoch 3
+        share-show g            => share-show g: g Empty 3/3 simple ()
+    ",
+    );
+}
+
+/// KAFKA-20442.
+#[test]
+fn member_of_emptied_group_does_not_wait_for_assignment_interval() {
+    check(
+        r"
+        topics t=1              =>
+        share-beat a epoch=0    => writes a reads t; writes g epoch 2; writes a wants nothing; writes target epoch 2
+                                => writes a @2 has nothing; writes states initializing t:0
+                                => share-beat a: epoch 2 has nothing; initializes state 2 of t:0 at [-1]
+        states                  => writes states initialized t:0
+        share-beat a epoch=-1   => writes a current gone; writes a target gone; writes a member gone; writes g epoch 3
+                                => writes target epoch 3; share-beat a: epoch -1
+        share-beat b epoch=0    => writes b reads t; writes g epoch 4; writes b wants t:0; writes target epoch 4
+                                => writes b @4 has t:0; share-beat b: epoch 4 has t:0
     ",
     );
 }
@@ -183,6 +202,7 @@ fn group_survives_restart() {
         share-partitions        => share-partitions: t:0
         share-beat a epoch=3    => share-beat a: epoch 3
         after 45s               => writes a current gone; writes a target gone; writes a member gone; writes g epoch 4
+                                => writes target epoch 4
     ",
     );
 }
