@@ -1,6 +1,7 @@
 //! The state machine that coordinates one partition of `__share_group_state`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,6 +30,8 @@ const KEY_SIZE: usize = 32;
 const SNAPSHOT_SIZE: usize = 160;
 /// Upper bound of the size of one state batch in a record, in bytes.
 const STATE_BATCH_SIZE: usize = 20;
+/// The delivery states that a state batch may have, from available to archived.
+const DELIVERY_STATES: RangeInclusive<i8> = 0..=4;
 /// Number of state batches that a share partition may have while the memory is full.
 const PREPAID_STATE_BATCHES: usize = 16;
 
@@ -280,6 +283,12 @@ impl ShareStateCoordinator {
         let state = self.states.get(key);
         match operation {
             Operation::Initialize { state_epoch, start_offset } => {
+                if *state_epoch < 0 {
+                    return Err((
+                        ErrorCode::INVALID_REQUEST,
+                        Some("The state epoch cannot be a negative number."),
+                    ));
+                }
                 check_state_epoch(state, *state_epoch)?;
                 self.check_exists(key)?;
 
@@ -331,8 +340,8 @@ impl ShareStateCoordinator {
                 check_state_epoch(state, write.state_epoch)?;
                 self.check_exists(key)?;
 
-                let ends = write.batches.iter().flat_map(|batch| [batch.first_offset, batch.last_offset]);
-                ends.chain([write.start_offset]).try_for_each(check_offset)?;
+                check_offset(write.start_offset)?;
+                write.batches.iter().try_for_each(check_batch)?;
                 self.check_growth(key, known, write)?;
 
                 let change = self.write_change(known, write, LeaderEpoch::UNKNOWN);
@@ -468,7 +477,7 @@ impl ShareStateCoordinator {
     /// `states`.
     fn replay(&mut self, key: &SharePartitionKey, change: Change) -> Option<Arc<ShareState>> {
         let before = self.states.get(key).map(|state| &**state);
-        let state = change.replay(before, self.config.updates_per_snapshot);
+        let state = change.replay(before);
         self.replace_state(key.clone(), state.map(Arc::new))
     }
 
@@ -592,9 +601,8 @@ impl ShareStateCoordinator {
     /// Writes new snapshots of idle share partitions, so that they do not block pruning.
     /// Source: Kafka `ShareCoordinatorShard.snapshotColdPartitions`.
     fn snapshot_cold(&mut self) {
-        // The two timestamps differ only if the last snapshot was itself written for idleness. If that holds
-        // for every share partition, none is written again.
-        if self.states.values().all(|state| state.create_timestamp != state.write_timestamp) {
+        // Without any new record, further snapshots would not make the log shorter. Source: KAFKA-21228.
+        if self.states.values().all(|state| state.is_unchanged_since_cold_snapshot()) {
             return;
         }
 
@@ -664,6 +672,16 @@ fn progress(state: Option<&Arc<ShareState>>) -> StateSummary {
 
 fn millis(ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
+}
+
+/// Rejects a state batch with which the share partition could not be loaded.
+fn check_batch(batch: &StateBatch) -> Result<(), Rejection> {
+    let is_range = (Offset::ZERO..=batch.last_offset).contains(&batch.first_offset);
+    if !is_range || batch.delivery_count < 0 || !DELIVERY_STATES.contains(&batch.delivery_state) {
+        let text = "A state batch has invalid offsets, a negative delivery count or an unknown state.";
+        return Err((ErrorCode::INVALID_REQUEST, Some(text)));
+    }
+    check_offset(batch.last_offset)
 }
 
 /// Rejects an offset with which the share partition could not be loaded.

@@ -23,7 +23,7 @@ pub(super) struct ShareState {
     /// The highest leader epoch and state epoch of any record. Requests with lower ones are fenced.
     pub(super) leader_epoch_max: LeaderEpoch,
     pub(super) state_epoch_max: i32,
-    /// Number of updates since the last snapshot that the update limit triggered.
+    /// Number of updates since the last snapshot.
     pub(super) updates: i32,
 }
 
@@ -50,7 +50,7 @@ pub(super) enum Change {
 
 impl Change {
     /// Returns the state after this change. Source: Kafka `ShareCoordinatorShard.replay`.
-    pub(super) fn replay(self, before: Option<&ShareState>, updates_per_snapshot: i32) -> Option<ShareState> {
+    pub(super) fn replay(self, before: Option<&ShareState>) -> Option<ShareState> {
         match self {
             Self::Tombstone => None,
             Self::Snapshot(state) => {
@@ -63,12 +63,11 @@ impl Change {
                     });
                 };
 
-                // The epochs that fence requests never decrease. The count of updates restarts only if it has
-                // reached its limit, and not for an initialization or the snapshot of an idle partition.
+                // The epochs that fence requests never decrease.
                 Some(ShareState {
                     leader_epoch_max: before.leader_epoch_max.max(state.leader_epoch),
                     state_epoch_max: before.state_epoch_max.max(state.state_epoch),
-                    updates: if before.updates >= updates_per_snapshot { 0 } else { before.updates },
+                    updates: 0,
                     ..state
                 })
             }
@@ -94,6 +93,11 @@ impl Change {
 }
 
 impl ShareState {
+    /// Returns `true` if the last record is a snapshot that was written because the share partition was idle.
+    pub(super) fn is_unchanged_since_cold_snapshot(&self) -> bool {
+        self.updates == 0 && self.create_timestamp != self.write_timestamp
+    }
+
     fn updated(&self, update: Update) -> Self {
         let start_offset = or(update.start_offset, Offset::UNKNOWN, self.start_offset);
         Self {
@@ -111,8 +115,9 @@ impl ShareState {
     /// updates. Only a read changes the leader epoch.
     ///
     /// A write with a lower start offset was reordered: it was retried while the coordinator was unavailable,
-    /// and arrived after a later write. Its batches apply, but the start offset stays. Kafka moves the start
-    /// offset back. Source: Kafka `ShareCoordinatorShard.generateShareStateRecord`.
+    /// and arrived after a later write. Its batches apply, but the start offset stays. Of two writes with
+    /// the same start offset, the later one has more complete records.
+    /// Source: Kafka `ShareCoordinatorShard.generateShareStateRecord`.
     pub(super) fn write(
         &self,
         write: &StateWrite,
@@ -123,10 +128,13 @@ impl ShareState {
         let leader_epoch = or(leader_epoch, LeaderEpoch::UNKNOWN, self.leader_epoch);
 
         let is_reordered = write.start_offset != Offset::UNKNOWN && write.start_offset < self.start_offset;
-        let (written_start, delivery_complete_count) = if is_reordered {
-            (self.start_offset, self.delivery_complete_count)
+        let written_start = if is_reordered { self.start_offset } else { write.start_offset };
+        let delivery_complete_count = if is_reordered {
+            self.delivery_complete_count
+        } else if write.start_offset == self.start_offset {
+            self.delivery_complete_count.max(write.delivery_complete_count)
         } else {
-            (write.start_offset, write.delivery_complete_count)
+            write.delivery_complete_count
         };
 
         let new = write.batches.iter().copied();

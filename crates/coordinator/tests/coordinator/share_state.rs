@@ -228,6 +228,61 @@ fn snapshot_is_written_after_update_limit() {
     assert_eq!(world.deleted_before, Offset(3), "records before the last snapshot are redundant");
 }
 
+/// KAFKA-21228.
+#[test]
+fn updates_after_snapshot_of_idle_partition_are_pruned_too() {
+    let mut world = World::new(500);
+    world.initialize(1, 0);
+    let pass_intervals = |world: &mut World| {
+        for _ in 0..3 {
+            world.host.now_ms += 300_000;
+            world.handle(Input::Timer);
+        }
+    };
+    pass_intervals(&mut world);
+    assert_eq!(world.log_types(), "00");
+
+    world.write((1, 0), 0, (0, 0, 2, 1));
+    pass_intervals(&mut world);
+    assert_eq!(world.log_types(), "0010");
+    assert_eq!(world.deleted_before, Offset(3));
+}
+
+#[test]
+fn reordered_write_does_not_lower_count_of_complete_records() {
+    let mut world = World::new(500);
+    world.initialize(1, 0);
+    let mut count_after = |start_offset, delivery_complete_count| {
+        let write = StateWrite {
+            state_epoch: 1,
+            leader_epoch: LeaderEpoch(0),
+            start_offset: Offset(start_offset),
+            delivery_complete_count,
+            batches: Vec::new(),
+        };
+        world.send(0, Operation::Write(write));
+        match world.send(0, Operation::ReadSummary) {
+            ShareStateResponse::Summary(summary) => summary.delivery_complete_count,
+            other => panic!("{other:?}"),
+        }
+    };
+    assert_eq!(count_after(10, 7), 7);
+    assert_eq!(count_after(10, 4), 7);
+    assert_eq!(count_after(5, 9), 7);
+    assert_eq!(count_after(20, 2), 2);
+}
+
+#[test]
+fn invalid_state_is_not_stored() {
+    let mut world = World::new(500);
+    assert_eq!(error_of(world.initialize(-1, 0)), ErrorCode::INVALID_REQUEST);
+    world.initialize(1, 0);
+    for batch in [(-1, 5, 2, 1), (5, 4, 2, 1), (0, 5, -1, 1), (0, 5, 5, 1), (0, 5, 0, -1)] {
+        assert_eq!(error_of(world.write((1, 0), 0, batch)), ErrorCode::INVALID_REQUEST, "{batch:?}");
+    }
+    assert_eq!(world.read(0), state(1, 0, &[]));
+}
+
 #[test]
 fn failed_append_is_rolled_back() {
     let mut world = World::new(500);
