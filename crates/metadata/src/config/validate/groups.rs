@@ -5,6 +5,7 @@ use crate::api_error::ApiError;
 use crate::config::table::GROUP_SYNONYMS;
 use crate::config::{ConfigLayers, ConfigValue, DEAD_LETTER_TOPIC, broker_def, group_def};
 use crate::image::ConfigMap;
+use crate::topic_name;
 
 /// Validates the complete proposed configs of a group. The broker's bounds apply to the values that differ
 /// from the `existing` ones; the others are clamped where they are used.
@@ -35,6 +36,13 @@ pub fn group_configs(
     }
 
     let changed = changed(configs, existing);
+    if let Some(topic) = changed.get(DEAD_LETTER_TOPIC).map(|topic| topic.trim())
+        && !topic.is_empty()
+        && let Err(reason) = topic_name::validate(topic)
+    {
+        return Err(ApiError::invalid_config(format!("{DEAD_LETTER_TOPIC}: {reason}")));
+    }
+
     for (key, min_key, max_key) in GROUP_BOUNDS {
         if !changed.contains_key(key) {
             continue;
@@ -218,6 +226,8 @@ mod tests {
         }
         assert_eq!(check(&[(DEAD_LETTER_TOPIC, "dlq.jobs")]).0, 0);
         assert_eq!(check(&[(DEAD_LETTER_TOPIC, " __consumer_offsets")]).0, 40);
+        assert_eq!(check(&[(DEAD_LETTER_TOPIC, "dlq.my jobs")]).0, 40);
+        assert_eq!(check(&[(DEAD_LETTER_TOPIC, "")]).0, 0);
         assert_eq!(check(&[("x", "1")]).1, "Unknown group config name: x");
         assert_eq!(
             code_and_text(group_configs("", &configs_of(&[]), &ConfigMap::new(), &ConfigLayers::default())).0,
