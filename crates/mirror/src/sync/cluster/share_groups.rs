@@ -6,6 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context, ensure};
 use ottla_coordinator::share_state::{PartitionState, SharePartitionKey, StateBatch, StateWrite};
 use ottla_protocol::collect::CollectTree;
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
@@ -24,6 +25,7 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, TopicId,
 
 use super::groups::check_group;
 use super::{Cluster, To, by_topic, check};
+use crate::sync::host::code_of;
 
 /// The key type of a share partition in FindCoordinator.
 const SHARE_KEY: i8 = 2;
@@ -41,6 +43,8 @@ pub struct ShareOffset {
     pub start: Option<Offset>,
     /// Number of unfinished records. Kafka reports it from 4.2 on.
     pub lag: Option<i64>,
+    /// The leader epoch of the stored state.
+    pub leader_epoch: LeaderEpoch,
 }
 
 impl Cluster<'_> {
@@ -59,8 +63,12 @@ impl Cluster<'_> {
             for entry in topic.partitions {
                 let known = |value: i64| (entry.error_code == 0 && value >= 0).then_some(value);
                 let id = PartitionId { topic_id: TopicId(topic.topic_id), partition: entry.partition_index };
-                let offset =
-                    ShareOffset { id, start: known(entry.start_offset).map(Offset), lag: known(entry.lag) };
+                let offset = ShareOffset {
+                    id,
+                    start: known(entry.start_offset).map(Offset),
+                    lag: known(entry.lag),
+                    leader_epoch: LeaderEpoch(entry.leader_epoch),
+                };
                 offsets.insert(TopicPartition::new(Arc::clone(&name), id.partition), offset);
             }
         }
@@ -116,23 +124,40 @@ impl Cluster<'_> {
         .await
     }
 
-    /// Returns the state of each of `partitions`, which are grouped by topic.
+    /// Returns the state of the partition of each of `offsets`.
     ///
-    /// Errors: `CLUSTER_AUTHORIZATION_FAILED` unless the user has ClusterAction.
+    /// Errors: `CLUSTER_AUTHORIZATION_FAILED` unless the user has ClusterAction; `FENCED_LEADER_EPOCH` if the
+    /// cluster requires a leader epoch, and a stored one is outdated.
     pub async fn share_states(
         self,
         group: &str,
-        partitions: &[PartitionId],
+        offsets: &[ShareOffset],
     ) -> anyhow::Result<BTreeMap<PartitionId, PartitionState>> {
-        // A read without a leader epoch writes nothing, and fences no leader.
-        let entry = |id: &PartitionId| read::PartitionData {
-            partition: id.partition,
-            leader_epoch: LeaderEpoch::UNKNOWN.0,
-        };
+        // A read without a leader epoch writes nothing, and fences no leader. Kafka rejects it from 4.4 on
+        // (KAFKA-20743). A read in the stored epoch has no effect either, but can be fenced.
+        let unknown = offsets.iter().map(|offset| (offset.id, LeaderEpoch::UNKNOWN)).collect_map();
+        match self.read_share_states(group, &unknown).await {
+            Err(error) if code_of(&error) == Some(ErrorCode::INVALID_REQUEST) => {
+                let stored = offsets.iter().map(|offset| (offset.id, offset.leader_epoch)).collect_map();
+                self.read_share_states(group, &stored).await
+            }
+            result => result,
+        }
+    }
+
+    /// Reads the state of each partition of `epochs` in its leader epoch.
+    async fn read_share_states(
+        self,
+        group: &str,
+        epochs: &BTreeMap<PartitionId, LeaderEpoch>,
+    ) -> anyhow::Result<BTreeMap<PartitionId, PartitionState>> {
+        let entry =
+            |id: &PartitionId| read::PartitionData { partition: id.partition, leader_epoch: epochs[id].0 };
+        let partitions: Vec<_> = epochs.keys().copied().collect();
 
         let mut states = BTreeMap::new();
         let mut batch_count = 0;
-        for (broker, ids) in self.share_coordinators(group, partitions).await? {
+        for (broker, ids) in self.share_coordinators(group, &partitions).await? {
             let topics = ids.chunk_by(|a, b| a.topic_id == b.topic_id).map(|ids| read::ReadStateData {
                 topic_id: ids[0].topic_id.0,
                 partitions: ids.iter().map(entry).collect(),

@@ -19,7 +19,8 @@ use crate::sync::host::code_of;
 use crate::sync::round::Round;
 
 /// The errors of a cluster that does not reveal the states.
-const HIDDEN: [ErrorCode; 2] = [ErrorCode::CLUSTER_AUTHORIZATION_FAILED, ErrorCode::UNSUPPORTED_VERSION];
+const HIDDEN: [ErrorCode; 3] =
+    [ErrorCode::CLUSTER_AUTHORIZATION_FAILED, ErrorCode::UNSUPPORTED_VERSION, ErrorCode::FENCED_LEADER_EPOCH];
 
 const ESTIMATED: &str = "may have finished jobs that would run again here: let its workers reach a lag of 0, or \
                          give the source's user the operation ClusterAction on the cluster";
@@ -37,8 +38,8 @@ pub(super) async fn read(round: &Round<'_>, cluster: Cluster<'_>, group: &str) -
         }
     }
 
-    let ids: Vec<_> = offsets.iter().map(|(_, offset)| offset.id).collect();
-    let mut states = match cluster.share_states(group, &ids).await {
+    let summaries: Vec<_> = offsets.iter().map(|(_, offset)| *offset).collect();
+    let mut states = match cluster.share_states(group, &summaries).await {
         Err(error) if code_of(&error).is_some_and(|code| HIDDEN.contains(&code)) => BTreeMap::new(),
         result => result?,
     };
@@ -129,7 +130,7 @@ mod tests {
     fn lag_proves_the_progress_only_if_all_or_none_of_the_later_records_are_finished() {
         let estimate = |start: Option<i64>, lag| {
             let id = PartitionId { topic_id: TopicId::ZERO, partition: 0 };
-            let offset = ShareOffset { id, start: start.map(Offset), lag };
+            let offset = ShareOffset { id, start: start.map(Offset), lag, leader_epoch: LeaderEpoch(0) };
             (estimated_start(offset, Offset(20)).map(|start| start.0), is_estimate_exact(offset, Offset(20)))
         };
         assert_eq!(estimate(Some(5), Some(0)), (Some(20), true));
