@@ -104,6 +104,8 @@ pub struct Cluster {
     pub held_flushes: Option<Vec<(i32, (ShardId, Job))>>,
     /// Number of requests between brokers, by API.
     pub delivered: BTreeMap<ApiKey, usize>,
+    /// The connection of the last client's request to each broker.
+    pub client_connections: BTreeMap<i32, ConnectionId>,
     /// Timeout of the latest request between brokers, by API.
     pub timeouts: BTreeMap<ApiKey, Duration>,
     /// Number of broker starts, which makes incarnation ids unique.
@@ -140,6 +142,7 @@ impl Cluster {
             held_remote_reads: Vec::new(),
             held_flushes: None,
             delivered: BTreeMap::new(),
+            client_connections: BTreeMap::new(),
             timeouts: BTreeMap::new(),
             start_count: 0,
         }

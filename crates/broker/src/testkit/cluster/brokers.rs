@@ -347,6 +347,13 @@ impl Cluster {
     /// Sends a client's request on a new connection. [`Self::take`] returns the response.
     pub fn send<R: Request>(&mut self, to: i32, version: i16, request: &R) -> Ticket {
         let connection = self.broker(to).connect();
+        self.client_connections.insert(to, connection);
+        self.send_on_last_connection(to, version, request)
+    }
+
+    /// Like [`Self::send`], on the connection that its last call for this broker has opened.
+    pub fn send_on_last_connection<R: Request>(&mut self, to: i32, version: i16, request: &R) -> Ticket {
+        let connection = self.client_connections[&to];
         let id = self.dispatch(to, connection, &wire::encode("test", version, request));
         if !self.batches_requests {
             self.run_until_idle();

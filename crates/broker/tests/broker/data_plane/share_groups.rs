@@ -314,6 +314,35 @@ fn share_group_offsets_can_be_altered_and_group_deleted() {
 }
 
 #[test]
+fn share_fetch_with_unknown_mode_or_negative_limit_is_rejected() {
+    let mut host = start();
+    write(&mut host, 1);
+    let unknown_mode = ShareFetchRequest { share_acquire_mode: 2, ..share_fetch("a", 0, &[]) };
+    let negative_limit = ShareFetchRequest { max_records: -1, ..share_fetch("a", 0, &[]) };
+    for request in [unknown_mode, negative_limit] {
+        assert_eq!(ErrorCode(host.call_deferred(&request).error_code), ErrorCode::INVALID_REQUEST);
+    }
+}
+
+#[test]
+fn other_connection_neither_advances_nor_closes_session() {
+    let mut host = start();
+    write(&mut host, 3);
+    let own = host.connect();
+    assert_eq!(acquired(&host.call_deferred(&share_fetch("a", 0, &[]))), [(0, 2, 1)]);
+
+    host.connect();
+    for epoch in [1, -1] {
+        let response = host.call_deferred(&share_fetch("a", epoch, &[]));
+        assert_eq!(ErrorCode(response.error_code), ErrorCode::SHARE_SESSION_NOT_FOUND);
+    }
+
+    host.use_connection(own);
+    let response = host.call_deferred(&share_fetch("a", 1, &[(0, 2, RELEASE)]));
+    assert_eq!(acquired(&response), [(0, 2, 2)]);
+}
+
+#[test]
 fn share_groups_are_unsupported_without_feature() {
     let mut host = setup::start(Options { topics: vec![ORDERS, OFFSETS], ..Options::default() });
     let unsupported = ErrorCode::UNSUPPORTED_VERSION.0;

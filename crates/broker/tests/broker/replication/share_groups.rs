@@ -24,8 +24,6 @@ const ACCEPT: i8 = 1;
 /// Runs a scenario in which broker 1 leads the partition, 2 is the group coordinator, and 3 the share
 /// coordinator.
 fn on_three_brokers(scenario: impl Fn(&mut Cluster)) {
-    // One shard per broker: each request uses a new connection, and a share session belongs to its
-    // connection's shard.
     let mut cluster = Cluster::new(3, 1, &[("group.share.assignment.interval.ms", "0")]);
     create(&mut cluster, &[1, 2, 3], &[]);
     join(&mut cluster);
@@ -100,6 +98,15 @@ fn share_fetch(cluster: &Cluster, member: &str, epoch: i32, accepted: &[(i64, i6
     }
 }
 
+/// Sends a ShareFetch to the leader, on a new connection only if it opens a session.
+fn send_in_session(cluster: &mut Cluster, request: &ShareFetchRequest) -> Ticket {
+    let version = ShareFetchRequest::API_KEY.max_stable_version();
+    match request.share_session_epoch {
+        0 => cluster.send(1, version, request),
+        _ => cluster.send_on_last_connection(1, version, request),
+    }
+}
+
 /// First offset, last offset and delivery count.
 type Acquired = (i64, i64, i16);
 
@@ -111,7 +118,9 @@ pub fn fetch(
     accepted: &[(i64, i64)],
 ) -> Option<(Vec<Acquired>, i16)> {
     let request = share_fetch(cluster, member, epoch, accepted);
-    let response = call(cluster, 1, &request)?;
+    let ticket = send_in_session(cluster, &request);
+    cluster.advance(seconds(1));
+    let response = cluster.take::<ShareFetchRequest>(ticket)?;
     assert_eq!(response.error_code, 0, "{response:?}");
     let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     let mut acquired = Vec::new();
@@ -182,7 +191,7 @@ fn acknowledgements_wait_for_unreachable_share_coordinator() {
         assert_eq!(fetch(cluster, "a", 0, &[]), Some((vec![(0, 0, 1)], 0)));
         cluster.partition(1, 3);
         let request = share_fetch(cluster, "a", 1, &[(0, 0)]);
-        let ticket = cluster.send(1, ShareFetchRequest::API_KEY.max_stable_version(), &request);
+        let ticket = send_in_session(cluster, &request);
         cluster.advance(seconds(3));
         assert!(cluster.take::<ShareFetchRequest>(ticket).is_none(), "the acknowledgement is not written");
         cluster.heal();
@@ -198,10 +207,12 @@ fn stopping_broker_fails_unwritten_acknowledgements() {
     on_three_brokers(|cluster| {
         write(cluster, &["a"]);
         assert_eq!(fetch(cluster, "a", 0, &[]), Some((vec![(0, 0, 1)], 0)));
+        let connection = cluster.client_connections[&1];
         write(cluster, &["b"]);
+        cluster.client_connections.insert(1, connection);
         cluster.partition(1, 3);
         let request = share_fetch(cluster, "a", 1, &[(0, 0)]);
-        let ticket = cluster.send(1, ShareFetchRequest::API_KEY.max_stable_version(), &request);
+        let ticket = send_in_session(cluster, &request);
         cluster.advance(seconds(1));
         cluster.stop(1);
         let response =

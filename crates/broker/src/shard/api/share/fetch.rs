@@ -15,7 +15,7 @@ use ottla_protocol::messages::share_fetch_request::ShareFetchRequest;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{PartitionId, TopicId};
 
-use super::request::{self, Batches};
+use super::request::{self, Batches, RECORD_LIMIT};
 use super::response::{self, Outcomes};
 use super::sessions::{FINAL_EPOCH, INITIAL_EPOCH, SessionRequest};
 use crate::request::{RequestContext, RequestOrigin, ShardId};
@@ -31,8 +31,6 @@ use crate::shard::rpc::share::{
     Acknowledge, AcquiredPartition, Member, ShareError, ShareReadRequest, share_error,
 };
 
-/// The `ShareAcquireMode` in which `max_records` is a strict limit.
-const RECORD_LIMIT: i8 = 1;
 /// Maximum time that reads and acknowledgements in flight may take after the request's deadline.
 const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(40);
 /// Maximum record bytes in one response, regardless of the config: the response must fit into a frame.
@@ -121,7 +119,7 @@ fn try_fetch(
     let version = origin.context.api_version;
     let access = apis.cx.access(&origin.context);
     let member = request::member(access, request.group_id.as_deref(), request.member_id.as_deref())?;
-    request::check_renewal(request, version)?;
+    request::check_fetch(request, version)?;
 
     let batches_by_partition = request::of_fetch(request);
     let added = request.topics.iter().flat_map(|topic| {
@@ -233,7 +231,7 @@ fn try_acknowledge(
     let access = apis.cx.access(&origin.context);
     let member = request::member(access, request.group_id.as_deref(), request.member_id.as_deref())?;
     let epoch = request.share_session_epoch;
-    apis.state.share_sessions.acknowledge(&member, epoch).map_err(share_error)?;
+    apis.state.share_sessions.acknowledge(&member, origin.request.connection, epoch).map_err(share_error)?;
 
     let delayed = DelayedShareFetch {
         origin: origin.clone(),

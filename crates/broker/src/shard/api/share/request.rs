@@ -13,6 +13,10 @@ use crate::security::access::Access;
 use crate::security::operations::AclOperation;
 use crate::shard::rpc::share::{Member, ShareError, share_error};
 
+/// The `ShareAcquireMode` in which a member acquires whole batches, even beyond `max_records`.
+const BATCH_OPTIMIZED: i8 = 0;
+/// The `ShareAcquireMode` in which `max_records` is a strict limit.
+pub(super) const RECORD_LIMIT: i8 = 1;
 /// First version that supports lock renewal.
 const RENEWALS_FROM: i16 = 2;
 /// Maximum length of a member id in UTF-16 units: that of a UUID in Java's format.
@@ -44,8 +48,24 @@ pub(super) fn member(
     Ok(Member { group: group.into(), id: id.into() })
 }
 
+/// Checks the limits and the acquire mode of a ShareFetch.
+pub(super) fn check_fetch(request: &ShareFetchRequest, version: i16) -> Result<(), ShareError> {
+    let mode = request.share_acquire_mode;
+    if ![BATCH_OPTIMIZED, RECORD_LIMIT].contains(&mode) {
+        return Err((ErrorCode::INVALID_REQUEST, format!("Unknown share acquire mode {mode}.")));
+    }
+
+    // A request with the limit 0 only acknowledges records, or changes the session.
+    if request.max_records < 0 {
+        let text = format!("maxRecords is {}, but cannot be negative.", request.max_records);
+        return Err((ErrorCode::INVALID_REQUEST, text));
+    }
+
+    check_renewal(request, version)
+}
+
 /// Checks that a request that renews locks does not also fetch.
-pub(super) fn check_renewal(request: &ShareFetchRequest, version: i16) -> Result<(), ShareError> {
+fn check_renewal(request: &ShareFetchRequest, version: i16) -> Result<(), ShareError> {
     if version < RENEWALS_FROM || !request.is_renew_ack {
         return Ok(());
     }

@@ -91,13 +91,13 @@ impl ShareSessions {
         sessions_max: usize,
     ) -> Result<Vec<PartitionId>, ErrorCode> {
         if request.epoch == FINAL_EPOCH {
-            return self.close(&request.member).map(|()| Vec::new());
+            return self.close(&request.member, request.connection).map(|()| Vec::new());
         }
 
         // An incremental request changes the partitions of the existing session.
         if request.epoch != INITIAL_EPOCH {
             let bytes_max = self.bytes_max;
-            let session = self.at_epoch(&request.member, request.epoch)?;
+            let session = self.at_epoch(&request.member, request.connection, request.epoch)?;
             session.add(request.added);
             session.forget(request.forgotten);
             if !session.reserve(&request.member, bytes_max) {
@@ -162,17 +162,27 @@ impl ShareSessions {
     /// Advances or closes the session of a ShareAcknowledge.
     ///
     /// Errors: `SHARE_SESSION_NOT_FOUND`, `INVALID_SHARE_SESSION_EPOCH`.
-    pub fn acknowledge(&mut self, member: &Member, epoch: i32) -> Result<(), ErrorCode> {
+    pub fn acknowledge(
+        &mut self,
+        member: &Member,
+        connection: ConnectionId,
+        epoch: i32,
+    ) -> Result<(), ErrorCode> {
         match epoch {
             INITIAL_EPOCH => Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH),
-            FINAL_EPOCH => self.close(member),
-            _ => self.at_epoch(member, epoch).map(drop),
+            FINAL_EPOCH => self.close(member, connection),
+            _ => self.at_epoch(member, connection, epoch).map(drop),
         }
     }
 
     /// Returns the member's session and increments its epoch, if `epoch` is the expected one.
-    fn at_epoch(&mut self, member: &Member, epoch: i32) -> Result<&mut Session, ErrorCode> {
-        let session = self.sessions.get_mut(member).ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)?;
+    fn at_epoch(
+        &mut self,
+        member: &Member,
+        connection: ConnectionId,
+        epoch: i32,
+    ) -> Result<&mut Session, ErrorCode> {
+        let session = self.session_on(member, connection)?;
         if session.epoch != epoch {
             return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH);
         }
@@ -180,8 +190,17 @@ impl ShareSessions {
         Ok(session)
     }
 
-    fn close(&mut self, member: &Member) -> Result<(), ErrorCode> {
-        self.sessions.remove(member).map(drop).ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)
+    fn close(&mut self, member: &Member, connection: ConnectionId) -> Result<(), ErrorCode> {
+        self.session_on(member, connection)?;
+        self.sessions.remove(member);
+        Ok(())
+    }
+
+    /// Returns the member's session if it is bound to `connection`. So a late request on the member's previous
+    /// connection neither advances nor closes the new session.
+    fn session_on(&mut self, member: &Member, connection: ConnectionId) -> Result<&mut Session, ErrorCode> {
+        let session = self.sessions.get_mut(member).filter(|session| session.connection == connection);
+        session.ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)
     }
 
     /// Removes the session of a member that has opened a new one on another shard.
@@ -315,9 +334,9 @@ mod tests {
     fn acknowledge_advances_session_epoch() {
         let mut sessions = ShareSessions::new(1 << 20, &BrokerBudgets::default());
         fetch(&mut sessions, request("m", 0, &[0])).unwrap();
-        let begins = sessions.acknowledge(&member("m"), 0);
+        let begins = sessions.acknowledge(&member("m"), ConnectionId(1), 0);
         assert_eq!(begins, Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH));
-        assert_eq!(sessions.acknowledge(&member("m"), 1), Ok(()));
+        assert_eq!(sessions.acknowledge(&member("m"), ConnectionId(1), 1), Ok(()));
         assert_eq!(fetch(&mut sessions, request("m", 2, &[])), Ok(vec![0]));
         let early = SessionRequest { has_acknowledgements: true, ..request("m", 0, &[0]) };
         assert_eq!(fetch(&mut sessions, early), Err(ErrorCode::INVALID_REQUEST));
