@@ -40,18 +40,21 @@ pub(super) struct FetchSession {
     epoch: i32,
     /// The partitions in the broker's session, as of the last request.
     sent: BTreeMap<TopicPartition, FetchParams>,
+    /// Number of full fetches so far, by which their partitions are rotated.
+    full_fetch_count: usize,
 }
 
 impl FetchSession {
     pub(super) fn new(is_enabled: bool) -> Self {
-        Self { is_enabled, id: 0, epoch: EPOCH_INITIAL, sent: BTreeMap::new() }
+        Self { is_enabled, id: 0, epoch: EPOCH_INITIAL, sent: BTreeMap::new(), full_fetch_count: 0 }
     }
 
     /// Builds the next request for `wanted`. [`Self::on_response`] or [`Self::on_failure`] must be called
     /// before the next call.
     pub(super) fn next(&mut self, wanted: BTreeMap<TopicPartition, FetchParams>) -> SessionRequest {
         if !self.is_enabled {
-            let send = wanted.into_iter().collect();
+            let mut send: Vec<_> = wanted.into_iter().collect();
+            self.rotate(&mut send);
             return SessionRequest { session_id: 0, session_epoch: EPOCH_NONE, send, forget: Vec::new() };
         }
 
@@ -69,10 +72,20 @@ impl FetchSession {
         };
 
         let changed = wanted.iter().filter(|(key, params)| is_full || self.sent.get(key) != Some(params));
-        let send = changed.map(|(key, params)| (key.clone(), params.clone())).collect();
+        let mut send: Vec<_> = changed.map(|(key, params)| (key.clone(), params.clone())).collect();
+        if is_full {
+            self.rotate(&mut send);
+        }
 
         self.sent = wanted;
         SessionRequest { session_id: self.id, session_epoch: self.epoch, send, forget }
+    }
+
+    /// Rotates the partitions of a full fetch, so that each is the first in turn. Without a session, the
+    /// broker fills its response in the order of the request.
+    fn rotate(&mut self, partitions: &mut [(TopicPartition, FetchParams)]) {
+        partitions.rotate_left(self.full_fetch_count % partitions.len().max(1));
+        self.full_fetch_count = self.full_fetch_count.wrapping_add(1);
     }
 
     /// Handles the session id and top-level error code of a response.
@@ -152,6 +165,19 @@ mod tests {
         for _ in 0..2 {
             assert_eq!(next_request(&mut session, &[(0, 1, 0)]), (0, 0, vec![0], vec![]));
             session.on_response(0, ErrorCode::NONE);
+        }
+    }
+
+    #[test]
+    fn each_partition_is_first_in_turn_without_a_session() {
+        for is_enabled in [false, true] {
+            let mut session = FetchSession::new(is_enabled);
+            let first = [(); 4].map(|()| {
+                let (_, _, sent, _) = next_request(&mut session, &[(0, 1, 0), (1, 1, 0), (2, 1, 0)]);
+                session.on_response(0, ErrorCode::NONE);
+                sent[0]
+            });
+            assert_eq!(first, [0, 1, 2, 0]);
         }
     }
 

@@ -1,7 +1,6 @@
 //! The record accumulator: one queue of batches per partition, shared by the application and the sender task.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -204,13 +203,6 @@ impl State {
     pub(super) fn new_batch_id(&mut self) -> BatchId {
         self.next_batch_id += 1;
         self.next_batch_id
-    }
-
-    /// Returns the partitions with batches in round-robin order, starting after `cursor`.
-    pub(super) fn active_from(&self, cursor: Option<&TopicPartition>) -> Vec<TopicPartition> {
-        let Some(cursor) = cursor else { return self.active.iter().cloned().collect() };
-        let after = self.active.range((Bound::Excluded(cursor), Bound::Unbounded));
-        after.chain(self.active.range(..=cursor)).cloned().collect()
     }
 
     /// Returns `true` if open batches must be sent without lingering.

@@ -44,7 +44,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
         identity: SingleFlight::default(),
         metadata: SingleFlight::default(),
         metadata_due: Instant::now() + shared.options.metadata_age_max,
-        cursor: None,
+        sent_at: BTreeMap::new(),
+        sent_count: 0,
     };
 
     loop {
@@ -79,8 +80,10 @@ struct Sender {
     metadata: SingleFlight,
     /// The time at which the metadata must be refreshed.
     metadata_due: Instant,
-    /// The partition after which the next round starts, so that no partition starves.
-    cursor: Option<TopicPartition>,
+    /// The value of `sent_count` at the last batch of each partition.
+    sent_at: BTreeMap<TopicPartition, u64>,
+    /// Number of batches that were taken for requests.
+    sent_count: u64,
 }
 
 /// The sender's state for one broker.
@@ -167,21 +170,17 @@ impl Sender {
 
         {
             let mut state = shared.accumulator.lock();
-            for key in state.active_from(self.cursor.as_ref()) {
+
+            // A request may have no room for all partitions, so those that have waited longest go first.
+            let mut keys: Vec<TopicPartition> = state.active.iter().cloned().collect();
+            keys.sort_by_cached_key(|key| self.sent_at.get(key).copied());
+            for key in keys {
                 self.visit(&key, &mut state, &mut round, &mut finished);
             }
             if round.needs_metadata {
                 topics.extend(state.active.iter().map(|partition| partition.topic.clone()));
             }
         }
-
-        // The next round starts after a partition that was served in this one.
-        self.cursor = round
-            .requests
-            .values()
-            .flat_map(|drained| drained.batches.last())
-            .map(|(key, ..)| key.clone())
-            .next();
 
         complete_deliveries(finished, None, &shared);
 
@@ -244,6 +243,9 @@ impl Sender {
             drained.size += ready.payload.size();
             let topic_id = topic.map_or(TopicId::ZERO, |topic| topic.id);
             drained.batches.push((key.clone(), topic_id, ready));
+
+            self.sent_count += 1;
+            self.sent_at.insert(key.clone(), self.sent_count);
         }
 
         // The repair of the sequence in `take` may have failed the last batches.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::metadata_request::MetadataRequest;
+use ottla_protocol::messages::metadata_response::MetadataResponsePartition;
 use ottla_protocol::messages::produce_request::ProduceRequest;
 use ottla_protocol::messages::produce_response::{
     PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
@@ -145,6 +146,43 @@ async fn records_are_batched_and_delivered_with_their_offsets() {
         producer.close().await;
     }
     assert_eq!(*requests.lock().unwrap(), Compression::ALL.len(), "one batch each");
+}
+
+#[tokio::test(start_paused = true)]
+async fn partitions_take_turns_if_a_request_has_room_for_only_some() {
+    let logs = Logs::default();
+    let order = Arc::new(Mutex::new(Vec::new()));
+    let recorded = Arc::clone(&order);
+    let mut metadata = crate::test_broker::metadata();
+    let first = metadata.topics[0].partitions[0].clone();
+    let partition = |partition_index| MetadataResponsePartition { partition_index, ..first.clone() };
+    metadata.topics[0].partitions = (0..4).map(partition).collect();
+
+    let broker = TestBroker::new(move |received| match received.key {
+        ApiKey::Metadata => Some(Reply::with(&metadata, received)),
+        ApiKey::Produce => {
+            let reply = produce(received, &logs, |partition| {
+                recorded.lock().unwrap().push(partition);
+                None
+            });
+            let Reply::Body(body) = reply else { unreachable!("the mock leader responds") };
+            Some(Reply::Later(Duration::from_millis(100), body))
+        }
+        _ => None,
+    });
+    let client = client(broker).await;
+
+    // Records keep arriving while a request is in flight, and two of them fill a request.
+    let producer = Producer::builder(&client).request_size_max(300).in_flight_max(1).start();
+    for _ in 0..40 {
+        for partition in 0..4 {
+            let record = Record::new("t").partition(partition).value("x".repeat(130));
+            drop(producer.send(record).await.unwrap());
+        }
+        tokio::time::sleep(Duration::from_millis(30)).await;
+    }
+    producer.flush().await;
+    assert_eq!(*order.lock().unwrap(), [0, 1, 2, 3].repeat(40));
 }
 
 /// Sends 400 records under random faults, and checks that each is in its log exactly once and in order.
