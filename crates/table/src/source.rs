@@ -330,3 +330,15 @@ pub(crate) fn batches(data: &PartitionData, from: Offset) -> anyhow::Result<Vec<
     }
     Ok(batches)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_partition_is_fetched_first_in_turn() {
+        let mut source = Source::default();
+        let first = [(); 4].map(|()| source.next_fetch(3)[0].partition);
+        assert_eq!(first, [1, 2, 0, 1]);
+    }
+}

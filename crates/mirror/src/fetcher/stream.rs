@@ -145,3 +145,25 @@ impl Stream {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_partition_is_first_in_turn_if_the_source_keeps_no_session() {
+        let target = |partition| {
+            let entry = FetchPartition { partition, ..Default::default() };
+            let target = Target { topic: "orders".into(), topic_id: TopicId::ZERO, partition: entry };
+            (PartitionId { topic_id: TopicId::ZERO, partition }, (0, target))
+        };
+
+        let mut stream = Stream::new();
+        let first = [(); 4].map(|()| {
+            let request = stream.request([0, 1, 2].map(target).into(), SIZE_MIN);
+            stream.on_response(0);
+            request.topics[0].partitions[0].partition
+        });
+        assert_eq!(first, [1, 2, 0, 1]);
+    }
+}
