@@ -1,4 +1,5 @@
-//! Log cleaner: compacts a shard's logs, the dirtiest first.
+//! Log cleaner: compacts a shard's logs, the dirtiest first. A log gets another round only after every
+//! other dirty log has had one, because a small and busy log is always the dirtiest.
 //!
 //! ```text
 //!  scan ─► dirtiest log ─► plan ─► slice ─► … ─► a group is ready: swap ─► slice … ─► done ─► scan
@@ -57,6 +58,8 @@ pub(crate) struct LogCleaner {
     /// Transaction indexes that were rebuilt because a round found them incomplete. Each is rebuilt only
     /// once.
     recovered: BTreeSet<(PartitionId, Offset)>,
+    /// Logs that have had a round since the last time that no other log was dirty.
+    served: BTreeSet<PartitionId>,
     /// One for each round that is not cancelled.
     permits: BTreeMap<PartitionId, CleanerPermit>,
 }
@@ -65,8 +68,16 @@ pub(crate) struct LogCleaner {
 #[derive(Debug)]
 struct Scan {
     cursor: Cursor,
-    /// The dirty ratio and the id of the dirtiest log so far.
-    dirtiest: Option<(f64, PartitionId)>,
+    /// The log with the highest priority so far.
+    dirtiest: Option<(Priority, PartitionId)>,
+}
+
+/// The rank of a dirty log. The fields are compared in order, and the greatest value wins.
+#[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
+struct Priority {
+    /// Set unless the log is in [`LogCleaner::served`].
+    has_turn: bool,
+    dirty_ratio: f64,
 }
 
 /// A compaction round in progress.
@@ -171,9 +182,10 @@ impl LogManager {
                 let Some(cleanable) = self.cleanable(logs, id, time, now.mono) else { continue };
 
                 // Break ties by the lower id, so that the same inputs have the same effects.
-                let ratio = cleanable.ratio();
-                if scan.dirtiest.is_none_or(|(highest, other)| (ratio, other) > (highest, id)) {
-                    scan.dirtiest = Some((ratio, id));
+                let priority =
+                    Priority { has_turn: !self.cleaner.served.contains(&id), dirty_ratio: cleanable.ratio() };
+                if scan.dirtiest.is_none_or(|(highest, other)| (priority, other) > (highest, id)) {
+                    scan.dirtiest = Some((priority, id));
                 }
             }
 
@@ -247,6 +259,8 @@ impl LogManager {
         now: Now,
     ) -> bool {
         let Some((id, cleanable)) = chosen else {
+            self.cleaner.served.clear();
+
             // This shard has nothing to compact, so it gives its place in the queue for a permit to the next
             // one.
             if cx.budgets.cleaner_threads.withdraw(cx.id) {
@@ -260,6 +274,12 @@ impl LogManager {
             return false;
         };
         self.cleaner.permits.insert(id, permit);
+
+        // A log is chosen a second time only if no other one has a turn left, so all get a new one.
+        if self.cleaner.served.contains(&id) {
+            self.cleaner.served.clear();
+        }
+        self.cleaner.served.insert(id);
 
         tracing::debug!(partition = name_of(logs, id), ?cleanable, "compaction started");
         self.begin_cleaning(cx, logs, id, &cleanable, now)

@@ -416,6 +416,31 @@ fn cleaner_threads_and_key_map_are_shared_by_all_shards() {
 }
 
 #[test]
+fn busy_log_that_is_always_dirtiest_does_not_starve_another() {
+    let mut host = setup::with_configs(&COMPACTED);
+    fill_partitions(&mut host, ORDERS);
+    host.advance(BACKOFF);
+    host.run_until_idle();
+    fill_partitions(&mut host, ORDERS);
+    assert_eq!(segments(&host, "/data/orders-1"), 6);
+
+    // Partition 0 gets a new segment during each job. All of its records have the same key.
+    let add_segment = |host: &mut BrokerHost| {
+        let batch = keyed(host, &["busy"; 2_000], 0);
+        assert_eq!(produced(&host.call(&produce(1, batch))).0, 0);
+        host.now.wall.0 += 2000;
+        host.run_jobs_once();
+    };
+    (0..5).for_each(|_| add_segment(&mut host));
+    host.advance(BACKOFF);
+    for _ in 0..30 {
+        add_segment(&mut host);
+        host.advance(Duration::ZERO);
+    }
+    assert_eq!(segments(&host, "/data/orders-1"), 2);
+}
+
+#[test]
 fn round_that_hangs_in_stalled_directory_releases_its_cleaner_thread() {
     let healthy = metadata::Topic { log_dir: 1, ..metadata::PAYMENTS };
     let mut host = setup::start(Options {
