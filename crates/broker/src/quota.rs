@@ -9,3 +9,4 @@ pub(crate) mod mutation;
 mod rate;
 pub mod replication;
 pub mod service;
+pub mod wait;

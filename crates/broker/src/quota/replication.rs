@@ -10,6 +10,11 @@ use std::time::Duration;
 
 use ottla_protocol::time::Monotonic;
 
+use super::wait::QuotaWait;
+
+/// Longest time between two checks of a quota, because its rate may change meanwhile.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+
 /// The replication quotas of a broker, shared by all its shards.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicationQuotas {
@@ -42,12 +47,17 @@ impl ReplicationQuota {
         let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, extend);
     }
 
-    /// Returns the time at which to check again if nothing may be copied now. A long wait is split up,
-    /// because the rate may change meanwhile.
+    /// Returns the time at which to check again if nothing may be copied now.
     pub fn exceeded_until(&self, now: Monotonic) -> Option<Monotonic> {
-        const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
         let throttled_until = Monotonic(self.0.load(Ordering::Relaxed));
         (throttled_until > now).then(|| throttled_until.min(now + RECHECK_INTERVAL))
+    }
+
+    /// Like [`Self::exceeded_until`], for a user that competes with others. It must end `wait` when it makes
+    /// a transfer.
+    pub fn held_until(&self, wait: &mut QuotaWait, now: Monotonic) -> Option<Monotonic> {
+        let throttled_until = Monotonic(self.0.load(Ordering::Relaxed));
+        wait.held_until(throttled_until, now).map(|until| until.min(now + RECHECK_INTERVAL))
     }
 
     /// Clears the delay, which was computed from a rate that no longer applies.

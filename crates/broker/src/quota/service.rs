@@ -3,12 +3,18 @@
 //! Each service may write at the user's `producer_byte_rate`. It does not share the bucket of the user's
 //! producers: one that stays at its quota would otherwise keep its own delayed records from being released.
 
+use std::time::Duration;
+
 use ottla_metadata::config::QuotaWindows;
 use ottla_metadata::image::{ClientQuotaType, ClientQuotasImage};
 use ottla_protocol::time::Monotonic;
 
 use super::buckets::{Bucket, BucketKey, Buckets};
 use super::client::QuotaAccount;
+use super::wait::QuotaWait;
+
+/// Longest delay that is computed for a quota, whose limit may be arbitrarily low.
+const DELAY_MAX: Duration = Duration::from_secs(1 << 32);
 
 /// The bytes that the services of one broker have written for each user. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -46,6 +52,18 @@ impl ServiceQuota {
         self.add(0, now) > self.burst_size
     }
 
+    /// Like [`Self::is_exceeded`], for one of several writers of the user. It must end `wait` when it writes.
+    #[must_use]
+    pub fn must_wait(&self, wait: &mut QuotaWait, now: Monotonic) -> bool {
+        let excess = self.add(0, now) - self.burst_size;
+        if excess <= 0.0 {
+            return false;
+        }
+
+        let delay = Duration::try_from_secs_f64(excess / self.account.limit).unwrap_or(DELAY_MAX);
+        wait.held_until(now + delay.min(DELAY_MAX), now).is_some()
+    }
+
     /// Records a write of `size` bytes. Call it before the write, because a failed one may use the disk too.
     pub fn record(&self, size: usize, now: Monotonic) {
         self.add(size, now);
@@ -81,5 +99,33 @@ impl Debt {
 impl Bucket for Debt {
     fn is_unused(&self, now: Monotonic) -> bool {
         self.size_at(now) <= 0.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The partitions of a delay topic, or the tables of a user, check its quota like this.
+    #[test]
+    fn writers_with_a_backlog_share_the_quota_of_their_user() {
+        let account = QuotaAccount { key: BucketKey::new(Some("eve"), Some("service"), false), limit: 100.0 };
+        let quota = ServiceQuota { debts: Buckets::default(), account, burst_size: 1_000.0 };
+
+        let mut waits = [QuotaWait::default(); 10];
+        let mut counts = [0; 10];
+        for step in 0..10_000 {
+            let now = Monotonic(0) + Duration::from_millis(200) * step;
+            for (wait, count) in waits.iter_mut().zip(&mut counts) {
+                if !quota.must_wait(wait, now) {
+                    quota.record(1_000, now);
+                    wait.end();
+                    *count += 1;
+                }
+            }
+        }
+
+        // The quota allows 200 writes in these 2,000 s.
+        assert!(counts.iter().all(|count| (19..=22).contains(count)), "{counts:?}");
     }
 }

@@ -9,6 +9,7 @@ mod coordinator_limits;
 mod cost;
 mod disks;
 mod expired_session;
+mod fairness;
 mod fan_out;
 mod fetch;
 pub(crate) mod groups;

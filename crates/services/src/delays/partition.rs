@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use ottla_broker::quota::wait::QuotaWait;
 use ottla_client::{
     Client, CommittedOffset, GroupMetadata, Header, IsolationLevel, OffsetSpec, Producer, Record, TopicFetch,
     TransactionalProducer,
@@ -94,6 +95,7 @@ pub(super) async fn run(monitor: Arc<Monitor>, clients: Clients, assignment: Ass
     let host = Rc::new(Host { monitor, clients, assignment, shared, producer: Cell::new(None) });
     let mut excess = host.monitor.sources.budgets.queue_bytes.of(&host.tenant()).reserve(0);
     let mut in_flight = JoinSet::new();
+    let mut quota_wait = QuotaWait::default();
     loop {
         if let Some(settings) = &*host.shared.settings.borrow() {
             releaser.set_settings(settings, host.now().wall);
@@ -101,7 +103,7 @@ pub(super) async fn run(monitor: Arc<Monitor>, clients: Clients, assignment: Ass
         host.charge_memory(&mut releaser, &mut excess);
 
         let range = *ranges.borrow_and_update();
-        let wait = host.start_effects(&mut releaser, range, &mut in_flight);
+        let wait = host.start_effects(&mut releaser, range, &mut quota_wait, &mut in_flight);
         host.shared.set_status(&host.assignment.name, releaser.status().clone());
 
         let joined = tokio::select! {
@@ -144,6 +146,7 @@ impl Host {
         self: &Rc<Self>,
         releaser: &mut Releaser,
         range: Option<LogRange>,
+        quota_wait: &mut QuotaWait,
         in_flight: &mut JoinSet<Completion>,
     ) -> Duration {
         let sources = &self.monitor.sources;
@@ -154,7 +157,7 @@ impl Host {
             mono: now.mono,
             wall: sources.clock.check(now),
             range,
-            is_quota_exceeded: quota.as_ref().is_some_and(|quota| quota.is_exceeded(now.mono)),
+            is_quota_exceeded: quota.as_ref().is_some_and(|quota| quota.must_wait(quota_wait, now.mono)),
         };
 
         while let Some(effect) = releaser.poll_effect(&conditions) {
@@ -163,6 +166,11 @@ impl Host {
                 quota.record(copies.map(|(_, copy)| size_in_log(copy)).sum(), now.mono);
             }
             in_flight.spawn_local(Rc::clone(self).perform(effect));
+        }
+
+        // Only a release that is due waits for the quota.
+        if !releaser.status().is_throttled {
+            quota_wait.end();
         }
         releaser.poll_timeout(&conditions)
     }

@@ -6,6 +6,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use ottla_broker::config::source::EffectiveTopicConfig;
+use ottla_broker::quota::wait::QuotaWait;
 use ottla_metadata::authorizer::{self, AclOperation, CLUSTER_NAME, Requester, ResourceType};
 use ottla_metadata::config::flows::{FLOW_USER, Flow, FlowUser, lacks_user};
 use ottla_metadata::config::schemas::SubjectStrategy;
@@ -135,6 +136,7 @@ fn run(setup: &Setup, host: &TableHost<'_>, shared: &Shared) {
     let Some(mut configs) = read_configs(setup, &image) else { return };
     let mut obstacle_since = None;
     let mut last_store = None;
+    let mut quota_wait = QuotaWait::default();
     loop {
         // The flag is read first, so that the image is at least as new as the one that has caused it.
         // Otherwise a table that was stopped would discard its pending rows, instead of committing them.
@@ -156,7 +158,11 @@ fn run(setup: &Setup, host: &TableHost<'_>, shared: &Shared) {
         // Pass the current quota, memory and user to the writer.
         let now = sources.host.now();
         let quota = configs.user.as_ref().and_then(|user| quota::find(sources, &user.name, TABLE_CLIENT_ID));
-        configs.settings.is_throttled = quota.as_ref().is_some_and(|quota| quota.is_exceeded(now.mono));
+        configs.settings.is_throttled =
+            quota.as_ref().is_some_and(|quota| quota.must_wait(&mut quota_wait, now.mono));
+        if !configs.settings.is_throttled {
+            quota_wait.end();
+        }
         configs.settings.memory = shared.memory.load(Ordering::Relaxed);
         host.set_user(configs.user.as_ref());
         host.awaits_schemas.set(configs.awaits_schemas);

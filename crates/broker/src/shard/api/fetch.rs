@@ -174,6 +174,9 @@ pub(crate) fn handle(
         context = apis.state.sessions.close(&context);
     }
 
+    params.quota_wait = apis.state.sessions.quota_wait(&context);
+    check_quota(apis.cx, &mut params, now);
+
     // An incremental request is small, but it holds all partitions of its session while it waits. Without the
     // memory for them, it does not wait.
     let delayed_bytes = targets.iter().map(|target| entry_bytes(&target.topic)).sum();
@@ -211,6 +214,18 @@ pub(crate) fn handle(
 
     park(apis, delayed, read.cold, now);
     Dispatch::Deferred
+}
+
+/// Decides whether the broker's quota withholds records from a fetch.
+///
+/// The decision applies to all partitions, and an admission lasts until the response. If each read checked
+/// the quota, the shard that reads first would always use it up for the others.
+fn check_quota(cx: &ShardContext, params: &mut FetchParams, now: Now) {
+    let quota = match params.reader() {
+        ReaderKind::Follower => &cx.budgets.replication.leader,
+        ReaderKind::Consumer => &cx.budgets.remote_read_io,
+    };
+    params.held_until = quota.held_until(&mut params.quota_wait, now.mono);
 }
 
 /// Returns `true` if the fetch can complete with `read`.
@@ -360,6 +375,9 @@ pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) 
         // The client's own deadline is still ahead, so this one was for the replication quota or a remote
         // read.
         Some(DelayedOperation::Fetch(delayed)) if delayed.deadline > now.mono && !is_stopping => {
+            if delayed.params.held_until.is_some() {
+                check_quota(apis.cx, &mut delayed.params, now);
+            }
             let throttled_shards = delayed.throttled_shards(now.mono);
 
             // Throttled shards must read again. Their results trigger the retry.

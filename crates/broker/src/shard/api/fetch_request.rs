@@ -8,6 +8,7 @@ use ottla_protocol::messages::fetch_request::FetchPartition;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, Uuid};
 
 use super::fetch_session::SessionRequest;
+use crate::quota::wait::QuotaWait;
 use crate::request::RequestOrigin;
 use crate::shard::context::ShardContext;
 use crate::shard::rpc::fetch::{FetchParams, FetchTarget, Isolation, TopicKey};
@@ -34,6 +35,8 @@ pub(super) fn read(
         rack: (!view.rack_id.is_empty()).then(|| Arc::from(&*view.rack_id)),
         connection,
         is_new: true,
+        held_until: None,
+        quota_wait: QuotaWait::default(),
         wait_ms_max: view.max_wait_ms,
         bytes_min: view.min_bytes,
         bytes_max: view.max_bytes,

@@ -68,6 +68,13 @@ pub(super) fn encode(
         return encode_empty(apis.cx, origin, head, sink);
     }
 
+    // The wait for the broker's quota continues with the next request if records were withheld.
+    let mut quota_wait = params.quota_wait;
+    if params.held_until.is_none() || fetched.iter().all(|fetched| fetched.held_until.is_none()) {
+        quota_wait.end();
+    }
+    apis.state.sessions.set_quota_wait(session, quota_wait);
+
     // An incremental response lists only the partitions that have changed.
     let context = &origin.context;
     let sessions = &mut apis.state.sessions;

@@ -14,6 +14,7 @@ use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::Offset;
 
 use crate::budget::BrokerBudgets;
+use crate::quota::wait::QuotaWait;
 use crate::security::Principal;
 use crate::shard::rpc::fetch::{FetchTarget, TopicKey};
 
@@ -107,6 +108,8 @@ struct Session {
     principal: Principal,
     created: Monotonic,
     last_used: Monotonic,
+    /// The reader's wait for a quota of the broker, as of the last response.
+    quota_wait: QuotaWait,
     /// Partitions by position in the fetch order.
     order: BTreeMap<u64, SessionPartition>,
     /// The key in `order` of each partition.
@@ -239,6 +242,18 @@ impl FetchSessions {
         session.report(&(topic.clone(), partition), report, is_full) || is_full
     }
 
+    /// Returns the wait for a quota that the earlier requests of a fetch's session have begun.
+    pub fn quota_wait(&self, context: &FetchContext) -> QuotaWait {
+        self.sessions.get(&context.session_id()).map(|session| session.quota_wait).unwrap_or_default()
+    }
+
+    /// Stores the wait for a quota for the next request, if the fetch has a session.
+    pub fn set_quota_wait(&mut self, context: &FetchContext, wait: QuotaWait) {
+        if let Some(session) = self.sessions.get_mut(&context.session_id()) {
+            session.quota_wait = wait;
+        }
+    }
+
     /// Removes the session of a fetch, and returns the context of a response that closes it.
     pub fn close(&mut self, context: &FetchContext) -> FetchContext {
         self.sessions.remove(&context.session_id());
@@ -285,6 +300,7 @@ impl FetchSessions {
             principal: request.principal.clone(),
             created: now,
             last_used: now,
+            quota_wait: QuotaWait::default(),
             order: BTreeMap::new(),
             positions: BTreeMap::new(),
             next_position: 0,

@@ -158,8 +158,9 @@ impl RemoteLogManager {
         if copy.backoff.until > now.mono {
             return Ok(copy.backoff.until);
         }
-        self.slots(JobKind::Upload).not_before =
-            cx.budgets.remote_copy_io.exceeded_until(now.mono).unwrap_or(now.mono);
+        let slots = self.slots(JobKind::Upload);
+        slots.not_before =
+            cx.budgets.remote_copy_io.held_until(&mut slots.quota_wait, now.mono).unwrap_or(now.mono);
         if !self.may_start(cx, JobKind::Upload, id, now) {
             return Ok(Monotonic::NEVER);
         }
@@ -180,7 +181,9 @@ impl RemoteLogManager {
         let rate = cx.config.remote_storage.copy_bytes_per_second_max;
         cx.budgets.remote_copy_io.record(segment.size.into(), rate, now.mono);
         *stage = Stage::Uploading;
-        self.slots(JobKind::Upload).in_flight += 1;
+        let slots = self.slots(JobKind::Upload);
+        slots.quota_wait.end();
+        slots.in_flight += 1;
         start_write(cx, owner, write);
         Ok(Monotonic::NEVER)
     }

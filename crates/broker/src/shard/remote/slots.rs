@@ -9,6 +9,8 @@ use ottla_metadata::config::RemoteStorageConfig;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::PartitionId;
 
+use crate::quota::wait::QuotaWait;
+
 /// A kind of job that has its own [`Slots`].
 #[derive(Clone, Copy)]
 pub(super) enum JobKind {
@@ -42,6 +44,8 @@ pub(super) struct Slots {
     pub in_flight: usize,
     /// The time before which a quota allows no job.
     pub not_before: Monotonic,
+    /// The shard's wait for that quota, which the other shards use too.
+    pub quota_wait: QuotaWait,
     queue: VecDeque<PartitionId>,
     /// The members of `queue`.
     queued: BTreeSet<PartitionId>,

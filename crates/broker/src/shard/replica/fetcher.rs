@@ -110,6 +110,8 @@ struct Followed {
     sent_position: Option<Position>,
     /// Number of consecutive rejected fetches.
     rejections: u32,
+    /// The number of the last request that has returned records for the partition, or 0.
+    served_by: u64,
 }
 
 /// A partition whose entry in the session may have to change with the next request.
@@ -209,8 +211,10 @@ impl Fetcher {
     /// ignored.
     pub fn follow(&mut self, id: PartitionId, leader_epoch: LeaderEpoch) {
         self.forget(id);
-        self.partitions
-            .insert(id, Followed { leader_epoch, state: State::Ready, sent_position: None, rejections: 0 });
+        self.partitions.insert(
+            id,
+            Followed { leader_epoch, state: State::Ready, sent_position: None, rejections: 0, served_by: 0 },
+        );
         self.changed.insert(id);
 
         // A new epoch shows that the leader is alive, so end the backoff.
@@ -367,11 +371,17 @@ impl Fetcher {
     /// yet. A partition that cannot be fetched leaves the session.
     fn update_session(
         &mut self,
-        changes: Vec<Change>,
+        mut changes: Vec<Change>,
         config: &ReplicationConfig,
         now: Monotonic,
     ) -> Vec<FetchTopic> {
-        let mut topics = BTreeMap::<TopicId, Vec<FetchPartition>>::new();
+        // The leader fills a response in the order in which the partitions have joined the session. They join
+        // it again after each throttle time, and with each request if the leader keeps no session. So those
+        // that have had no records for the longest time go first.
+        changes
+            .sort_by_cached_key(|change| self.partitions.get(&change.id).map(|followed| followed.served_by));
+
+        let mut topics = Vec::<FetchTopic>::new();
         for Change { id, readiness } in changes {
             let Some(followed) = self.partitions.get_mut(&id) else { continue };
 
@@ -382,7 +392,16 @@ impl Fetcher {
                         followed.sent_position = Some(position);
                         let bytes_max = self.size.bytes(config);
                         let fetch_partition = partition(id, followed.leader_epoch, position, bytes_max);
-                        topics.entry(id.topic_id).or_default().push(fetch_partition);
+                        match topics.last_mut() {
+                            Some(topic) if topic.topic_id == id.topic_id.0 => {
+                                topic.partitions.push(fetch_partition)
+                            }
+                            _ => topics.push(FetchTopic {
+                                topic_id: id.topic_id.0,
+                                partitions: vec![fetch_partition],
+                                ..FetchTopic::default()
+                            }),
+                        }
                     }
                     continue;
                 }
@@ -404,13 +423,7 @@ impl Fetcher {
                 self.forgotten.insert(id);
             }
         }
-
-        let topics = topics.into_iter().map(|(id, partitions)| FetchTopic {
-            topic_id: id.0,
-            partitions,
-            ..FetchTopic::default()
-        });
-        topics.collect()
+        topics
     }
 
     /// Takes the partitions that the next request removes from the session.
@@ -528,8 +541,13 @@ impl Fetcher {
         for topic in response.responses {
             for data in topic.partitions {
                 let id = PartitionId { topic_id: TopicId(topic.topic_id), partition: data.partition_index };
-                let ready = self.partitions.get(&id).filter(|followed| followed.state == State::Ready);
-                if let Some(position) = ready.and_then(|followed| followed.sent_position) {
+                if let Some(followed) = self.partitions.get_mut(&id)
+                    && followed.state == State::Ready
+                    && let Some(position) = followed.sent_position
+                {
+                    if data.records.as_ref().is_some_and(|records| !records.is_empty()) {
+                        followed.served_by = request;
+                    }
                     fetched.push(Fetched { id, position, data });
                 }
             }
@@ -624,8 +642,33 @@ fn backoff(config: &ReplicationConfig) -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use ottla_protocol::messages::fetch_response::FetchableTopicResponse;
+
     use super::super::fetch_size::tests::CONFIG;
     use super::*;
+
+    #[test]
+    fn each_partition_is_first_in_turn_if_the_leader_keeps_no_session() {
+        let identity = Identity { broker: BrokerId(1), epoch: BrokerEpoch(0) };
+        let start = Position { offset: Offset::ZERO, last_epoch: LeaderEpoch(0), log_start: Offset::ZERO };
+        let mut fetcher = Fetcher::new();
+        for partition in 0..3 {
+            fetcher.follow(PartitionId { topic_id: TopicId::ZERO, partition }, LeaderEpoch(0));
+        }
+
+        // Each response has room only for the first partition.
+        let served = [(); 4].map(|()| {
+            let (number, request) =
+                fetcher.poll_request(identity, &CONFIG, Monotonic(0), |_| Readiness::At(start)).unwrap();
+            let partition_index = request.topics[0].partitions[0].partition;
+            let data = PartitionData { partition_index, records: Some(vec![0].into()), ..Default::default() };
+            let topic = FetchableTopicResponse { partitions: vec![data], ..Default::default() };
+            let response = FetchResponse { responses: vec![topic], ..Default::default() };
+            fetcher.on_response(number, Some(response), &CONFIG, Monotonic(0));
+            partition_index
+        });
+        assert_eq!(served, [0, 1, 2, 0]);
+    }
 
     #[test]
     fn request_waits_for_flush_of_one_partition_but_not_for_its_log_job() {

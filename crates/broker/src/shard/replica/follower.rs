@@ -84,7 +84,8 @@ impl ReplicaManager {
             || quotas.balancer.exceeded_until(now.mono).is_some();
         if is_any_exhausted
             && let Some(throttle) = self.throttle(cx, id)
-            && let Some(until) = throttle.quota.exceeded_until(now.mono)
+            && let Some(partition) = self.partitions.get_mut(&id)
+            && let Some(until) = throttle.quota.held_until(&mut partition.throttle_wait, now.mono)
         {
             return Readiness::Throttled(until);
         }
@@ -219,6 +220,11 @@ impl ReplicaManager {
                 && let Some(throttle) = self.throttle(cx, id)
             {
                 throttle.quota.record(records.len() as u64, throttle.bytes_per_second, now.mono);
+                if !records.is_empty()
+                    && let Some(partition) = self.partitions.get_mut(&id)
+                {
+                    partition.throttle_wait.end();
+                }
             }
 
             let next = self.apply_fetched(cx, id, position, &data, now);

@@ -28,6 +28,7 @@ use standing::Decision;
 use super::verification::Verifications;
 use crate::config::source::EffectiveTopicConfig;
 use crate::log_event::{FailedRead, LogEvent};
+use crate::quota::wait::QuotaWait;
 use crate::shard::log_manager::ManagedLog;
 use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::rpc::fetch::ReaderKind;
@@ -104,6 +105,8 @@ pub(crate) struct Partition {
     replicas: Option<Box<Replicas>>,
     /// The remote segments; `None` unless the topic is tiered.
     remote: Option<Box<RemoteReplica>>,
+    /// A throttled follower's wait for its quota.
+    pub(super) throttle_wait: QuotaWait,
     log: LogState,
     /// The standing of the log, which is the use that the broker may make of it. Invariant: it is `Serve` if
     /// the log is open or busy, and `AwaitOperator` if and only if the log is offline.
@@ -182,6 +185,7 @@ impl Partition {
         let mut partition = Self {
             id,
             remote: None,
+            throttle_wait: QuotaWait::default(),
             topic,
             log_dir,
             topic_config,

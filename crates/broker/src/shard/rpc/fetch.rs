@@ -9,6 +9,7 @@ use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use ottla_storage::log::Region;
 
+use crate::quota::wait::QuotaWait;
 use crate::request::ConnectionId;
 use crate::shard::purgatory::DelayedOperationId;
 
@@ -102,6 +103,11 @@ pub(crate) struct FetchParams {
     /// Maximum size of the records of all partitions. The first batch may exceed it.
     pub bytes_max: i32,
     pub isolation: Isolation,
+    /// Set while a quota of the broker withholds records, to the time of its next check. That is the
+    /// replication quota for a follower, and the quota of remote reads for a consumer.
+    pub held_until: Option<Monotonic>,
+    /// The reader's wait for that quota. It continues over the requests of a session.
+    pub quota_wait: QuotaWait,
 }
 
 impl FetchParams {

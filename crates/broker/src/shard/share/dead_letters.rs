@@ -34,6 +34,7 @@ use self::user::DeadLetterUser;
 use super::{Delayed, SharePartitionManager, partitions};
 use crate::config::source::EffectiveTopicConfig;
 use crate::peer::{PeerBody, PeerChannel};
+use crate::quota::wait::QuotaWait;
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
 use crate::shard::job::dead_letters::{
@@ -88,6 +89,8 @@ pub(super) struct Failures {
     read_count: u32,
     /// Set if the topic has rejected a batch for its size, which its codec can increase.
     was_too_large: bool,
+    /// The wait for the user's quota, which the user's other share partitions use too.
+    quota_wait: QuotaWait,
 }
 
 /// The time of the next warning, for each group that was reported within [`WARNING_INTERVAL`].
@@ -212,7 +215,7 @@ fn start_write(
     }
 
     // The size is not known yet. This check only saves the read of a batch that could not be sent.
-    user.charge(cx, 0, now.mono)?;
+    user.charge(cx, 0, &mut failures.quota_wait, now.mono)?;
 
     let destination = find_destination(cx, &user, topic, key.id.partition)?;
     let source = DeadLetterSource {
@@ -383,9 +386,12 @@ pub(super) fn on_batch(
     };
     write.failures.read_count = 0;
 
-    if let Err(reason) = write.user.charge(cx, batch.uncompressed_size, now.mono) {
+    if let Err(reason) =
+        write.user.charge(cx, batch.uncompressed_size, &mut write.failures.quota_wait, now.mono)
+    {
         return retry(share, cx, write.key, write.failures, &reason, now);
     }
+    write.failures.quota_wait.end();
 
     let Destination { topic, partition, leader, .. } = &write.destination;
     if batch.uncopied_count > 0 && writer.copy_warnings.is_due(&write.key.group, now) {

@@ -32,6 +32,7 @@ use ottla_storage::io::simulated::CrashMode;
 use crate::data_plane::setup;
 
 mod dead_letters;
+mod fairness;
 
 const GROUP: &str = "workers";
 const ACCEPT: i8 = 1;
@@ -92,7 +93,7 @@ fn start_adjusted(adjust: fn(Options) -> Options) -> BrokerHost {
     host.run_until_idle();
     let assigned = host.call_deferred(&heartbeat("a", 2));
     let topics = assigned.assignment.expect("the partitions have a state by now").topic_partitions;
-    assert_eq!(topics[0].partitions.len(), 2);
+    assert_eq!(topics[0].partitions.len(), host.options.topics[0].partitions as usize);
     host
 }
 

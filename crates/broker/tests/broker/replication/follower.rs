@@ -114,13 +114,18 @@ fn stopped_follower_has_no_fetch_deadline() {
     });
 }
 
+/// Returns the configs of the rate and of the replicas for the throttle of one `side`.
+fn throttle_configs(side: &str) -> (&'static str, &'static str) {
+    match side {
+        "leader" => ("leader.replication.throttled.rate", "leader.replication.throttled.replicas"),
+        _ => ("follower.replication.throttled.rate", "follower.replication.throttled.replicas"),
+    }
+}
+
 /// Lets a throttled replica catch up on `batches` batches of 10 KB. It must be out of sync after `too_soon`
 /// seconds, and in sync after `enough`.
 fn copy_throttled(side: &str, rate: &'static str, batches: usize, [too_soon, enough]: [u64; 2]) {
-    let (rate_config, replicas_config) = match side {
-        "leader" => ("leader.replication.throttled.rate", "leader.replication.throttled.replicas"),
-        _ => ("follower.replication.throttled.rate", "follower.replication.throttled.replicas"),
-    };
+    let (rate_config, replicas_config) = throttle_configs(side);
     // KIP-73: the rate is the broker's, however many shards it has.
     for shard_count in [1, 3] {
         let mut cluster =
@@ -152,6 +157,47 @@ fn follower_throttle_limits_catch_up_rate() {
 fn leader_throttle_limits_catch_up_rate() {
     // 500 KB take five seconds.
     copy_throttled("leader", "100000", 50, [4, 7]);
+}
+
+/// Throttles the followers of partitions with these leaders and followers to one batch in a second, on the
+/// `side` of the leader or of the follower. Each must get a part of its backlog, which outlasts the test.
+fn share_throttle(side: &str, replicas: &[&[i32]]) {
+    let (rate_config, replicas_config) = throttle_configs(side);
+    for shard_count in [1, 3] {
+        // A response has room for one batch.
+        let configs = [(rate_config, "10000"), ("replica.fetch.response.max.bytes", "1000")];
+        let mut cluster = Cluster::new(3, shard_count, &configs);
+        cluster
+            .controller()
+            .create_ok(with_configs(assigned(TOPIC, replicas), &[(replicas_config, Some("*"))]));
+        cluster.publish();
+        cluster.advance(seconds(1));
+
+        for (index, pair) in (0..).zip(replicas) {
+            cluster.partition(pair[0], pair[1]);
+            for _ in 0..60 {
+                produce_to(&mut cluster, pair[0], index, 1, &[&"x".repeat(10_000)]);
+            }
+        }
+        cluster.advance(seconds(50));
+        cluster.heal();
+        cluster.advance(seconds(50));
+
+        let copied = (0..).zip(replicas).map(|(index, pair)| cluster.log(pair[1], index).len() / 10_000);
+        let copied: Vec<usize> = copied.collect();
+        assert!(copied.iter().all(|count| *count >= 3), "{shard_count} shards: {copied:?}");
+        assert!(copied.iter().sum::<usize>() <= 60, "{shard_count} shards: {copied:?}");
+    }
+}
+
+#[test]
+fn partitions_and_leaders_share_the_follower_throttle() {
+    share_throttle("follower", &[&[1, 3], &[2, 3], &[1, 3], &[2, 3], &[1, 3], &[2, 3]]);
+}
+
+#[test]
+fn partitions_and_followers_share_the_leader_throttle() {
+    share_throttle("leader", &[&[1, 2], &[1, 3], &[1, 2], &[1, 3], &[1, 2], &[1, 3]]);
 }
 
 #[test]

@@ -18,7 +18,11 @@ use super::*;
 
 /// Starts a cluster whose tiered topic has `count` partitions on broker 1, which has one shard.
 fn with_partitions(count: i32, configs: &[(&'static str, &'static str)]) -> Cluster {
-    let mut cluster = tiered_cluster(1, &[1], configs);
+    with_shards(1, count, configs)
+}
+
+fn with_shards(shard_count: u16, count: i32, configs: &[(&'static str, &'static str)]) -> Cluster {
+    let mut cluster = tiered_cluster(shard_count, &[1], configs);
     for partition_id in 1..count {
         let record = PartitionRecord {
             topic_id: cluster.id(0).topic_id.0,
@@ -75,12 +79,16 @@ fn full_fetch_does_not_read_its_other_partitions_one_after_another() {
 
 #[test]
 fn partitions_take_turns_under_the_copy_quota() {
-    let cluster = &mut with_partitions(3, &[("remote.log.manager.copy.max.bytes.per.second", "5")]);
-    (0..4).for_each(|_| write_to_each(cluster, 3));
-    while objects(cluster, ".log").len() < 4 {
-        cluster.advance(seconds(1));
+    for shard_count in [1, 3] {
+        let cluster =
+            &mut with_shards(shard_count, 3, &[("remote.log.manager.copy.max.bytes.per.second", "5")]);
+        (0..4).for_each(|_| write_to_each(cluster, 3));
+        while objects(cluster, ".log").len() < 4 {
+            cluster.advance(seconds(1));
+        }
+        let first_segments = objects(cluster, ".log").into_iter().filter(|offset| *offset == 0);
+        assert_eq!(first_segments.count(), 3, "{shard_count} shards");
     }
-    assert_eq!(objects(cluster, ".log").iter().filter(|offset| **offset == 0).count(), 3);
 }
 
 #[test]

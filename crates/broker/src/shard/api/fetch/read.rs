@@ -336,7 +336,7 @@ fn read_local(
 
     // While the replication quota is exceeded, a throttled follower gets no records.
     if is_throttled && fetch_offset < request.upper_bound {
-        fetched.held_until = cx.budgets.replication.leader.exceeded_until(reader.now.mono);
+        fetched.held_until = reader.params.held_until;
     }
 
     let log = partition.get_or_open_log(cx, reader.now)?;
@@ -411,8 +411,10 @@ fn read_remote(
         None if request.offset >= request.upper_bound
             || (request.max_bytes == 0 && !request.min_one_batch) => {}
 
+        None if reader.params.held_until.is_some() => fetched.held_until = reader.params.held_until,
+
         None if reader.may_read_remote => {
-            match partition.prepare_remote_read(
+            match partition.prepare_admitted_remote_read(
                 cx,
                 &reader.params.tenant,
                 request,

@@ -196,8 +196,8 @@ impl ShareSessions {
         Ok(())
     }
 
-    /// Returns the member's session if it is bound to `connection`. So a late request on the member's previous
-    /// connection neither advances nor closes the new session.
+    /// Returns the member's session if it is bound to `connection`. So a late request on the member's
+    /// previous connection neither advances nor closes the new session.
     fn session_on(&mut self, member: &Member, connection: ConnectionId) -> Result<&mut Session, ErrorCode> {
         let session = self.sessions.get_mut(member).filter(|session| session.connection == connection);
         session.ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)

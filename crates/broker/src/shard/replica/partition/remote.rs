@@ -18,6 +18,7 @@ use ottla_storage::remote::{RemoteError, RemoteLog, RemoteRead, RemoteSegment};
 use super::{LogState, Partition};
 use crate::log_event::LogEvent;
 use crate::log_throttle::LogThrottle;
+use crate::quota::wait::QuotaWait;
 use crate::shard::context::ShardContext;
 use crate::shard::job::remote::PermittedRead;
 
@@ -45,6 +46,8 @@ pub(crate) struct RemoteReplica {
     pub verification: CopyVerification,
     /// The reads in flight.
     reads: Vec<ReadInFlight>,
+    /// The wait of the partition's share groups for the quota of remote reads.
+    quota_wait: QuotaWait,
     last_failure: Option<ReadFailure>,
     /// The limit on the log messages about failed reads.
     failure_log: LogThrottle,
@@ -265,6 +268,24 @@ impl Partition {
         is_committed: bool,
         now: Now,
     ) -> Result<RemoteAccess, ErrorCode> {
+        if let Some(remote) = &mut self.remote {
+            if let Some(until) = cx.budgets.remote_read_io.held_until(&mut remote.quota_wait, now.mono) {
+                return Ok(RemoteAccess::Held(until));
+            }
+            remote.quota_wait.end();
+        }
+        self.prepare_admitted_remote_read(cx, tenant, request, is_committed, now)
+    }
+
+    /// Like [`Self::prepare_remote_read`], for a reader that has checked the quota itself.
+    pub fn prepare_admitted_remote_read(
+        &mut self,
+        cx: &ShardContext,
+        tenant: &Tenant,
+        request: ReadRequest,
+        is_committed: bool,
+        now: Now,
+    ) -> Result<RemoteAccess, ErrorCode> {
         let held = Ok(RemoteAccess::Held(now.mono + READ_BACKOFF));
         let is_loaded = self.is_remote_loaded();
 
@@ -297,9 +318,6 @@ impl Partition {
             && failure.expires_at > now.mono
         {
             return Err(failure.error);
-        }
-        if let Some(until) = cx.budgets.remote_read_io.exceeded_until(now.mono) {
-            return Ok(RemoteAccess::Held(until));
         }
 
         let permit =

@@ -6,6 +6,7 @@ use ottla_metadata::image::ConfigResource;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::time::Monotonic;
 
+use crate::quota::wait::QuotaWait;
 use crate::request::RequestContext;
 use crate::security::Principal;
 use crate::shard::context::ShardContext;
@@ -49,13 +50,19 @@ impl DeadLetterUser {
     /// Charges a write of `size` bytes to the user.
     ///
     /// Errors: earlier writes have used up the quota, with the remedy. Nothing is charged in that case.
-    pub fn charge(&self, cx: &ShardContext, size: usize, now: Monotonic) -> Result<(), String> {
+    pub fn charge(
+        &self,
+        cx: &ShardContext,
+        size: usize,
+        wait: &mut QuotaWait,
+        now: Monotonic,
+    ) -> Result<(), String> {
         let Some(FlowUser { name, .. }) = &self.0 else { return Ok(()) };
         let windows = cx.config.quotas.client_windows;
         let quota = cx.budgets.service_writes.quota(&cx.image.client_quotas, windows, name, CLIENT_ID);
         let Some(quota) = quota else { return Ok(()) };
 
-        if quota.is_exceeded(now) {
+        if quota.must_wait(wait, now) {
             return Err(format!(
                 "the dead letters exceed the produce quota of User:{name}, who has named the topic: wait, or \
                  raise that quota"

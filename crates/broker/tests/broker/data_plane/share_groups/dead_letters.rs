@@ -1,7 +1,7 @@
 //! Dead-letter queues (KIP-1191).
 
 use ottla_broker::testkit::metadata::{Topic, broker_config, group_config, topic_config};
-use ottla_broker::testkit::requests::{fetch_from, fetched};
+use ottla_broker::testkit::requests::{fetch_from, fetched, list_offsets, produce_to};
 use ottla_metadata::config::followed::LINK_SCOPE;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::messages::delete_records_request::{
@@ -335,6 +335,55 @@ fn dead_letters_wait_for_the_produce_quota_of_their_user() {
 
     host.publish(&[quota(100.0)]);
     assert_eq!(summary(&mut host), ["0=value", "1=value"]);
+}
+
+/// Returns the entry of a ShareFetch that rejects all records of `data`.
+fn rejection(data: &PartitionData) -> FetchPartition {
+    let batches = data.acquired_records.iter().map(|range| AcknowledgementBatch {
+        first_offset: range.first_offset,
+        last_offset: range.last_offset,
+        acknowledge_types: vec![REJECT],
+    });
+    FetchPartition { partition_index: data.partition_index, acknowledgement_batches: batches.collect() }
+}
+
+#[test]
+fn partitions_share_the_produce_quota_of_their_user() {
+    let mut host = start_without_topic();
+    create_queue(&mut host);
+    let quota = metadata::quota(&[("user", Some("eve"))], "producer_byte_rate", 300.0);
+    host.publish(&[group_config(GROUP, "ottla.flow.user", "User:eve from 10.0.0.1"), quota]);
+
+    let letter_counts = |host: &mut BrokerHost| {
+        [0, 1].map(|index| {
+            let mut request = list_offsets(index, -1);
+            request.topics[0].name = QUEUE.name.to_owned();
+            host.call(&request).topics[0].partitions[0].offset
+        })
+    };
+
+    // Each partition has one rejected record in a second, which is more than the quota allows for both.
+    let mut request = share_fetch("a", 0, &[]);
+    request.topics[0].partitions.push(FetchPartition { partition_index: 1, ..Default::default() });
+    let mut early_counts = [0; 2];
+    for second in 0..400 {
+        for index in [0, 1] {
+            host.call(&produce_to(ORDERS, index, 1, batch(host.now, &["job"])));
+        }
+        let response = host.call_deferred(&request);
+        request.share_session_epoch += 1;
+        request.topics[0].partitions = response.responses[0].partitions.iter().map(rejection).collect();
+
+        host.advance(Duration::from_secs(1));
+        host.run_until_idle();
+        if second == 40 {
+            early_counts = letter_counts(&mut host);
+        }
+    }
+
+    let counts = letter_counts(&mut host);
+    assert!(counts[0] > early_counts[0] + 20, "{early_counts:?}, then {counts:?}");
+    assert!(counts[1] > early_counts[1] + 20, "{early_counts:?}, then {counts:?}");
 }
 
 #[test]
