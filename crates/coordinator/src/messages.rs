@@ -103,11 +103,7 @@ pub(crate) use ottla_protocol::messages::{
         TopicPartitionsInfo as StateTopicPartitions,
     },
     share_group_target_assignment_member_key::ShareGroupTargetAssignmentMemberKey,
-    share_group_target_assignment_member_value::{
-        ShareGroupTargetAssignmentMemberValue, TopicPartition as ShareTargetTopicPartition,
-    },
     share_group_target_assignment_metadata_key::ShareGroupTargetAssignmentMetadataKey,
-    share_group_target_assignment_metadata_value::ShareGroupTargetAssignmentMetadataValue,
     streams_group_current_member_assignment_key::StreamsGroupCurrentMemberAssignmentKey,
     streams_group_current_member_assignment_value::{
         StreamsGroupCurrentMemberAssignmentValue, TaskIds as StreamsCurrentTasks,
@@ -142,7 +138,6 @@ pub(crate) use ottla_protocol::messages::{
         StreamsGroupTargetAssignmentMemberValue, TaskIds as StreamsTargetTasks,
     },
     streams_group_target_assignment_metadata_key::StreamsGroupTargetAssignmentMetadataKey,
-    streams_group_target_assignment_metadata_value::StreamsGroupTargetAssignmentMetadataValue,
     streams_group_topology_description_update_request::StreamsGroupTopologyDescriptionUpdateRequest as StreamsDescriptionUpdateRequest,
     streams_group_topology_description_update_response::StreamsGroupTopologyDescriptionUpdateResponse as StreamsDescriptionUpdateResponse,
     streams_group_topology_key::StreamsGroupTopologyKey,

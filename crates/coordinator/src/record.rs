@@ -18,6 +18,11 @@ pub(crate) fn record(key: &impl CoordinatorKey, value: Option<&impl Message>) ->
     Record { key: encode_key(key), value: value.map(|value| encode_value(value, 0)) }
 }
 
+/// Like [`record`], with the record type of `K`. `key` is a message with the fields of `K`.
+pub(crate) fn record_as<K: CoordinatorKey>(key: &impl Message, value: Option<&impl Message>) -> Record {
+    Record { key: encode(K::RECORD_TYPE, key, 0), value: value.map(|value| encode_value(value, 0)) }
+}
+
 /// Encodes a key after its record type. The bound admits only keys that have a row in the inventory.
 pub(crate) fn encode_key<K: CoordinatorKey>(key: &K) -> Bytes {
     encode(K::RECORD_TYPE, key, 0)

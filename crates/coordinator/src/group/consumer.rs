@@ -29,6 +29,7 @@ use ottla_protocol::types::TopicId;
 use super::config::GroupTimes;
 use super::error::unknown_member;
 use super::modern::{self, MemberTimers, TargetAssignment};
+use change::{Change, OwnChange};
 use change::{Partitions, ResolvedRegex};
 use member::Member;
 
@@ -53,10 +54,8 @@ mod target;
 mod timers;
 mod upgrade;
 
-pub(super) use change::Change;
 pub(super) use describe::GROUP_TYPE as CONSUMER_GROUP_TYPE;
 pub(super) use heartbeat::check_request;
-pub(super) use record::{decode, is_consumer_record};
 pub use regexes::{RegexJob, ResolvedRegexes};
 pub(super) use upgrade::read_assignment;
 

@@ -2,23 +2,33 @@
 //!
 //! The state of a modern group is a set of keyed values, each stored as one record of the log. A
 //! [`Decision`] changes them with the same replay code that loads the log, and keeps the inverse changes, so
-//! that it can be rolled back if the log rejects the records. Each of the three protocols is a separate state
-//! machine, built from the members, target assignment and timers defined here.
+//! that it can be rolled back if the log rejects the records. The records, their replay, the removal of
+//! members and the frame of a heartbeat are the same for all three protocols, and are defined here.
 
+mod change;
 mod decision;
+mod heartbeat;
 mod member;
 mod offsets;
+mod record;
+mod removal;
+mod replay;
 mod static_member;
 mod target;
 mod timers;
 
+pub(super) use change::Change;
 pub(super) use decision::{Decision, GroupUpdate};
-pub(super) use member::{GroupMember, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_STATIC_EPOCH, Member, update_member};
+pub(super) use heartbeat::{HeartbeatIds, KnownEpochs, check_epoch, check_size, updated_setting};
+pub(super) use member::{GroupMember, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_STATIC_EPOCH, Member};
 pub(super) use offsets::{Admission, admit_commit, admit_fetch};
+pub(super) use record::{Decoded, Partitions, Records, decode, partitions_from_value, partitions_value};
+pub(super) use replay::tombstones;
 pub(super) use static_member::{check_instance, check_same_instance, unreleased_instance};
 pub(super) use target::TargetAssignment;
 pub(super) use timers::{MemberTimer, MemberTimers};
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_metadata::delta::MetadataChanges;
@@ -33,34 +43,27 @@ use super::groups::{Group, GroupKind};
 use super::share::ShareGroup;
 use super::snapshot::Observable;
 use super::streams::StreamsGroup;
-use crate::host::Record;
-use crate::memory::{MemoryBudget, adjust};
+use super::topics::TopicsView;
+use crate::memory::MemoryBudget;
 
 /// Initial epoch of a group and of its target assignment, before a record sets them.
 pub(super) const FIRST_EPOCH: i32 = 1;
 
-/// A new value, or a tombstone, for one key of a modern group.
-pub(super) trait GroupChange: Sized {
-    /// Encodes the change as a record of the group `group_id`.
-    fn to_record(&self, group_id: &str) -> Record;
+/// The members of a group of the kind `G`, by member id.
+pub(super) type Members<G> =
+    BTreeMap<Arc<str>, Member<<G as Records>::MemberMetadata, <G as Records>::Current>>;
 
-    /// Returns the estimated bytes that the value occupies in a group; 0 for a tombstone.
-    fn memory_size(&self) -> usize;
-
-    /// Returns `true` if the change deletes its key.
-    fn is_tombstone(&self) -> bool;
-
-    /// Returns `true` for the tombstone of the group's metadata record, which deletes the whole group.
-    fn deletes_group(&self) -> bool;
-
-    /// Returns the tombstones that are always written just before this change: those of a member's current
-    /// and target assignment, if this is the tombstone of its metadata.
-    fn preceding_tombstones(&self) -> Vec<Self>;
+/// The fields that every modern group has.
+pub(super) struct Parts<'a, G: Records> {
+    pub(super) members: &'a mut Members<G>,
+    pub(super) target: &'a mut TargetAssignment<G::Target>,
+    pub(super) timers: &'a mut MemberTimers,
 }
 
 /// A consumer, streams or share group.
-pub(super) trait ModernGroup: GroupKind + Observable {
-    type Change: GroupChange;
+pub(super) trait ModernGroup: GroupKind + Observable + Records {
+    /// The group type on the wire.
+    const GROUP_TYPE: &'static str;
 
     /// An action to take after the records of a decision are committed.
     type FollowUp;
@@ -74,8 +77,27 @@ pub(super) trait ModernGroup: GroupKind + Observable {
     /// Returns the reservation for the group's estimated memory.
     fn memory(&mut self) -> &mut Reservation;
 
-    /// Applies `change` without memory accounting, and returns its inverse. Use [`Self::replay`] instead.
-    fn replay_value(&mut self, change: Self::Change) -> Self::Change;
+    fn members(&self) -> &Members<Self>;
+
+    fn parts(&mut self) -> Parts<'_, Self>;
+
+    /// Returns the estimated bytes that the value of `change` occupies in a group; 0 for a tombstone.
+    fn memory_size_of(change: &Change<Self>) -> usize;
+
+    /// Returns the group's metadata for the new group epoch `epoch`, after members were removed.
+    fn metadata_with_epoch(&self, epoch: i32, topics: &mut TopicsView) -> Self::Metadata;
+
+    /// Replaces the group's metadata, and returns the previous one. Only replay calls this.
+    fn replay_metadata(&mut self, metadata: Option<Arc<Self::Metadata>>) -> Arc<Self::Metadata>;
+
+    /// Applies `change`, and returns its inverse. Only replay calls this.
+    fn replay_own(&mut self, change: Self::OwnChange) -> Self::OwnChange;
+
+    /// Updates the derived state after replay has replaced the metadata `before` of a member.
+    fn on_member_replayed(&mut self, _id: &Arc<str>, _before: Option<&Self::MemberMetadata>) {}
+
+    /// Updates the derived state after replay has replaced the current assignment `before` of a member.
+    fn on_current_replayed(&mut self, _id: &Arc<str>, _before: Option<&Self::Current>) {}
 
     /// Recomputes the group's effective config from the broker's config and the overrides in `image`.
     fn update_config(&mut self, config: &GroupConfigs, image: &MetadataImage);
@@ -83,48 +105,9 @@ pub(super) trait ModernGroup: GroupKind + Observable {
     /// Starts the timers of members that have none, and makes the next heartbeat check the topic metadata.
     /// Called after a load and after a rollback.
     fn resume(&mut self, shared: &mut Shared);
-
-    /// Applies `change` and returns its inverse. This is the only writer of the group's logged state.
-    ///
-    /// Source: the `replay` functions of Kafka `GroupMetadataManager`.
-    fn replay(&mut self, change: Self::Change) -> Self::Change {
-        let added = change.memory_size();
-        let undo = self.replay_value(change);
-        adjust(self.memory(), added, undo.memory_size());
-        undo
-    }
-
-    /// Replays the inverse changes in `undo`, last first. All later changes must be rolled back already.
-    fn roll_back(&mut self, undo: Vec<Self::Change>) {
-        for change in undo.into_iter().rev() {
-            self.replay(change);
-        }
-    }
 }
 
 impl GroupCoordinator {
-    /// Replays one record of a modern group while the log is loading.
-    pub(super) fn load_change<G: ModernGroup>(&mut self, group_id: &str, change: G::Change) {
-        if change.deletes_group() {
-            self.groups.remove::<G>(group_id);
-            return;
-        }
-
-        if !change.is_tombstone() && !self.groups.contains::<G>(group_id) {
-            // This may replace a simple group, which has no record that a tombstone could delete.
-            self.groups.insert(G::new(self.groups.intern(group_id), &self.shared.memory));
-        }
-
-        let Some(group) = self.groups.get_mut::<G>(group_id) else { return };
-
-        // A compaction during the load may remove the first tombstones of a batch, after the values that they
-        // delete have been read (KAFKA-21102).
-        for tombstone in change.preceding_tombstones() {
-            group.replay(tombstone);
-        }
-        group.replay(change);
-    }
-
     /// Starts the sessions of all groups of type `G` after the log is loaded.
     pub(super) fn activate_groups<G: ModernGroup>(&mut self) {
         self.update_configs::<G>();

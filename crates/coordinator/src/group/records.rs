@@ -9,10 +9,11 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use ottla_protocol::wire::{DecodeError, Reader};
 
-use super::consumer::{self, Change, is_consumer_record};
+use super::consumer::ConsumerGroup;
+use super::modern::{self, Change};
 use super::offsets::{CommittedOffset, OffsetKey};
-use super::share::{ShareChange, decode_share, is_share_record};
-use super::streams::{self, is_streams_record};
+use super::share::ShareGroup;
+use super::streams::StreamsGroup;
 use crate::host::Record;
 use crate::messages::{
     GroupMetadataKey, GroupMetadataValue, LegacyOffsetCommitKey, LegacyOffsetCommitValue, OffsetCommitKey,
@@ -53,18 +54,18 @@ pub enum LoadError {
 }
 
 /// A decoded record of `__consumer_offsets`.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Debug)]
 pub(super) enum GroupRecord {
     /// An offset commit, or its tombstone.
     Offset { group: String, topic: String, partition: i32, value: Option<CommittedOffset> },
     /// A generation of a classic group, or the group's tombstone.
     Group { group: String, value: Option<GroupMetadataValue> },
     /// A change of a consumer group.
-    Consumer { group: String, change: Change },
+    Consumer { group: String, change: Change<ConsumerGroup> },
     /// A change of a streams group.
-    Streams { group: String, change: streams::Change },
+    Streams { group: String, change: Change<StreamsGroup> },
     /// A change of a share group.
-    Share { group: String, change: ShareChange },
+    Share { group: String, change: Change<ShareGroup> },
 }
 
 /// Returns the size of an offset's key in bytes: record type, two strings with their lengths, and the
@@ -148,24 +149,26 @@ pub(super) fn decode(
             let value = value.map(decode_value).transpose().map_err(value_error)?;
             GroupRecord::Group { group: key.group, value }
         }
-        _ if is_consumer_record(record_type) => {
-            let decoded = consumer::decode(record_type, &mut reader, value);
-            let (group, change) = decoded.map_err(unreadable)?;
-            GroupRecord::Consumer { group, change }
-        }
-        _ if is_streams_record(record_type) => {
-            let decoded = streams::decode(record_type, &mut reader, value);
-            let (group, change) = decoded.map_err(unreadable)?;
-            GroupRecord::Streams { group, change }
-        }
-        _ if is_share_record(record_type) => {
-            let (group, change) = decode_share(record_type, &mut reader, value).map_err(unreadable)?;
-            GroupRecord::Share { group, change }
-        }
-        _ => return Ok(None),
+        _ => return decode_modern(record_type, &mut reader, value).map_err(unreadable),
     };
 
     Ok(Some(record))
+}
+
+/// Decodes a record of a consumer, streams or share group. Returns `None` for another record type.
+fn decode_modern(
+    record_type: i16,
+    key: &mut Reader<'_>,
+    value: Option<&[u8]>,
+) -> Result<Option<GroupRecord>, Unreadable> {
+    if let Some((group, change)) = modern::decode(record_type, key, value)? {
+        return Ok(Some(GroupRecord::Consumer { group, change }));
+    }
+    if let Some((group, change)) = modern::decode(record_type, key, value)? {
+        return Ok(Some(GroupRecord::Streams { group, change }));
+    }
+    let decoded = modern::decode(record_type, key, value)?;
+    Ok(decoded.map(|(group, change)| GroupRecord::Share { group, change }))
 }
 
 impl From<OffsetCommitValue> for CommittedOffset {

@@ -19,7 +19,6 @@ use ottla_metadata::api_error::ApiError;
 use ottla_protocol::budget::Reservation;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::types::TopicId;
 
 use super::config::GroupTimes;
 use super::error::{not_found, unknown_member};
@@ -44,14 +43,10 @@ mod snapshot;
 mod state_partitions;
 mod target;
 
-pub(super) use change::Change as ShareChange;
+pub(super) use super::modern::Partitions;
 pub(super) use describe::GROUP_TYPE as SHARE_GROUP_TYPE;
 pub(super) use heartbeat::check_request as check_share_request;
 pub use jobs::{ShareJob, ShareJobToken, ShareOperation};
-pub(super) use record::{decode as decode_share, is_share_record};
-
-/// Partitions by topic. Every topic has at least one partition.
-pub(super) type Partitions = BTreeMap<TopicId, BTreeSet<i32>>;
 
 /// Estimated bytes of a group without its id and records, with the first nodes of its maps.
 const GROUP_SIZE: usize = 3_000;

@@ -26,6 +26,7 @@ use super::error::unknown_member;
 use super::modern::{self, MemberTimers, TargetAssignment};
 use crate::messages::{StreamsGroupMetadataValue, StreamsGroupTopologyValue};
 use crate::timers::Timer;
+use change::{Change, OwnChange};
 use config::EffectiveConfig;
 use description::DescriptionState;
 use member::Member;
@@ -57,10 +58,8 @@ mod tasks;
 mod timers;
 mod topology;
 
-pub(super) use change::Change;
 pub(super) use describe::GROUP_TYPE as STREAMS_GROUP_TYPE;
 pub(super) use description::update_response;
-pub(super) use record::{decode, is_streams_record};
 pub use request::check_description_update;
 pub(super) use request::check_request;
 

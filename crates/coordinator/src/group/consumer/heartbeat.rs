@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
 
-use super::super::coordinator::{GroupCoordinator, Reply, Shared};
+use super::super::coordinator::{GroupCoordinator, Shared};
 use super::super::error::not_found;
 use super::super::groups::Group;
 use super::super::interface::{GroupResponse, RequestContext};
-use super::super::modern::{GroupUpdate, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_STATIC_EPOCH};
+use super::super::modern::{
+    self, GroupUpdate, HeartbeatIds, JOIN_EPOCH, KnownEpochs, LEAVE_EPOCH, LEAVE_STATIC_EPOCH,
+};
 use super::super::rebalances::RebalanceCause;
 use super::super::snapshot::Observable;
 use super::super::topics::TopicsView;
@@ -57,27 +59,11 @@ impl GroupCoordinator {
         request: &ConsumerGroupHeartbeatRequest,
     ) -> Result<(), ApiError> {
         let is_joining = request.member_epoch == JOIN_EPOCH;
-        let mut update = self.open_consumer_group(&request.group_id, is_joining)?;
-
-        let Self { groups, shared, topics, .. } = self;
-        let group =
-            groups.get_mut::<ConsumerGroup>(&update.group).expect("the group exists or was just created");
-        let mut decision = Decision::new(group);
-        let result = Heartbeat { shared, topics, context, request }.decide(&mut decision);
-        update.append(decision);
-
-        match result {
-            Ok(response) => {
-                let response = GroupResponse::ConsumerGroupHeartbeat(response);
-                update.reply = Some(Reply { token, api_version: context.api_version, response });
-                self.write_update(update);
-                Ok(())
-            }
-            Err(error) => {
-                self.roll_back(update, error.code);
-                Err(error)
-            }
-        }
+        let update = self.open_consumer_group(&request.group_id, is_joining)?;
+        self.decide_heartbeat(update, token, context, |decision, shared, topics| {
+            let response = Heartbeat { shared, topics, context, request }.decide(decision)?;
+            Ok(GroupResponse::ConsumerGroupHeartbeat(response))
+        })
     }
 
     /// Starts an update of the request's group. A joining member creates the group if needed, or upgrades a
@@ -123,25 +109,18 @@ fn check(
     assignors: &[String],
 ) -> Result<(), ApiError> {
     let invalid = |message: &str| Err(ApiError::invalid_request(message));
-    let is_blank = |text: Option<&str>| text.is_some_and(|text| text.trim().is_empty());
-
     let epoch = request.member_epoch;
 
     // In version 0 the coordinator generates the id, so a joining member has none. Like Kafka, that version
     // does not require it for a static member's temporary leave (`LEAVE_STATIC_EPOCH`) either.
     let needs_id = api_version >= MEMBER_ID_REQUIRED_FROM || epoch > JOIN_EPOCH || epoch == LEAVE_EPOCH;
-    if needs_id && is_blank(Some(&request.member_id)) {
-        return invalid("MemberId can't be empty.");
-    }
-    if is_blank(Some(&request.group_id)) {
-        return invalid("GroupId can't be empty.");
-    }
-    if is_blank(request.instance_id.as_deref()) {
-        return invalid("InstanceId can't be empty.");
-    }
-    if is_blank(request.rack_id.as_deref()) {
-        return invalid("RackId can't be empty.");
-    }
+    let ids = HeartbeatIds {
+        member_id: needs_id.then_some(request.member_id.as_str()),
+        group_id: &request.group_id,
+        instance_id: request.instance_id.as_deref(),
+        rack_id: request.rack_id.as_deref(),
+    };
+    ids.check()?;
 
     match epoch {
         JOIN_EPOCH if request.rebalance_timeout_ms == -1 => {
@@ -408,37 +387,18 @@ impl ConsumerGroup {
     ) -> Result<(), ApiError> {
         let is_rejoining =
             instance_id.is_some_and(|instance_id| self.static_members.contains_key(instance_id));
-        if self.members.len() < size_max || self.members.contains_key(member_id) || is_rejoining {
-            return Ok(());
-        }
-        Err(ApiError::new(
-            ErrorCode::GROUP_MAX_SIZE_REACHED,
-            format!("The consumer group has reached its maximum capacity of {size_max} members."),
-        ))
+        if is_rejoining { Ok(()) } else { modern::check_size(self, member_id, size_max) }
     }
 }
 
-/// Checks the member epoch of a request. The previous epoch is accepted if the member may have missed the
-/// response with the current one. Source: Kafka `throwIfConsumerGroupMemberEpochIsInvalid`.
+/// Checks the member epoch of a request, in which the member reports `owned`.
 fn check_epoch(
     current: &CurrentAssignment,
     epoch: i32,
     owned: Option<&[HeartbeatTopicPartitions]>,
 ) -> Result<(), ApiError> {
-    let known = current.member_epoch;
-    let is_previous = epoch == current.previous_member_epoch && is_subset(owned, &current.assigned);
-    if epoch == JOIN_EPOCH || epoch == known || (epoch < known && is_previous) {
-        return Ok(());
-    }
-
-    let which = if epoch > known { "greater" } else { "smaller" };
-    Err(ApiError::new(
-        ErrorCode::FENCED_MEMBER_EPOCH,
-        format!(
-            "The consumer group member has a {which} member epoch ({epoch}) than the one known by the group \
-             coordinator ({known}). The member must abandon all its partitions and rejoin."
-        ),
-    ))
+    let previous = is_subset(owned, &current.assigned).then_some(current.previous_member_epoch);
+    modern::check_epoch::<ConsumerGroup>(&KnownEpochs { current: current.member_epoch, previous }, epoch)
 }
 
 fn assignment(assigned: &HeldPartitions) -> HeartbeatAssignment {

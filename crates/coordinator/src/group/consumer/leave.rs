@@ -10,6 +10,7 @@ use super::super::coordinator::{GroupCoordinator, Reply};
 use super::super::interface::{GroupResponse, RequestContext};
 use super::super::modern::{GroupUpdate, LEAVE_STATIC_EPOCH};
 use super::super::rebalances::{RebalanceCause, RebalanceEvent};
+use super::change::OwnChange;
 use super::describe::GROUP_TYPE;
 use super::member::{CurrentAssignment, HeldPartitions, Member};
 use super::{Change, ConsumerGroup, Decision};
@@ -82,27 +83,17 @@ impl GroupCoordinator {
                 if let Some(regex) = regex {
                     regexes.insert(regex.to_owned());
                 }
-                decision.remove_member(member_id);
-                decision.group.timers.cancel_member(shared, member_id);
+                decision.remove_member(shared, member_id);
             }
 
             // Delete the resolution of each expression that has lost its last subscriber.
             for regex in regexes {
                 if !decision.group.subscribed_regexes.contains_key(&regex) {
-                    decision.apply(Change::Regex(regex.into(), None));
+                    decision.apply(Change::Own(OwnChange::Regex(regex.into(), None)));
                 }
             }
 
-            // The new epoch makes a later heartbeat compute a target assignment without these members.
-            let hash = decision.group.topics_hash(topics);
-            let epoch = decision.group.group_epoch.saturating_add(1);
-            decision.apply(Change::Group(Some((epoch, hash))));
-
-            // An empty group has nothing to assign. Without a timestamp, the assignment interval does not
-            // delay its next member (KAFKA-20442).
-            if decision.group.is_empty() {
-                decision.apply(Change::TargetEpoch(Some((epoch, 0))));
-            }
+            decision.finish_removals(topics);
         }
 
         let update = decision.into_update(reply);

@@ -9,8 +9,7 @@ use ottla_protocol::types::TopicId;
 use super::super::modern::{self, Admission};
 use super::super::offsets::Committer;
 use super::member::{HeldPartitions, Member};
-use super::record::to_record;
-use super::{Change, ConsumerGroup};
+use super::{Change, ConsumerGroup, OwnChange};
 use crate::host::Record;
 use crate::messages::ErrorCode;
 
@@ -26,17 +25,10 @@ impl ConsumerGroup {
     }
 
     /// Returns the tombstones of all records of the group, in Kafka's order.
-    /// Source: Kafka `ConsumerGroup.createGroupTombstoneRecords`.
     pub(in super::super) fn tombstones(&self) -> Vec<Record> {
-        let members = || self.members.keys().map(Arc::clone);
-        let changes = members()
-            .map(|id| Change::Current(id, None))
-            .chain(members().map(|id| Change::Target(id, None)))
-            .chain([Change::TargetEpoch(None)])
-            .chain(members().map(|id| Change::Member(id, None)))
-            .chain(self.regexes.keys().map(|regex| Change::Regex(Arc::clone(regex), None)))
-            .chain([Change::SubscriptionMetadata(false), Change::Group(None)]);
-        changes.map(|change| to_record(&self.id, &change)).collect()
+        let regexes = self.regexes.keys().map(|regex| OwnChange::Regex(Arc::clone(regex), None));
+        let own = regexes.chain([OwnChange::SubscriptionMetadata(false)]).map(Change::Own);
+        modern::tombstones(self, own.chain([Change::Group(None)]))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Encoding of consumer group records, in the versions that Kafka 4.3.1 writes.
+//! Encoding of the values of consumer groups, in the versions that Kafka 4.3.1 writes.
 //! Source: Kafka `GroupCoordinatorRecordHelpers`, `GroupCoordinatorRecordSerde`.
 
 use std::collections::BTreeMap;
@@ -9,63 +9,87 @@ use ottla_protocol::message::StoredRecord;
 use ottla_protocol::types::TopicId;
 use ottla_protocol::wire::Reader;
 
-use super::change::{Change, MemberMetadata, Partitions, ResolvedRegex};
+use super::super::modern::{self, Decoded, Records};
+use super::ConsumerGroup;
+use super::change::{MemberMetadata, Metadata, OwnChange, Partitions, ResolvedRegex};
 use super::member::{CurrentAssignment, HeldPartitions, MemberState};
 use crate::host::Record;
 use crate::messages::{
     ConsumerGroupCurrentMemberAssignmentKey, ConsumerGroupCurrentMemberAssignmentValue,
-    ConsumerGroupMemberMetadataKey, ConsumerGroupMetadataKey, ConsumerGroupMetadataValue,
-    ConsumerGroupPartitionMetadataKey, ConsumerGroupPartitionMetadataValue,
-    ConsumerGroupRegularExpressionKey, ConsumerGroupRegularExpressionValue,
-    ConsumerGroupTargetAssignmentMemberKey, ConsumerGroupTargetAssignmentMemberValue,
-    ConsumerGroupTargetAssignmentMetadataKey, ConsumerGroupTargetAssignmentMetadataValue,
-    CurrentTopicPartitions, TargetTopicPartition,
+    ConsumerGroupMemberMetadataKey, ConsumerGroupMetadataKey, ConsumerGroupPartitionMetadataKey,
+    ConsumerGroupPartitionMetadataValue, ConsumerGroupRegularExpressionKey,
+    ConsumerGroupRegularExpressionValue, ConsumerGroupTargetAssignmentMemberKey,
+    ConsumerGroupTargetAssignmentMemberValue, ConsumerGroupTargetAssignmentMetadataKey,
+    CurrentTopicPartitions,
 };
 use crate::record::{Unreadable, read_key, read_value, record};
 
-/// Encodes a change of `group`.
-pub(super) fn to_record(group: &str, change: &Change) -> Record {
-    let group_id = group.to_owned();
-    match change {
-        Change::Group(value) => record(
-            &ConsumerGroupMetadataKey { group_id },
-            value.map(|(epoch, metadata_hash)| ConsumerGroupMetadataValue { epoch, metadata_hash }).as_ref(),
-        ),
-        Change::SubscriptionMetadata(exists) => record(
-            &ConsumerGroupPartitionMetadataKey { group_id },
-            exists.then(ConsumerGroupPartitionMetadataValue::default).as_ref(),
-        ),
-        Change::Member(member_id, value) => record(
-            &ConsumerGroupMemberMetadataKey { group_id, member_id: member_id.to_string() },
-            value.as_deref(),
-        ),
-        Change::TargetEpoch(value) => {
-            let value = value.map(|(assignment_epoch, assignment_timestamp)| {
-                ConsumerGroupTargetAssignmentMetadataValue { assignment_epoch, assignment_timestamp }
-            });
-            record(&ConsumerGroupTargetAssignmentMetadataKey { group_id }, value.as_ref())
-        }
-        Change::Target(member_id, value) => record(
-            &ConsumerGroupTargetAssignmentMemberKey { group_id, member_id: member_id.to_string() },
-            value.as_deref().map(target_value).as_ref(),
-        ),
-        Change::Current(member_id, value) => record(
-            &ConsumerGroupCurrentMemberAssignmentKey { group_id, member_id: member_id.to_string() },
-            value.as_deref().map(current_value).as_ref(),
-        ),
-        Change::Regex(regex, value) => record(
-            &ConsumerGroupRegularExpressionKey { group_id, regular_expression: regex.to_string() },
-            value.as_deref().map(regex_value).as_ref(),
-        ),
-    }
-}
+impl Records for ConsumerGroup {
+    type Metadata = Metadata;
+    type MemberMetadata = MemberMetadata;
+    type Target = Partitions;
+    type Current = CurrentAssignment;
+    type OwnChange = OwnChange;
 
-fn target_value(partitions: &Partitions) -> ConsumerGroupTargetAssignmentMemberValue {
-    let topics = partitions.iter().map(|(topic_id, partitions)| TargetTopicPartition {
-        topic_id: topic_id.0,
-        partitions: partitions.iter().copied().collect(),
-    });
-    ConsumerGroupTargetAssignmentMemberValue { topic_partitions: topics.collect() }
+    type MetadataKey = ConsumerGroupMetadataKey;
+    type MemberKey = ConsumerGroupMemberMetadataKey;
+    type TargetEpochKey = ConsumerGroupTargetAssignmentMetadataKey;
+    type TargetKey = ConsumerGroupTargetAssignmentMemberKey;
+    type CurrentKey = ConsumerGroupCurrentMemberAssignmentKey;
+    type TargetValue = ConsumerGroupTargetAssignmentMemberValue;
+    type CurrentValue = ConsumerGroupCurrentMemberAssignmentValue;
+
+    fn target_value(target: &Self::Target) -> Self::TargetValue {
+        modern::partitions_value(target)
+    }
+
+    fn target_from_value(value: Self::TargetValue) -> Self::Target {
+        modern::partitions_from_value(value)
+    }
+
+    fn current_value(current: &CurrentAssignment) -> Self::CurrentValue {
+        current_value(current)
+    }
+
+    fn current_from_value(value: Self::CurrentValue) -> CurrentAssignment {
+        current_from_value(value)
+    }
+
+    fn is_own_tombstone(change: &OwnChange) -> bool {
+        matches!(change, OwnChange::SubscriptionMetadata(false) | OwnChange::Regex(_, None))
+    }
+
+    fn own_record(group_id: String, change: &OwnChange) -> Record {
+        match change {
+            OwnChange::SubscriptionMetadata(exists) => record(
+                &ConsumerGroupPartitionMetadataKey { group_id },
+                exists.then(ConsumerGroupPartitionMetadataValue::default).as_ref(),
+            ),
+            OwnChange::Regex(regex, value) => record(
+                &ConsumerGroupRegularExpressionKey { group_id, regular_expression: regex.to_string() },
+                value.as_deref().map(regex_value).as_ref(),
+            ),
+        }
+    }
+
+    fn decode_own(
+        record_type: i16,
+        key: &mut Reader<'_>,
+        value: Option<&[u8]>,
+    ) -> Result<Option<Decoded<OwnChange>>, Unreadable> {
+        Ok(match record_type {
+            ConsumerGroupPartitionMetadataKey::RECORD_TYPE => {
+                let key: ConsumerGroupPartitionMetadataKey = read_key(key)?;
+                Some((key.group_id, OwnChange::SubscriptionMetadata(value.is_some())))
+            }
+            ConsumerGroupRegularExpressionKey::RECORD_TYPE => {
+                let key: ConsumerGroupRegularExpressionKey = read_key(key)?;
+                let value = read_value(value)?.map(regex_from_value).map(Arc::new);
+                Some((key.group_id, OwnChange::Regex(key.regular_expression.into(), value)))
+            }
+            _ => None,
+        })
+    }
 }
 
 fn current_value(current: &CurrentAssignment) -> ConsumerGroupCurrentMemberAssignmentValue {
@@ -92,72 +116,6 @@ fn regex_value(resolved: &ResolvedRegex) -> ConsumerGroupRegularExpressionValue 
         version: resolved.version,
         timestamp: resolved.timestamp_ms,
     }
-}
-
-/// Returns `true` if `record_type` belongs to consumer groups.
-pub(in super::super) fn is_consumer_record(record_type: i16) -> bool {
-    [
-        ConsumerGroupMetadataKey::RECORD_TYPE,
-        ConsumerGroupPartitionMetadataKey::RECORD_TYPE,
-        ConsumerGroupMemberMetadataKey::RECORD_TYPE,
-        ConsumerGroupTargetAssignmentMetadataKey::RECORD_TYPE,
-        ConsumerGroupTargetAssignmentMemberKey::RECORD_TYPE,
-        ConsumerGroupCurrentMemberAssignmentKey::RECORD_TYPE,
-        ConsumerGroupRegularExpressionKey::RECORD_TYPE,
-    ]
-    .contains(&record_type)
-}
-
-/// Decodes a consumer group record into its group id and change. `key` is positioned after the record type.
-/// The caller has checked [`is_consumer_record`], so the last arm matches the one remaining type.
-pub(in super::super) fn decode(
-    record_type: i16,
-    key: &mut Reader<'_>,
-    value: Option<&[u8]>,
-) -> Result<(String, Change), Unreadable> {
-    Ok(match record_type {
-        ConsumerGroupMetadataKey::RECORD_TYPE => {
-            let key: ConsumerGroupMetadataKey = read_key(key)?;
-            let value = read_value(value)?;
-            let value = value.map(|value: ConsumerGroupMetadataValue| (value.epoch, value.metadata_hash));
-            (key.group_id, Change::Group(value))
-        }
-        ConsumerGroupPartitionMetadataKey::RECORD_TYPE => {
-            let key: ConsumerGroupPartitionMetadataKey = read_key(key)?;
-            (key.group_id, Change::SubscriptionMetadata(value.is_some()))
-        }
-        ConsumerGroupMemberMetadataKey::RECORD_TYPE => {
-            let key: ConsumerGroupMemberMetadataKey = read_key(key)?;
-            let value: Option<MemberMetadata> = read_value(value)?;
-            (key.group_id, Change::Member(key.member_id.into(), value.map(Arc::new)))
-        }
-        ConsumerGroupTargetAssignmentMetadataKey::RECORD_TYPE => {
-            let key: ConsumerGroupTargetAssignmentMetadataKey = read_key(key)?;
-            let value: Option<ConsumerGroupTargetAssignmentMetadataValue> = read_value(value)?;
-            let value = value.map(|value| (value.assignment_epoch, value.assignment_timestamp));
-            (key.group_id, Change::TargetEpoch(value))
-        }
-        ConsumerGroupTargetAssignmentMemberKey::RECORD_TYPE => {
-            let key: ConsumerGroupTargetAssignmentMemberKey = read_key(key)?;
-            let value = read_value(value)?.map(target_from_value).map(Arc::new);
-            (key.group_id, Change::Target(key.member_id.into(), value))
-        }
-        ConsumerGroupCurrentMemberAssignmentKey::RECORD_TYPE => {
-            let key: ConsumerGroupCurrentMemberAssignmentKey = read_key(key)?;
-            let value = read_value(value)?.map(current_from_value).map(Arc::new);
-            (key.group_id, Change::Current(key.member_id.into(), value))
-        }
-        _ => {
-            let key: ConsumerGroupRegularExpressionKey = read_key(key)?;
-            let value = read_value(value)?.map(regex_from_value).map(Arc::new);
-            (key.group_id, Change::Regex(key.regular_expression.into(), value))
-        }
-    })
-}
-
-fn target_from_value(value: ConsumerGroupTargetAssignmentMemberValue) -> Partitions {
-    let topics = value.topic_partitions.into_iter().filter(|topic| !topic.partitions.is_empty());
-    topics.map(|topic| (TopicId(topic.topic_id), topic.partitions.into_iter().collect())).collect_map()
 }
 
 fn current_from_value(value: ConsumerGroupCurrentMemberAssignmentValue) -> CurrentAssignment {

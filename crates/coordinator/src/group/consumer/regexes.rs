@@ -13,6 +13,7 @@ use ottla_protocol::collect::CollectTree;
 use super::super::coordinator::{GroupCoordinator, Shared};
 use super::super::interface::{Effect, RequestContext, Requester};
 use super::super::topics::TopicsView;
+use super::change::OwnChange;
 use super::change::ResolvedRegex;
 use super::{Change, ConsumerGroup, Decision};
 use crate::journal::DECISION_SIZE_MAX;
@@ -162,7 +163,7 @@ impl Decision<'_> {
             if let Some(before) = before
                 && !self.group.subscribed_regexes.contains_key(before)
             {
-                self.apply(Change::Regex(before.into(), None));
+                self.apply(Change::Own(OwnChange::Regex(before.into(), None)));
             }
 
             // The counts already include this member. The first subscriber of an expression has it validated
@@ -236,7 +237,7 @@ impl GroupCoordinator {
                 // the epoch, and their target may have partitions of an earlier subscription (KAFKA-21409).
                 let before = decision.group.regexes.get(&regex);
                 let differs = before.is_none_or(|before| before.topics != resolved.topics);
-                let change = Change::Regex(regex, Some(resolved));
+                let change = Change::Own(OwnChange::Regex(regex, Some(resolved)));
                 is_changed |=
                     decision.try_apply([change], &self.shared.memory, Growth::Existing).is_ok() && differs;
             }

@@ -1,4 +1,5 @@
-//! Replay of records, the only writer of a consumer group's logged state.
+//! The part of replay that is particular to consumer groups: their own values, and the state derived from
+//! records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,9 +11,10 @@ use ottla_protocol::collect::CollectTree;
 use super::super::config::{GroupConfigs, GroupTimes};
 use super::super::coordinator::{Done, Shared};
 use super::super::modern::{
-    FIRST_EPOCH, GroupUpdate, MemberTimers, ModernGroup, TargetAssignment, update_member,
+    FIRST_EPOCH, GroupUpdate, MemberTimers, Members, ModernGroup, Parts, TargetAssignment,
 };
-use super::change::{Change, MemberMetadata, ResolvedRegex};
+use super::super::topics::TopicsView;
+use super::change::{self, Change, MemberMetadata, Metadata, OwnChange, ResolvedRegex};
 use super::classic_members::ClassicJoin;
 use super::config::group_times;
 use super::member::{CurrentAssignment, regex_of};
@@ -24,7 +26,8 @@ use crate::messages::ClassicMemberMetadata;
 const SUBSCRIBED_TOPIC_SIZE: usize = 100;
 
 impl ModernGroup for ConsumerGroup {
-    type Change = Change;
+    const GROUP_TYPE: &'static str = super::describe::GROUP_TYPE;
+
     type FollowUp = ClassicJoin;
 
     fn new(id: Arc<str>, budget: &MemoryBudget) -> Self {
@@ -59,32 +62,67 @@ impl ModernGroup for ConsumerGroup {
         &mut self.memory
     }
 
-    fn replay_value(&mut self, change: Change) -> Change {
+    fn members(&self) -> &Members<Self> {
+        &self.members
+    }
+
+    fn parts(&mut self) -> Parts<'_, Self> {
+        Parts { members: &mut self.members, target: &mut self.target, timers: &mut self.timers }
+    }
+
+    fn memory_size_of(change: &Change) -> usize {
+        change::memory_size(change)
+    }
+
+    fn metadata_with_epoch(&self, epoch: i32, topics: &mut TopicsView) -> Metadata {
+        Metadata { epoch, metadata_hash: self.topics_hash(topics) }
+    }
+
+    fn replay_metadata(&mut self, metadata: Option<Arc<Metadata>>) -> Arc<Metadata> {
+        let before = Metadata { epoch: self.group_epoch, metadata_hash: self.metadata_hash };
+        self.group_epoch = metadata.as_ref().map_or(FIRST_EPOCH, |metadata| metadata.epoch);
+        self.metadata_hash = metadata.map_or(0, |metadata| metadata.metadata_hash);
+        Arc::new(before)
+    }
+
+    fn replay_own(&mut self, change: OwnChange) -> OwnChange {
         match change {
-            Change::Group(value) => {
-                let before = Some((self.group_epoch, self.metadata_hash));
-                (self.group_epoch, self.metadata_hash) = value.unwrap_or((FIRST_EPOCH, 0));
-                Change::Group(before)
-            }
-            Change::SubscriptionMetadata(exists) => {
-                Change::SubscriptionMetadata(std::mem::replace(&mut self.has_subscription_metadata, exists))
-            }
-            Change::Member(id, metadata) => {
-                let before = self.replay_metadata(&id, metadata);
-                Change::Member(id, before)
-            }
-            Change::TargetEpoch(value) => Change::TargetEpoch(self.target.replay_epoch(value)),
-            Change::Target(id, target) => {
-                let before = self.target.replay_member(&id, target);
-                Change::Target(id, before)
-            }
-            Change::Current(id, current) => {
-                let before = self.replay_current(&id, current.as_ref());
-                Change::Current(id, before)
-            }
-            Change::Regex(regex, resolved) => {
+            OwnChange::SubscriptionMetadata(exists) => OwnChange::SubscriptionMetadata(std::mem::replace(
+                &mut self.has_subscription_metadata,
+                exists,
+            )),
+            OwnChange::Regex(regex, resolved) => {
                 let before = self.replay_regex(&regex, resolved);
-                Change::Regex(regex, before)
+                OwnChange::Regex(regex, before)
+            }
+        }
+    }
+
+    fn on_member_replayed(&mut self, id: &Arc<str>, before: Option<&MemberMetadata>) {
+        if let Some(metadata) = self.members.get(id).and_then(|member| member.metadata.clone()) {
+            self.count(id, &metadata);
+        }
+        if let Some(before) = before {
+            self.uncount(id, before);
+        }
+    }
+
+    fn on_current_replayed(&mut self, id: &Arc<str>, before: Option<&CurrentAssignment>) {
+        // Remove only the entries that still name this member. If the record of another member has claimed a
+        // partition in the meantime, that member stays its owner.
+        for (topic, partitions) in before.iter().flat_map(|before| before.held()) {
+            for partition in partitions.keys() {
+                let key = (*topic, *partition);
+                if self.owners.get(&key).is_some_and(|owner| owner == id) {
+                    self.owners.remove(&key);
+                }
+            }
+        }
+
+        let current = self.members.get(id).and_then(|member| member.current.as_ref());
+        for (topic, partitions) in current.iter().flat_map(|current| current.held()) {
+            for partition in partitions.keys() {
+                self.owners.insert((*topic, *partition), Arc::clone(id));
             }
         }
     }
@@ -104,52 +142,6 @@ impl ModernGroup for ConsumerGroup {
 }
 
 impl ConsumerGroup {
-    /// Replaces a member's metadata, updates the state that is derived from it, and returns the previous one.
-    fn replay_metadata(
-        &mut self,
-        id: &Arc<str>,
-        metadata: Option<Arc<MemberMetadata>>,
-    ) -> Option<Arc<MemberMetadata>> {
-        if let Some(metadata) = &metadata {
-            self.count(id, metadata);
-        }
-        let before =
-            update_member(&mut self.members, id, |member| std::mem::replace(&mut member.metadata, metadata));
-        if let Some(before) = &before {
-            self.uncount(id, before);
-        }
-        before
-    }
-
-    /// Replaces a member's current assignment, updates `owners`, and returns the previous assignment.
-    fn replay_current(
-        &mut self,
-        id: &Arc<str>,
-        current: Option<&Arc<CurrentAssignment>>,
-    ) -> Option<Arc<CurrentAssignment>> {
-        let before = update_member(&mut self.members, id, |member| {
-            std::mem::replace(&mut member.current, current.cloned())
-        });
-
-        // Remove only the entries that still name this member. If the record of another member has claimed a
-        // partition in the meantime, that member stays its owner.
-        for (topic, partitions) in before.iter().flat_map(|before| before.held()) {
-            for partition in partitions.keys() {
-                let key = (*topic, *partition);
-                if self.owners.get(&key).is_some_and(|owner| owner == id) {
-                    self.owners.remove(&key);
-                }
-            }
-        }
-
-        for (topic, partitions) in current.iter().flat_map(|current| current.held()) {
-            for partition in partitions.keys() {
-                self.owners.insert((*topic, *partition), Arc::clone(id));
-            }
-        }
-        before
-    }
-
     /// Replaces the resolution of `regex`, updates the topics' counts, and returns the previous resolution.
     fn replay_regex(
         &mut self,

@@ -9,7 +9,7 @@ use super::super::modern::{
 };
 use super::super::rebalances::RebalanceEvent;
 use super::member::{CurrentAssignment, Member};
-use super::{Change, ConsumerGroup, Decision};
+use super::{ConsumerGroup, Decision};
 
 impl ConsumerGroup {
     /// Returns `true` if `member_id` owns `instance_id` in the consumer protocol, and has not left. Such a
@@ -65,23 +65,14 @@ impl Decision<'_> {
             previous_member_epoch: JOIN_EPOCH,
             ..old.current().clone()
         };
-        let new =
-            Member { metadata: Some(Arc::new(old.metadata().clone())), current: Some(Arc::new(current)) };
-
-        let target = self.group.target.get(&old_id);
-        self.remove_member(&old_id);
-        self.apply(Change::Member(Arc::clone(&member_id), new.metadata.clone()));
-        self.apply(Change::Target(Arc::clone(&member_id), Some(target)));
-        self.apply(Change::Current(Arc::clone(&member_id), new.current.clone()));
+        let metadata = Arc::new(old.metadata().clone());
+        let current = Arc::new(current);
+        let new = Member { metadata: Some(Arc::clone(&metadata)), current: Some(Arc::clone(&current)) };
+        for change in self.replacement(&old_id, &member_id, metadata, current) {
+            self.apply(change);
+        }
 
         self.rebalances.push(RebalanceEvent::static_replacement(&*self.group, &member_id));
         Ok((member_id, new))
-    }
-
-    /// Writes the tombstones of a member.
-    pub(super) fn remove_member(&mut self, member_id: &Arc<str>) {
-        self.apply(Change::Current(Arc::clone(member_id), None));
-        self.apply(Change::Target(Arc::clone(member_id), None));
-        self.apply(Change::Member(Arc::clone(member_id), None));
     }
 }

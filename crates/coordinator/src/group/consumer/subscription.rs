@@ -7,6 +7,8 @@ use ottla_protocol::types::TopicId;
 
 use super::super::rebalances::RebalanceCause;
 use super::super::topics::TopicsView;
+use super::change::OwnChange;
+use super::change::new_epoch;
 use super::member::Member;
 use super::{Change, ConsumerGroup, Decision};
 
@@ -67,13 +69,13 @@ impl Decision<'_> {
         if is_changed || hash != self.group.metadata_hash {
             self.add_default_cause(RebalanceCause::TopicsChanged);
             let epoch = self.group.group_epoch.saturating_add(1);
-            self.apply(Change::Group(Some((epoch, hash))));
+            self.apply(new_epoch(epoch, hash));
         }
 
         self.group.checked_topics = Some(topics.version());
 
         if self.group.has_subscription_metadata {
-            self.apply(Change::SubscriptionMetadata(false));
+            self.apply(Change::Own(OwnChange::SubscriptionMetadata(false)));
         }
     }
 }

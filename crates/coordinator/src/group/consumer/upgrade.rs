@@ -18,6 +18,7 @@ use super::super::coordinator::{GroupCoordinator, Shared};
 use super::super::error::not_found;
 use super::super::modern::{FIRST_EPOCH, GroupUpdate, ModernGroup};
 use super::super::topics::TopicsView;
+use super::change::new_epoch;
 use super::change::{MemberMetadata, Partitions};
 use super::classic_members::read_subscription;
 use super::heartbeat::sorted;
@@ -96,7 +97,7 @@ impl Decision<'_> {
         // The joining member need not bump the epoch: it may replace a static member (KAFKA-21581).
         let hash = self.group.topics_hash(topics);
         let group_epoch = upgraded.epoch.saturating_add(upgraded.is_stale.into());
-        self.apply(Change::Group(Some((group_epoch, hash))));
+        self.apply(new_epoch(group_epoch, hash));
 
         for member in &upgraded.members {
             self.apply(Change::Target(Arc::clone(&member.id), Some(Arc::clone(&member.target))));

@@ -8,7 +8,8 @@ use super::super::classic::ClassicGroup;
 use super::super::coordinator::{GroupCoordinator, Replay, Reply};
 use super::super::error::from_append;
 use super::super::rebalances::{RebalanceCause, RebalanceEvent};
-use super::{GroupChange, ModernGroup};
+use super::replay::{replay, roll_back};
+use super::{Change, ModernGroup};
 use crate::host::Record;
 use crate::journal::{self, BatchKind, DECISION_SIZE_MAX, WriteResult, record_size};
 use crate::memory::{self, Growth, MemoryBudget};
@@ -19,16 +20,25 @@ pub(in super::super) struct Decision<'a, G: ModernGroup> {
     pub(in super::super) group: &'a mut G,
     records: Vec<Record>,
     /// Inverses of the changes, in the order in which the changes were applied.
-    undo: Vec<G::Change>,
+    undo: Vec<Change<G>>,
     /// Total size of `records`, in bytes.
     records_size: usize,
     /// The events that cause a rebalance.
     pub(in super::super) rebalances: Vec<RebalanceEvent>,
+    /// The action to take when the records are committed.
+    pub(in super::super) follow_up: Option<G::FollowUp>,
 }
 
 impl<'a, G: ModernGroup> Decision<'a, G> {
     pub(in super::super) fn new(group: &'a mut G) -> Self {
-        Self { group, records: Vec::new(), undo: Vec::new(), records_size: 0, rebalances: Vec::new() }
+        Self {
+            group,
+            records: Vec::new(),
+            undo: Vec::new(),
+            records_size: 0,
+            rebalances: Vec::new(),
+            follow_up: None,
+        }
     }
 
     /// Adds the cause of a rebalance. Call it before the group epoch is increased.
@@ -44,7 +54,7 @@ impl<'a, G: ModernGroup> Decision<'a, G> {
     }
 
     /// Applies `change` to the group and adds its record.
-    pub(in super::super) fn apply(&mut self, change: G::Change) {
+    pub(in super::super) fn apply(&mut self, change: Change<G>) {
         // Beyond the limit `write_update` rejects the decision, so its remaining records are never needed.
         if self.records_size <= DECISION_SIZE_MAX {
             let record = change.to_record(self.group.id());
@@ -52,13 +62,13 @@ impl<'a, G: ModernGroup> Decision<'a, G> {
             self.records.push(record);
         }
 
-        self.undo.push(self.group.replay(change));
+        self.undo.push(replay(self.group, change));
     }
 
     /// Applies all of `changes`, or none if they enlarge the group beyond what `budget` admits.
     pub(in super::super) fn try_apply(
         &mut self,
-        changes: impl IntoIterator<Item = G::Change>,
+        changes: impl IntoIterator<Item = Change<G>>,
         budget: &MemoryBudget,
         growth: Growth,
     ) -> Result<(), ApiError> {
@@ -74,7 +84,7 @@ impl<'a, G: ModernGroup> Decision<'a, G> {
             return Ok(());
         }
 
-        self.group.roll_back(self.undo.split_off(change_count));
+        roll_back(self.group, self.undo.split_off(change_count));
         self.records.truncate(record_count);
         self.records_size = records_size;
         Err(ApiError::new(memory::EXHAUSTED, memory::EXHAUSTED_MESSAGE))
@@ -82,8 +92,8 @@ impl<'a, G: ModernGroup> Decision<'a, G> {
 
     /// Finishes the decision. `reply` is sent when its records are committed.
     pub(in super::super) fn into_update(self, reply: Option<Reply>) -> GroupUpdate<G> {
-        let Self { group, records, undo, rebalances, .. } = self;
-        GroupUpdate { records, undo, rebalances, ..GroupUpdate::new(group.id(), reply) }
+        let Self { group, records, undo, rebalances, follow_up, .. } = self;
+        GroupUpdate { records, undo, rebalances, follow_up, ..GroupUpdate::new(group.id(), reply) }
     }
 }
 
@@ -104,7 +114,7 @@ pub(in super::super) struct GroupUpdate<G: ModernGroup> {
     /// The decision created the modern group.
     pub(in super::super) is_created: bool,
     /// Inverses of the changes, in the order in which the changes were applied.
-    pub(in super::super) undo: Vec<G::Change>,
+    pub(in super::super) undo: Vec<Change<G>>,
     /// The modern group that the decision removed.
     pub(in super::super) removed: Option<Box<G>>,
     /// The decision created a classic group to replace `removed`.
@@ -133,6 +143,9 @@ impl<G: ModernGroup> GroupUpdate<G> {
         self.records.append(&mut decision.records);
         self.undo.append(&mut decision.undo);
         self.rebalances.append(&mut decision.rebalances);
+        if decision.follow_up.is_some() {
+            self.follow_up = decision.follow_up;
+        }
     }
 }
 
@@ -198,7 +211,7 @@ impl GroupCoordinator {
         }
 
         if let Some(group) = groups.get_mut::<G>(&update.group) {
-            group.roll_back(update.undo);
+            roll_back(group, update.undo);
             group.resume(shared);
         }
 

@@ -47,7 +47,7 @@ pub(in super::super) trait GroupMember {
 }
 
 /// Calls `update` on the member `id`, creating it if needed, and removes it if neither record is left.
-pub(in super::super) fn update_member<M, C, T>(
+pub(super) fn update_member<M, C, T>(
     members: &mut BTreeMap<Arc<str>, Member<M, C>>,
     id: &Arc<str>,
     update: impl FnOnce(&mut Member<M, C>) -> T,

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use super::super::coordinator::{GroupCoordinator, Shared, TimerKey};
 use super::super::groups::Group;
 use super::super::rebalances::{RebalanceCause, RebalanceEvent};
+use super::super::share::ShareGroup;
+use super::super::streams::StreamsGroup;
 use super::GroupMember;
 use crate::timers::{Entry, Timer};
 
@@ -181,8 +183,8 @@ impl GroupCoordinator {
                 let event = RebalanceEvent::new(group, cause, Some(member_id));
                 self.fence_members(group_id, std::slice::from_ref(member_id), vec![event], None);
             }
-            Group::Streams(_) => self.fence_streams_member(group_id, member_id, cause, None),
-            Group::Share(_) => self.fence_share_member(group_id, member_id, cause, None),
+            Group::Streams(_) => self.fence_member::<StreamsGroup>(group_id, member_id, cause, None),
+            Group::Share(_) => self.fence_member::<ShareGroup>(group_id, member_id, cause, None),
             Group::Classic(_) => {}
         }
     }

@@ -22,6 +22,7 @@ use super::super::coordinator::{Done, GroupCoordinator, Replay, TimerKey};
 use super::super::groups::Group;
 use super::super::rebalances::{RebalanceCause, RebalanceEvent};
 use super::super::records;
+use super::super::streams::StreamsGroup;
 use super::{CommittedOffset, OffsetKey};
 use crate::journal::BatchKind;
 use crate::timers::{Entry, Timer};
@@ -173,7 +174,7 @@ impl GroupCoordinator {
             }
             Some(Group::Streams(group)) => {
                 for member in Vec::from_iter(group.members.keys().cloned()) {
-                    self.fence_streams_member(group_id, &member, cause, None);
+                    self.fence_member::<StreamsGroup>(group_id, &member, cause, None);
                 }
             }
             Some(Group::Share(_)) | None => {}

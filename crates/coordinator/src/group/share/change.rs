@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use ottla_protocol::types::TopicId;
 
-use super::super::modern::GroupChange;
+use super::super::modern;
 use super::Partitions;
-use crate::host::Record;
+use super::ShareGroup;
 use crate::memory::strings_size;
 
-pub(super) use crate::messages::ShareGroupMemberMetadataValue as MemberMetadata;
+pub(super) use crate::messages::{
+    ShareGroupMemberMetadataValue as MemberMetadata, ShareGroupMetadataValue as Metadata,
+};
 
 /// The current assignment and epoch of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,63 +50,36 @@ pub(in super::super) struct StatePartitions {
     pub(super) deleting: BTreeMap<TopicId, String>,
 }
 
-/// A change of one keyed value of a group; `None` is its tombstone.
-#[derive(Clone, Debug, PartialEq)]
-pub(in super::super) enum Change {
-    /// The group's epoch and metadata hash.
-    Group(Option<(i32, i64)>),
-    /// A member's metadata and subscription.
-    Member(Arc<str>, Option<Arc<MemberMetadata>>),
-    /// The target assignment's epoch, and its time in milliseconds since 1970.
-    TargetEpoch(Option<(i32, i64)>),
-    /// A member's target assignment.
-    Target(Arc<str>, Option<Arc<Partitions>>),
-    /// A member's current assignment.
-    Current(Arc<str>, Option<Arc<CurrentAssignment>>),
+/// A change of one keyed value of a share group.
+pub(super) type Change = modern::Change<ShareGroup>;
+
+/// A change of a value that only share groups have; `None` is its tombstone.
+#[derive(Debug)]
+pub(in super::super) enum OwnChange {
     /// The group's state partition metadata.
     StatePartitions(Option<Arc<StatePartitions>>),
 }
 
-impl GroupChange for Change {
-    fn to_record(&self, group_id: &str) -> Record {
-        super::record::to_record(group_id, self)
-    }
+/// Returns the change of the group's epoch and metadata hash.
+pub(super) fn new_epoch(epoch: i32, metadata_hash: i64) -> Change {
+    Change::Group(Some(Arc::new(Metadata { epoch, metadata_hash })))
+}
 
-    fn deletes_group(&self) -> bool {
-        matches!(self, Self::Group(None))
-    }
-
-    fn preceding_tombstones(&self) -> Vec<Self> {
-        let Self::Member(id, None) = self else { return Vec::new() };
-        vec![Self::Current(Arc::clone(id), None), Self::Target(Arc::clone(id), None)]
-    }
-
-    /// Returns the estimated bytes that the value occupies in a group; 0 for a tombstone. A target includes
-    /// the member's copy of it.
-    fn memory_size(&self) -> usize {
-        let topic_size = |partitions: &BTreeSet<i32>| 150 + 10 * partitions.len();
-        match self {
-            Self::Member(id, Some(metadata)) => {
-                let texts = metadata.subscribed_topic_names.iter().chain(&metadata.rack_id);
-                800 + 2 * id.len() + metadata.client_id.len() + strings_size(texts)
-            }
-            Self::Target(_, Some(target)) => 1_000 + 2 * target.values().map(topic_size).sum::<usize>(),
-            Self::StatePartitions(Some(state)) => {
-                let topics = state.initializing.values().chain(state.initialized.values());
-                let topics = topics.map(|topic| topic.name.len() + topic_size(&topic.partitions));
-                1_000 + topics.sum::<usize>() + strings_size(state.deleting.values())
-            }
-            _ => 0,
+/// Returns the estimated bytes that the value occupies in a group; 0 for a tombstone. A target includes
+/// the member's copy of it.
+pub(super) fn memory_size(change: &Change) -> usize {
+    let topic_size = |partitions: &BTreeSet<i32>| 150 + 10 * partitions.len();
+    match change {
+        Change::Member(id, Some(metadata)) => {
+            let texts = metadata.subscribed_topic_names.iter().chain(&metadata.rack_id);
+            800 + 2 * id.len() + metadata.client_id.len() + strings_size(texts)
         }
-    }
-
-    fn is_tombstone(&self) -> bool {
-        match self {
-            Self::Group(value) | Self::TargetEpoch(value) => value.is_none(),
-            Self::Member(_, value) => value.is_none(),
-            Self::Target(_, value) => value.is_none(),
-            Self::Current(_, value) => value.is_none(),
-            Self::StatePartitions(value) => value.is_none(),
+        Change::Target(_, Some(target)) => 1_000 + 2 * target.values().map(topic_size).sum::<usize>(),
+        Change::Own(OwnChange::StatePartitions(Some(state))) => {
+            let topics = state.initializing.values().chain(state.initialized.values());
+            let topics = topics.map(|topic| topic.name.len() + topic_size(&topic.partitions));
+            1_000 + topics.sum::<usize>() + strings_size(state.deleting.values())
         }
+        _ => 0,
     }
 }

@@ -8,6 +8,7 @@ use ottla_protocol::collect::CollectTree;
 
 use super::super::coordinator::GroupCoordinator;
 use super::super::interface::RequestContext;
+use super::change::OwnChange;
 use super::change::{Change, StatePartitions};
 use super::jobs::{JobCompletion, PendingJob};
 use super::{Decision, Partitions, ShareGroup, ShareOperation};
@@ -97,7 +98,7 @@ impl GroupCoordinator {
             let state = StatePartitions { deleting, ..StatePartitions::default() };
 
             let mut decision = Decision::new(group);
-            decision.apply(Change::StatePartitions(Some(Arc::new(state))));
+            decision.apply(Change::Own(OwnChange::StatePartitions(Some(Arc::new(state)))));
             let mut update = decision.into_update(None);
             update.follow_up = Some(PendingJob {
                 operation: ShareOperation::Delete { partitions },

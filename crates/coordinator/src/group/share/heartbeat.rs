@@ -6,12 +6,14 @@ use ottla_metadata::api_error::ApiError;
 
 use super::super::coordinator::{GroupCoordinator, Reply, Shared};
 use super::super::interface::{GroupResponse, RequestContext};
-use super::super::modern::{GroupUpdate, JOIN_EPOCH, LEAVE_EPOCH, MemberTimer};
+use super::super::modern::{
+    self, GroupUpdate, HeartbeatIds, JOIN_EPOCH, KnownEpochs, LEAVE_EPOCH, MemberTimer, updated_setting,
+};
 use super::super::rebalances::RebalanceCause;
 use super::super::topics::TopicsView;
 use super::change::{Change, CurrentAssignment, MemberMetadata};
 use super::jobs::{JobCompletion, PendingJob};
-use super::{Decision, ShareGroup, ShareOperation, no_group};
+use super::{Decision, ShareGroup, no_group};
 use crate::host::RequestToken;
 use crate::memory::Growth;
 use crate::messages::{
@@ -40,25 +42,31 @@ fn error_response(error: &ApiError) -> ShareGroupHeartbeatResponse {
 pub(in super::super) fn check_request(
     request: &ShareGroupHeartbeatRequest,
 ) -> Result<(), ShareGroupHeartbeatResponse> {
-    let is_blank = |text: Option<&str>| text.is_some_and(|text| text.trim().is_empty());
+    check(request).map_err(|error| error_response(&error))
+}
+
+fn check(request: &ShareGroupHeartbeatRequest) -> Result<(), ApiError> {
     let id_length = request.member_id.encode_utf16().count();
-    let names = request.subscribed_topic_names.as_ref();
-    let message = if !(1..=MEMBER_ID_LENGTH_MAX).contains(&id_length) {
-        "Invalid member id in the request."
-    } else if is_blank(Some(&request.member_id)) {
-        "MemberId can't be empty."
-    } else if is_blank(Some(&request.group_id)) {
-        "GroupId can't be empty."
-    } else if is_blank(request.rack_id.as_deref()) {
-        "RackId can't be empty."
-    } else if request.member_epoch == JOIN_EPOCH && names.is_none_or(Vec::is_empty) {
-        "SubscribedTopicNames must be set in first request."
-    } else if request.member_epoch < LEAVE_EPOCH {
-        "MemberEpoch is invalid."
-    } else {
-        return Ok(());
+    if !(1..=MEMBER_ID_LENGTH_MAX).contains(&id_length) {
+        return Err(ApiError::invalid_request("Invalid member id in the request."));
+    }
+
+    let ids = HeartbeatIds {
+        member_id: Some(&request.member_id),
+        group_id: &request.group_id,
+        instance_id: None,
+        rack_id: request.rack_id.as_deref(),
     };
-    Err(error_response(&ApiError::invalid_request(message)))
+    ids.check()?;
+
+    let has_topics = request.subscribed_topic_names.as_ref().is_some_and(|names| !names.is_empty());
+    if request.member_epoch == JOIN_EPOCH && !has_topics {
+        return Err(ApiError::invalid_request("SubscribedTopicNames must be set in first request."));
+    }
+    if request.member_epoch < LEAVE_EPOCH {
+        return Err(ApiError::invalid_request("MemberEpoch is invalid."));
+    }
+    Ok(())
 }
 
 impl GroupCoordinator {
@@ -93,29 +101,11 @@ impl GroupCoordinator {
             return Err(no_group(group_id, self.groups.contains_any(group_id)));
         }
 
-        let mut update = self.open_share_group(group_id);
-        let Self { groups, shared, topics, .. } = self;
-        let Some(group) = groups.get_mut::<ShareGroup>(&update.group) else {
-            return Err(no_group(group_id, false));
-        };
-        let mut decision = Decision::new(group);
-        let result = Heartbeat { shared, topics, context, request }.decide(&mut decision);
-        update.append(decision);
-
-        match result {
-            Ok((response, operation)) => {
-                let response = GroupResponse::ShareGroupHeartbeat(response);
-                update.reply = Some(Reply { token, api_version: context.api_version, response });
-                update.follow_up = operation
-                    .map(|operation| PendingJob { operation, completion: JobCompletion::Initialized });
-                self.write_update(update);
-                Ok(())
-            }
-            Err(error) => {
-                self.roll_back(update, error.code);
-                Err(error)
-            }
-        }
+        let update = self.open_share_group(group_id);
+        self.decide_heartbeat(update, token, context, |decision, shared, topics| {
+            let response = Heartbeat { shared, topics, context, request }.decide(decision)?;
+            Ok(GroupResponse::ShareGroupHeartbeat(response))
+        })
     }
 
     /// Starts an update of the share group `group_id`, which is created if it does not exist.
@@ -148,41 +138,8 @@ impl GroupCoordinator {
         };
         let response = GroupResponse::ShareGroupHeartbeat(response);
         let reply = Reply { token, api_version: context.api_version, response };
-        self.fence_share_member(&group_id, &member_id, RebalanceCause::MemberLeft, Some(reply));
+        self.fence_member::<ShareGroup>(&group_id, &member_id, RebalanceCause::MemberLeft, Some(reply));
         Ok(())
-    }
-
-    /// Removes a member. Source: Kafka `GroupMetadataManager.shareGroupFenceMember`.
-    pub(in super::super) fn fence_share_member(
-        &mut self,
-        group_id: &Arc<str>,
-        member_id: &Arc<str>,
-        cause: RebalanceCause,
-        reply: Option<Reply>,
-    ) {
-        let Self { groups, shared, topics, .. } = self;
-        let Some(group) = groups.get_mut::<ShareGroup>(group_id) else { return };
-        group.timers.cancel_member(shared, member_id);
-
-        let mut decision = Decision::new(group);
-        decision.add_cause(cause, Some(member_id));
-        decision.apply(Change::Current(Arc::clone(member_id), None));
-        decision.apply(Change::Target(Arc::clone(member_id), None));
-        decision.apply(Change::Member(Arc::clone(member_id), None));
-
-        // The new epoch makes a later heartbeat compute a target assignment without this member.
-        let hash = topics.hash(decision.group.subscribed_topics().into_iter());
-        let epoch = decision.group.group_epoch.saturating_add(1);
-        decision.apply(Change::Group(Some((epoch, hash))));
-
-        // An empty group gets no heartbeat, so its empty assignment is written here. Without a timestamp, the
-        // next member does not wait for the assignment interval. Source: KAFKA-20442.
-        if decision.group.is_empty() {
-            decision.apply(Change::TargetEpoch(Some((epoch, 0))));
-        }
-
-        let update = decision.into_update(reply);
-        self.write_update(update);
     }
 }
 
@@ -195,11 +152,8 @@ struct Heartbeat<'a> {
 }
 
 impl Heartbeat<'_> {
-    /// Returns the response, and the operation to send to the share coordinator, if any.
-    fn decide(
-        &mut self,
-        decision: &mut Decision<'_>,
-    ) -> Result<(ShareGroupHeartbeatResponse, Option<ShareOperation>), ApiError> {
+    /// Returns the response. An operation for the share coordinator becomes the follow-up of `decision`.
+    fn decide(&mut self, decision: &mut Decision<'_>) -> Result<ShareGroupHeartbeatResponse, ApiError> {
         let request = self.request;
         let member_id = self.admit(decision.group)?;
         let names = request.subscribed_topic_names.iter().flatten().map(String::as_str);
@@ -253,6 +207,8 @@ impl Heartbeat<'_> {
         } else {
             decision.initialize_missing(self.topics, now_ms, config.initialize_retry_interval_ms)
         };
+        decision.follow_up =
+            operation.map(|operation| PendingJob { operation, completion: JobCompletion::Initialized });
 
         let group = &mut *decision.group;
         group.timers.arm(self.shared, MemberTimer::Session, &member_id, group.times.session_timeout_ms);
@@ -270,20 +226,14 @@ impl Heartbeat<'_> {
             assignment: sends_assignment.then(|| assignment(&next)),
             ..ShareGroupHeartbeatResponse::default()
         };
-        Ok((response, operation))
+        Ok(response)
     }
 
     /// Checks the group's capacity and the member epoch, and returns the member id.
     fn admit(&self, group: &ShareGroup) -> Result<Arc<str>, ApiError> {
         let member_id = self.request.member_id.as_str();
         let epoch = self.request.member_epoch;
-        let size_max = self.shared.config.share_groups.size_max;
-        if group.members.len() >= size_max && !group.members.contains_key(member_id) {
-            return Err(ApiError::new(
-                ErrorCode::GROUP_MAX_SIZE_REACHED,
-                format!("The share group has reached its maximum capacity of {size_max} members."),
-            ));
-        }
+        modern::check_size(group, member_id, self.shared.config.share_groups.size_max)?;
 
         let (id, member) = match group.member(member_id) {
             Ok(known) => known,
@@ -291,26 +241,12 @@ impl Heartbeat<'_> {
             Err(error) => return Err(error),
         };
 
-        // The previous epoch is accepted, because the member may have missed the response with the current
-        // one.
-        let CurrentAssignment { member_epoch: known, previous_member_epoch: previous, .. } = member.current();
-        if epoch == JOIN_EPOCH || epoch == known || (epoch < known && epoch == previous) {
-            return Ok(Arc::clone(id));
-        }
-
-        let message = if epoch > known {
-            format!(
-                "The share group member has a greater member epoch ({epoch}) than the one known by the group \
-                 coordinator ({known}). The member must abandon all its partitions and rejoin."
-            )
-        } else {
-            format!(
-                "The share group member has a smaller member epoch ({epoch}) than the one known by the group \
-                 coordinator ({known}), and it does not match the previous member epoch ({previous}). The member \
-                 must abandon all its partitions and rejoin."
-            )
-        };
-        Err(ApiError::new(ErrorCode::FENCED_MEMBER_EPOCH, message))
+        // A member owns no partition exclusively, so its previous epoch is always safe.
+        let current = member.current();
+        let known =
+            KnownEpochs { current: current.member_epoch, previous: Some(current.previous_member_epoch) };
+        modern::check_epoch::<ShareGroup>(&known, epoch)?;
+        Ok(Arc::clone(id))
     }
 
     /// Returns the member metadata after applying the request to `before`.
@@ -321,10 +257,10 @@ impl Heartbeat<'_> {
         };
         names.sort_unstable();
         names.dedup();
-        let rack_id = self.request.rack_id.clone();
+        let known_rack = before.and_then(|before| before.rack_id.as_ref());
 
         MemberMetadata {
-            rack_id: rack_id.or_else(|| before.and_then(|before| before.rack_id.clone())),
+            rack_id: updated_setting(self.request.member_epoch, self.request.rack_id.clone(), known_rack),
             client_id: self.context.client_id.clone(),
             client_host: self.context.client_host.clone(),
             subscribed_topic_names: names,

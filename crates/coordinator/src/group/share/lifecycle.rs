@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::super::coordinator::{GroupCoordinator, Shared};
 use super::super::error::delete_result;
 use super::super::interface::GroupResponse;
-use super::change::Change;
-use super::record::to_record;
+use super::super::modern;
+use super::change::{Change, OwnChange};
 use super::{Partitions, PendingShareOperations, ShareGroup};
 use crate::host::Record;
 use crate::messages::ErrorCode;
@@ -51,16 +51,8 @@ impl ShareGroup {
     }
 
     /// Returns the tombstones of all records of the group, in Kafka's order.
-    /// Source: Kafka `ShareGroup.createGroupTombstoneRecords`.
     pub(in super::super) fn tombstones(&self) -> Vec<Record> {
-        let members = || self.members.keys().map(Arc::clone);
-        let changes = members()
-            .map(|id| Change::Current(id, None))
-            .chain(members().map(|id| Change::Target(id, None)))
-            .chain([Change::TargetEpoch(None)])
-            .chain(members().map(|id| Change::Member(id, None)))
-            .chain([Change::StatePartitions(None), Change::Group(None)]);
-        changes.map(|change| to_record(&self.id, &change)).collect()
+        modern::tombstones(self, [Change::Own(OwnChange::StatePartitions(None)), Change::Group(None)])
     }
 }
 

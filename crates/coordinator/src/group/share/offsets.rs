@@ -9,7 +9,8 @@ use ottla_protocol::types::{Offset, TopicId, Uuid};
 use super::super::coordinator::{GroupCoordinator, Reply};
 use super::super::interface::{GroupResponse, RequestContext};
 use super::super::modern::GroupUpdate;
-use super::change::{Change, StateTopic};
+use super::change::StateTopic;
+use super::change::new_epoch;
 use super::describe::GROUP_TYPE;
 use super::jobs::{JobCompletion, Outcomes, PendingJob};
 use super::{Decision, Partitions, ShareGroup, ShareOperation, no_group};
@@ -125,7 +126,7 @@ impl GroupCoordinator {
 
         // The new epoch distinguishes this reset from a retry of an earlier one. Source: KAFKA-20910.
         let state_epoch = decision.group.group_epoch.saturating_add(1);
-        decision.apply(Change::Group(Some((state_epoch, decision.group.metadata_hash))));
+        decision.apply(new_epoch(state_epoch, decision.group.metadata_hash));
         decision.begin_initializing(initializing);
 
         let operation = ShareOperation::Initialize { state_epoch, partitions: offsets };

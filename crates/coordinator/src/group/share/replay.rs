@@ -1,4 +1,5 @@
-//! Replay of records, the only writer of a share group's logged state.
+//! The part of replay that is particular to share groups: their own values, and the state derived from
+//! records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,10 +10,10 @@ use ottla_protocol::budget::Reservation;
 use super::super::config::{GroupConfigs, GroupTimes};
 use super::super::coordinator::{Done, Shared};
 use super::super::modern::{
-    FIRST_EPOCH, GroupUpdate, MemberTimers, ModernGroup, TargetAssignment, update_member,
+    FIRST_EPOCH, GroupUpdate, MemberTimers, Members, ModernGroup, Parts, TargetAssignment,
 };
-use super::change::Change;
-use super::change::StatePartitions;
+use super::super::topics::TopicsView;
+use super::change::{self, Change, Metadata, OwnChange, StatePartitions};
 use super::config::group_times;
 use super::jobs::PendingJob;
 use super::{GROUP_SIZE, ShareGroup};
@@ -23,7 +24,8 @@ use crate::memory::{MemoryBudget, adjust};
 const SHARE_STATE_SIZE: usize = 750;
 
 impl ModernGroup for ShareGroup {
-    type Change = Change;
+    const GROUP_TYPE: &'static str = super::describe::GROUP_TYPE;
+
     type FollowUp = PendingJob;
 
     fn new(id: Arc<str>, budget: &MemoryBudget) -> Self {
@@ -49,43 +51,40 @@ impl ModernGroup for ShareGroup {
         &mut self.memory
     }
 
-    fn replay_value(&mut self, change: Change) -> Change {
-        match change {
-            Change::Group(value) => {
-                let before = Some((self.group_epoch, self.metadata_hash));
-                (self.group_epoch, self.metadata_hash) = value.unwrap_or((FIRST_EPOCH, 0));
-                Change::Group(before)
-            }
-            Change::Member(id, metadata) => {
-                let before = update_member(&mut self.members, &id, |member| {
-                    std::mem::replace(&mut member.metadata, metadata)
-                });
-                Change::Member(id, before)
-            }
-            Change::TargetEpoch(value) => Change::TargetEpoch(self.target.replay_epoch(value)),
-            Change::Target(id, target) => {
-                let before = self.target.replay_member(&id, target);
-                Change::Target(id, before)
-            }
-            Change::Current(id, current) => {
-                let before = update_member(&mut self.members, &id, |member| {
-                    std::mem::replace(&mut member.current, current)
-                });
-                Change::Current(id, before)
-            }
-            Change::StatePartitions(partitions) => {
-                // The group is also charged for the state of its partitions in the share coordinator.
-                let size = |state: &Option<Arc<StatePartitions>>| {
-                    let topics = state
-                        .iter()
-                        .flat_map(|state| state.initializing.values().chain(state.initialized.values()));
-                    topics.map(|topic| topic.partitions.len()).sum::<usize>()
-                        * (SHARE_STATE_SIZE + self.id.len())
-                };
-                adjust(&mut self.memory, size(&partitions), size(&self.state_partitions));
-                Change::StatePartitions(std::mem::replace(&mut self.state_partitions, partitions))
-            }
-        }
+    fn members(&self) -> &Members<Self> {
+        &self.members
+    }
+
+    fn parts(&mut self) -> Parts<'_, Self> {
+        Parts { members: &mut self.members, target: &mut self.target, timers: &mut self.timers }
+    }
+
+    fn memory_size_of(change: &Change) -> usize {
+        change::memory_size(change)
+    }
+
+    fn metadata_with_epoch(&self, epoch: i32, topics: &mut TopicsView) -> Metadata {
+        Metadata { epoch, metadata_hash: topics.hash(self.subscribed_topics().into_iter()) }
+    }
+
+    fn replay_metadata(&mut self, metadata: Option<Arc<Metadata>>) -> Arc<Metadata> {
+        let before = Metadata { epoch: self.group_epoch, metadata_hash: self.metadata_hash };
+        self.group_epoch = metadata.as_ref().map_or(FIRST_EPOCH, |metadata| metadata.epoch);
+        self.metadata_hash = metadata.map_or(0, |metadata| metadata.metadata_hash);
+        Arc::new(before)
+    }
+
+    fn replay_own(&mut self, change: OwnChange) -> OwnChange {
+        let OwnChange::StatePartitions(partitions) = change;
+
+        // The group is also charged for the state of its partitions in the share coordinator.
+        let size = |state: &Option<Arc<StatePartitions>>| {
+            let topics =
+                state.iter().flat_map(|state| state.initializing.values().chain(state.initialized.values()));
+            topics.map(|topic| topic.partitions.len()).sum::<usize>() * (SHARE_STATE_SIZE + self.id.len())
+        };
+        adjust(&mut self.memory, size(&partitions), size(&self.state_partitions));
+        OwnChange::StatePartitions(std::mem::replace(&mut self.state_partitions, partitions))
     }
 
     fn update_config(&mut self, config: &GroupConfigs, image: &MetadataImage) {

@@ -9,6 +9,7 @@ use ottla_protocol::types::{Offset, TopicId};
 use super::super::coordinator::{GroupCoordinator, Reply};
 use super::super::modern::GroupUpdate;
 use super::super::topics::TopicsView;
+use super::change::OwnChange;
 use super::change::{Change, StatePartitions, StateTopic};
 use super::jobs::Outcomes;
 use super::{Decision, ShareGroup, ShareOperation};
@@ -29,7 +30,7 @@ impl ShareGroup {
     ) -> GroupUpdate<Self> {
         let mut decision = Decision::new(self);
         if state != decision.group.state_partitions() {
-            decision.apply(Change::StatePartitions(Some(Arc::new(state))));
+            decision.apply(Change::Own(OwnChange::StatePartitions(Some(Arc::new(state)))));
         }
         decision.into_update(reply)
     }
@@ -88,7 +89,7 @@ impl Decision<'_> {
             }
         }
 
-        self.apply(Change::StatePartitions(Some(Arc::new(state))));
+        self.apply(Change::Own(OwnChange::StatePartitions(Some(Arc::new(state)))));
     }
 
     /// Marks subscribed partitions without state as initializing, and returns the operation that initializes

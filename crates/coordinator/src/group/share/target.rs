@@ -11,6 +11,7 @@ use ottla_protocol::types::TopicId;
 use super::super::rebalances::RebalanceCause;
 use super::super::topics::TopicsView;
 use super::assignor::{AssignedMember, assign};
+use super::change::new_epoch;
 use super::change::{Change, CurrentAssignment};
 use super::{Decision, Member, Partitions, ShareGroup};
 use crate::memory::{Growth, MemoryBudget};
@@ -64,7 +65,7 @@ impl Decision<'_> {
         if is_changed {
             self.add_default_cause(RebalanceCause::TopicsChanged);
             let epoch = self.group.group_epoch.saturating_add(1);
-            self.apply(Change::Group(Some((epoch, hash))));
+            self.apply(new_epoch(epoch, hash));
         }
 
         self.group.checked_topics = Some(topics.version());

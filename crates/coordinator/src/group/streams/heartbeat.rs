@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
 
-use super::super::coordinator::{GroupCoordinator, Reply, Shared};
+use super::super::coordinator::{GroupCoordinator, Shared};
 use super::super::error::not_found;
 use super::super::groups::Group;
 use super::super::interface::{GroupResponse, RequestContext, StreamsHeartbeat};
-use super::super::modern::{GroupUpdate, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_STATIC_EPOCH, MemberTimer};
+use super::super::modern::{
+    self, GroupUpdate, JOIN_EPOCH, KnownEpochs, LEAVE_EPOCH, LEAVE_STATIC_EPOCH, MemberTimer, updated_setting,
+};
 use super::super::rebalances::RebalanceCause;
 use super::super::topics::TopicsView;
 use super::change::MemberMetadata;
@@ -19,7 +21,7 @@ use super::request::error_response;
 use super::static_member::affects_assignment;
 use super::tasks::{ByKind, HeldTasks, OwnedTasks, is_covered, owns_exactly};
 use super::topology::{self, ConfiguredTopology, StatusCode};
-use super::{Change, Decision, StreamsGroup};
+use super::{Change, Decision, OwnChange, StreamsGroup};
 use crate::host::RequestToken;
 use crate::memory::{Growth, MemoryBudget};
 use crate::messages::{
@@ -59,28 +61,12 @@ impl GroupCoordinator {
         request: &StreamsGroupHeartbeatRequest,
     ) -> Result<(), ApiError> {
         let is_joining = request.member_epoch == JOIN_EPOCH;
-        let mut update = self.open_streams_group(&request.group_id, is_joining)?;
+        let update = self.open_streams_group(&request.group_id, is_joining)?;
         let is_new = update.is_created;
-
-        let Self { groups, shared, topics, .. } = self;
-        let group =
-            groups.get_mut::<StreamsGroup>(&update.group).expect("the group exists or was just created");
-        let mut decision = Decision::new(group);
-        let result = Heartbeat { shared, topics, context, request, is_new }.decide(&mut decision);
-        update.append(decision);
-
-        match result {
-            Ok(response) => {
-                let response = GroupResponse::StreamsGroupHeartbeat(Box::new(response));
-                update.reply = Some(Reply { token, api_version: context.api_version, response });
-                self.write_update(update);
-                Ok(())
-            }
-            Err(error) => {
-                self.roll_back(update, error.code);
-                Err(error)
-            }
-        }
+        self.decide_heartbeat(update, token, context, |decision, shared, topics| {
+            let response = Heartbeat { shared, topics, context, request, is_new }.decide(decision)?;
+            Ok(GroupResponse::StreamsGroupHeartbeat(Box::new(response)))
+        })
     }
 
     /// Starts an update of the request's group. A joining member creates the group if needed, or replaces an
@@ -200,12 +186,7 @@ impl Heartbeat<'_> {
         let member_id = self.request.member_id.as_str();
         let size_max = self.shared.config.streams_groups.size_max;
         if self.request.member_epoch == JOIN_EPOCH {
-            if group.members.len() >= size_max && !group.members.contains_key(member_id) {
-                return Err(ApiError::new(
-                    ErrorCode::GROUP_MAX_SIZE_REACHED,
-                    format!("The streams group has reached its maximum capacity of {size_max} members."),
-                ));
-            }
+            modern::check_size(group, member_id, size_max)?;
             let known = group.members.get_key_value(member_id);
             return Ok(known.map_or_else(
                 || (member_id.into(), Member::default()),
@@ -224,7 +205,7 @@ impl Heartbeat<'_> {
             rack_id, topology, process_id, user_endpoint, client_tags, ..
         } = self.request;
         let endpoint = user_endpoint.as_ref();
-        let mut endpoint = endpoint
+        let endpoint = endpoint
             .map(|endpoint| StreamsMemberEndpoint { host: endpoint.host.clone(), port: endpoint.port });
         let tags = client_tags.as_ref().map(|tags| {
             let mut tags: Vec<StreamsMemberTag> = tags
@@ -235,16 +216,10 @@ impl Heartbeat<'_> {
             tags
         });
 
-        // A joining member sends all that it has. In any other heartbeat, null means unchanged.
-        let mut rack_id = rack_id.clone();
-        if self.request.member_epoch != JOIN_EPOCH {
-            rack_id = rack_id.or_else(|| before.rack_id.clone());
-            endpoint = endpoint.or_else(|| before.user_endpoint.clone());
-        }
-
+        let epoch = self.request.member_epoch;
         MemberMetadata {
             instance_id: self.request.instance_id.clone().or_else(|| before.instance_id.clone()),
-            rack_id,
+            rack_id: updated_setting(epoch, rack_id.clone(), before.rack_id.as_ref()),
             client_id: self.context.client_id.clone(),
             client_host: self.context.client_host.clone(),
             rebalance_timeout_ms: match self.request.rebalance_timeout_ms {
@@ -253,7 +228,7 @@ impl Heartbeat<'_> {
             },
             topology_epoch: topology.as_ref().map_or(before.topology_epoch, |topology| topology.epoch),
             process_id: process_id.clone().unwrap_or_else(|| before.process_id.clone()),
-            user_endpoint: endpoint,
+            user_endpoint: updated_setting(epoch, endpoint, before.user_endpoint.as_ref()),
             client_tags: tags.unwrap_or_else(|| before.client_tags.clone()),
         }
     }
@@ -388,7 +363,11 @@ impl Decision<'_> {
             (Some(_), Some(_)) => Err(ApiError::invalid_request("Topology updates are not supported yet.")),
             (None, Some(received)) => {
                 let topology = Arc::new(received);
-                self.try_apply([Change::Topology(Some(Arc::clone(&topology)))], budget, Growth::New)?;
+                self.try_apply(
+                    [Change::Own(OwnChange::Topology(Some(Arc::clone(&topology))))],
+                    budget,
+                    Growth::New,
+                )?;
                 Ok(topology)
             }
             (None, None) => Err(ErrorCode::UNKNOWN_SERVER_ERROR.into()),
@@ -489,27 +468,14 @@ fn check_tasks(
     Ok(())
 }
 
-/// Checks the member epoch of a request. The previous epoch is accepted if the member may have missed the
-/// response with the current one. Source: Kafka `throwIfStreamsGroupMemberEpochIsInvalid`.
+/// Checks the member epoch of a request, in which the member reports `owned`.
 fn check_epoch(
     current: &CurrentAssignment,
     epoch: i32,
     owned: Option<&OwnedTasks<'_>>,
 ) -> Result<(), ApiError> {
-    let known = current.member_epoch;
-    let is_previous = epoch == current.previous_member_epoch && is_covered(owned, &current.assigned);
-    if epoch == known || (epoch < known && is_previous) {
-        return Ok(());
-    }
-
-    let which = if epoch > known { "greater" } else { "smaller" };
-    Err(ApiError::new(
-        ErrorCode::FENCED_MEMBER_EPOCH,
-        format!(
-            "The streams group member has a {which} member epoch ({epoch}) than the one known by the group coordinator \
-             ({known}). The member must abandon all its partitions and rejoin."
-        ),
-    ))
+    let previous = is_covered(owned, &current.assigned).then_some(current.previous_member_epoch);
+    modern::check_epoch::<StreamsGroup>(&KnownEpochs { current: current.member_epoch, previous }, epoch)
 }
 
 fn tasks(held: &HeldTasks) -> Vec<StreamsHeartbeatTasks> {

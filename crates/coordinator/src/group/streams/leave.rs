@@ -12,9 +12,7 @@ use super::describe::GROUP_TYPE;
 use super::static_member::departed_assignment;
 use super::{Change, Decision, StreamsGroup};
 use crate::host::RequestToken;
-use crate::messages::{
-    StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, StreamsGroupMetadataValue,
-};
+use crate::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 
 impl GroupCoordinator {
     /// Handles a heartbeat that leaves the group. Source: Kafka `GroupMetadataManager.streamsGroupLeave`.
@@ -49,7 +47,7 @@ impl GroupCoordinator {
         let reply = Some(Reply { token, api_version: context.api_version, response });
 
         if request.member_epoch != LEAVE_STATIC_EPOCH {
-            self.fence_streams_member(&group_id, &member_id, RebalanceCause::MemberLeft, reply);
+            self.fence_member::<StreamsGroup>(&group_id, &member_id, RebalanceCause::MemberLeft, reply);
             return Ok(());
         }
 
@@ -60,39 +58,5 @@ impl GroupCoordinator {
         let update = decision.into_update(reply);
         self.write_update(update);
         Ok(())
-    }
-
-    /// Removes a member. Source: Kafka `GroupMetadataManager.streamsGroupFenceMember`.
-    pub(in super::super) fn fence_streams_member(
-        &mut self,
-        group_id: &Arc<str>,
-        member_id: &Arc<str>,
-        cause: RebalanceCause,
-        reply: Option<Reply>,
-    ) {
-        let Self { groups, shared, .. } = self;
-        let Some(group) = groups.get_mut::<StreamsGroup>(group_id) else { return };
-        group.timers.cancel_member(shared, member_id);
-
-        let mut decision = Decision::new(group);
-        decision.add_cause(cause, Some(member_id));
-        decision.apply(Change::Current(Arc::clone(member_id), None));
-        decision.apply(Change::Target(Arc::clone(member_id), None));
-        decision.apply(Change::Member(Arc::clone(member_id), None));
-
-        // The new epoch makes a later heartbeat compute a target assignment without this member.
-        let metadata = &decision.group.metadata;
-        let epoch = metadata.epoch.saturating_add(1);
-        let metadata = StreamsGroupMetadataValue { epoch, ..(**metadata).clone() };
-        decision.apply(Change::Group(Some(Arc::new(metadata))));
-
-        // An empty group has no heartbeats, so its empty target is complete at once. The time 0 lets the next
-        // member get its assignment without waiting for the assignment interval.
-        if decision.group.is_empty() {
-            decision.apply(Change::TargetEpoch(Some((epoch, 0))));
-        }
-
-        let update = decision.into_update(reply);
-        self.write_update(update);
     }
 }

@@ -1,14 +1,12 @@
 //! Offset commit validation and tombstones of a streams group.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use super::super::modern::{self, Admission};
 use super::super::offsets::Committer;
 use super::super::topics::TopicsView;
 use super::member::Member;
-use super::record::to_record;
-use super::{Change, StreamsGroup, topology};
+use super::{Change, OwnChange, StreamsGroup, topology};
 use crate::host::Record;
 use crate::messages::ErrorCode;
 
@@ -46,15 +44,7 @@ impl StreamsGroup {
     }
 
     /// Returns the tombstones of all records of the group, in Kafka's order.
-    /// Source: Kafka `StreamsGroup.createGroupTombstoneRecords`.
     pub(in super::super) fn tombstones(&self) -> Vec<Record> {
-        let members = || self.members.keys().map(Arc::clone);
-        let changes = members()
-            .map(|id| Change::Current(id, None))
-            .chain(members().map(|id| Change::Target(id, None)))
-            .chain([Change::TargetEpoch(None)])
-            .chain(members().map(|id| Change::Member(id, None)))
-            .chain([Change::Group(None), Change::Topology(None)]);
-        changes.map(|change| to_record(&self.id, &change)).collect()
+        modern::tombstones(self, [Change::Group(None), Change::Own(OwnChange::Topology(None))])
     }
 }

@@ -1,4 +1,4 @@
-//! Encoding of streams group records, in the versions that Kafka 4.3.1 writes.
+//! Encoding of the values of streams groups, in the versions that Kafka 4.3.1 writes.
 //! Source: Kafka `StreamsCoordinatorRecordHelpers`, `GroupCoordinatorRecordSerde`.
 
 use std::sync::Arc;
@@ -7,42 +7,71 @@ use ottla_protocol::collect::CollectTree;
 use ottla_protocol::message::StoredRecord;
 use ottla_protocol::wire::Reader;
 
-use super::change::Change;
+use super::super::modern::{Decoded, Records};
+use super::StreamsGroup;
+use super::change::{MemberMetadata, OwnChange};
 use super::member::{CurrentAssignment, MemberState};
 use super::tasks::{ByKind, HeldTasks, TaskKind, Tasks};
 use crate::host::Record;
 use crate::messages::{
     StreamsCurrentTasks, StreamsGroupCurrentMemberAssignmentKey, StreamsGroupCurrentMemberAssignmentValue,
-    StreamsGroupMemberMetadataKey, StreamsGroupMetadataKey, StreamsGroupTargetAssignmentMemberKey,
-    StreamsGroupTargetAssignmentMemberValue, StreamsGroupTargetAssignmentMetadataKey,
-    StreamsGroupTargetAssignmentMetadataValue, StreamsGroupTopologyKey, StreamsTargetTasks,
+    StreamsGroupMemberMetadataKey, StreamsGroupMetadataKey, StreamsGroupMetadataValue,
+    StreamsGroupTargetAssignmentMemberKey, StreamsGroupTargetAssignmentMemberValue,
+    StreamsGroupTargetAssignmentMetadataKey, StreamsGroupTopologyKey, StreamsTargetTasks,
 };
 use crate::record::{Unreadable, read_key, read_value, record};
 
-/// Encodes a change of `group`.
-pub(super) fn to_record(group: &str, change: &Change) -> Record {
-    let group_id = group.to_owned();
-    match change {
-        Change::Group(value) => record(&StreamsGroupMetadataKey { group_id }, value.as_deref()),
-        Change::Topology(value) => record(&StreamsGroupTopologyKey { group_id }, value.as_deref()),
-        Change::Member(member_id, value) => record(
-            &StreamsGroupMemberMetadataKey { group_id, member_id: member_id.to_string() },
-            value.as_deref(),
-        ),
-        Change::TargetEpoch(value) => {
-            let value = value.map(|(assignment_epoch, assignment_timestamp)| {
-                StreamsGroupTargetAssignmentMetadataValue { assignment_epoch, assignment_timestamp }
-            });
-            record(&StreamsGroupTargetAssignmentMetadataKey { group_id }, value.as_ref())
+impl Records for StreamsGroup {
+    type Metadata = StreamsGroupMetadataValue;
+    type MemberMetadata = MemberMetadata;
+    type Target = ByKind<Tasks>;
+    type Current = CurrentAssignment;
+    type OwnChange = OwnChange;
+
+    type MetadataKey = StreamsGroupMetadataKey;
+    type MemberKey = StreamsGroupMemberMetadataKey;
+    type TargetEpochKey = StreamsGroupTargetAssignmentMetadataKey;
+    type TargetKey = StreamsGroupTargetAssignmentMemberKey;
+    type CurrentKey = StreamsGroupCurrentMemberAssignmentKey;
+    type TargetValue = StreamsGroupTargetAssignmentMemberValue;
+    type CurrentValue = StreamsGroupCurrentMemberAssignmentValue;
+
+    fn target_value(target: &Self::Target) -> Self::TargetValue {
+        target_value(target)
+    }
+
+    fn target_from_value(value: Self::TargetValue) -> Self::Target {
+        target_tasks(value)
+    }
+
+    fn current_value(current: &CurrentAssignment) -> Self::CurrentValue {
+        current_value(current)
+    }
+
+    fn current_from_value(value: Self::CurrentValue) -> CurrentAssignment {
+        current_assignment(value)
+    }
+
+    fn is_own_tombstone(change: &OwnChange) -> bool {
+        matches!(change, OwnChange::Topology(None))
+    }
+
+    fn own_record(group_id: String, change: &OwnChange) -> Record {
+        let OwnChange::Topology(value) = change;
+        record(&StreamsGroupTopologyKey { group_id }, value.as_deref())
+    }
+
+    fn decode_own(
+        record_type: i16,
+        key: &mut Reader<'_>,
+        value: Option<&[u8]>,
+    ) -> Result<Option<Decoded<OwnChange>>, Unreadable> {
+        if record_type != StreamsGroupTopologyKey::RECORD_TYPE {
+            return Ok(None);
         }
-        Change::Target(member_id, value) => record(
-            &StreamsGroupTargetAssignmentMemberKey { group_id, member_id: member_id.to_string() },
-            value.as_deref().map(target_value).as_ref(),
-        ),
-        Change::Current(member_id, value) => record(
-            &StreamsGroupCurrentMemberAssignmentKey { group_id, member_id: member_id.to_string() },
-            value.as_deref().map(current_value).as_ref(),
-        ),
+
+        let key: StreamsGroupTopologyKey = read_key(key)?;
+        Ok(Some((key.group_id, OwnChange::Topology(read_value(value)?.map(Arc::new)))))
     }
 }
 
@@ -133,56 +162,4 @@ fn current_assignment(value: StreamsGroupCurrentMemberAssignmentValue) -> Curren
             warmup: passive(value.warmup_tasks_pending_revocation),
         },
     }
-}
-
-/// Returns `true` if `record_type` belongs to streams groups.
-pub(in super::super) fn is_streams_record(record_type: i16) -> bool {
-    [
-        StreamsGroupMetadataKey::RECORD_TYPE,
-        StreamsGroupTopologyKey::RECORD_TYPE,
-        StreamsGroupMemberMetadataKey::RECORD_TYPE,
-        StreamsGroupTargetAssignmentMetadataKey::RECORD_TYPE,
-        StreamsGroupTargetAssignmentMemberKey::RECORD_TYPE,
-        StreamsGroupCurrentMemberAssignmentKey::RECORD_TYPE,
-    ]
-    .contains(&record_type)
-}
-
-/// Decodes a streams group record into its group id and change. `key` is positioned after the record type.
-/// The caller has checked [`is_streams_record`], so the last arm matches the one remaining type.
-pub(in super::super) fn decode(
-    record_type: i16,
-    key: &mut Reader<'_>,
-    value: Option<&[u8]>,
-) -> Result<(String, Change), Unreadable> {
-    Ok(match record_type {
-        StreamsGroupMetadataKey::RECORD_TYPE => {
-            let key: StreamsGroupMetadataKey = read_key(key)?;
-            (key.group_id, Change::Group(read_value(value)?.map(Arc::new)))
-        }
-        StreamsGroupTopologyKey::RECORD_TYPE => {
-            let key: StreamsGroupTopologyKey = read_key(key)?;
-            (key.group_id, Change::Topology(read_value(value)?.map(Arc::new)))
-        }
-        StreamsGroupMemberMetadataKey::RECORD_TYPE => {
-            let key: StreamsGroupMemberMetadataKey = read_key(key)?;
-            (key.group_id, Change::Member(key.member_id.into(), read_value(value)?.map(Arc::new)))
-        }
-        StreamsGroupTargetAssignmentMetadataKey::RECORD_TYPE => {
-            let key: StreamsGroupTargetAssignmentMetadataKey = read_key(key)?;
-            let value: Option<StreamsGroupTargetAssignmentMetadataValue> = read_value(value)?;
-            let epoch = value.map(|value| (value.assignment_epoch, value.assignment_timestamp));
-            (key.group_id, Change::TargetEpoch(epoch))
-        }
-        StreamsGroupTargetAssignmentMemberKey::RECORD_TYPE => {
-            let key: StreamsGroupTargetAssignmentMemberKey = read_key(key)?;
-            let target = read_value(value)?.map(target_tasks).map(Arc::new);
-            (key.group_id, Change::Target(key.member_id.into(), target))
-        }
-        _ => {
-            let key: StreamsGroupCurrentMemberAssignmentKey = read_key(key)?;
-            let current = read_value(value)?.map(current_assignment).map(Arc::new);
-            (key.group_id, Change::Current(key.member_id.into(), current))
-        }
-    })
 }

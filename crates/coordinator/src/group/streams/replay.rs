@@ -1,4 +1,5 @@
-//! Replay of records, the only writer of a streams group's logged state.
+//! The part of replay that is particular to streams groups: their own values, and the state derived from
+//! records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -11,9 +12,10 @@ use ottla_protocol::collect::CollectTree;
 use super::super::config::GroupConfigs;
 use super::super::coordinator::{Done, Shared};
 use super::super::modern::{
-    FIRST_EPOCH, GroupUpdate, MemberTimers, ModernGroup, TargetAssignment, update_member,
+    FIRST_EPOCH, GroupUpdate, MemberTimers, Members, ModernGroup, Parts, TargetAssignment,
 };
-use super::change::{Change, MemberMetadata};
+use super::super::topics::TopicsView;
+use super::change::{self, Change, MemberMetadata, OwnChange};
 use super::config::EffectiveConfig;
 use super::description::DescriptionState;
 use super::member::CurrentAssignment;
@@ -33,7 +35,8 @@ fn no_metadata() -> StreamsGroupMetadataValue {
 }
 
 impl ModernGroup for StreamsGroup {
-    type Change = Change;
+    const GROUP_TYPE: &'static str = super::describe::GROUP_TYPE;
+
     type FollowUp = Infallible;
 
     fn new(id: Arc<str>, budget: &MemoryBudget) -> Self {
@@ -66,71 +69,44 @@ impl ModernGroup for StreamsGroup {
         &mut self.memory
     }
 
-    fn replay_value(&mut self, change: Change) -> Change {
-        match change {
-            Change::Group(value) => {
-                let value = value.unwrap_or_else(|| Arc::new(no_metadata()));
-                Change::Group(Some(std::mem::replace(&mut self.metadata, value)))
-            }
-            Change::Topology(value) => {
-                let subtopologies = value.iter().flat_map(|topology| &topology.subtopologies);
-                self.source_topics =
-                    subtopologies.flat_map(topology::sources).map(str::to_owned).collect_set();
-                Change::Topology(std::mem::replace(&mut self.topology, value))
-            }
-            Change::Member(id, metadata) => {
-                let before = self.replay_metadata(&id, metadata);
-                Change::Member(id, before)
-            }
-            Change::TargetEpoch(value) => Change::TargetEpoch(self.target.replay_epoch(value)),
-            Change::Target(id, target) => {
-                let before = self.target.replay_member(&id, target);
-                Change::Target(id, before)
-            }
-            Change::Current(id, current) => {
-                let before = self.replay_current(&id, current.as_ref());
-                Change::Current(id, before)
-            }
-        }
+    fn members(&self) -> &Members<Self> {
+        &self.members
     }
 
-    fn update_config(&mut self, config: &GroupConfigs, image: &MetadataImage) {
-        self.config = EffectiveConfig::of(&self.id, &config.streams_groups, image);
+    fn parts(&mut self) -> Parts<'_, Self> {
+        Parts { members: &mut self.members, target: &mut self.target, timers: &mut self.timers }
     }
 
-    fn resume(&mut self, shared: &mut Shared) {
-        self.configured = None;
-        self.checked_topics = None;
-        self.timers.resume(shared, &self.members, self.config.times.session_timeout_ms);
+    fn memory_size_of(change: &Change) -> usize {
+        change::memory_size(change)
     }
-}
 
-impl StreamsGroup {
+    fn metadata_with_epoch(&self, epoch: i32, _: &mut TopicsView) -> StreamsGroupMetadataValue {
+        StreamsGroupMetadataValue { epoch, ..(*self.metadata).clone() }
+    }
+
     fn replay_metadata(
         &mut self,
-        id: &Arc<str>,
-        metadata: Option<Arc<MemberMetadata>>,
-    ) -> Option<Arc<MemberMetadata>> {
-        if metadata.is_none() {
-            self.task_offsets.remove(id);
-        }
-
-        let before =
-            update_member(&mut self.members, id, |member| std::mem::replace(&mut member.metadata, metadata));
-        self.clear_shutdown_if_empty();
-        before
+        metadata: Option<Arc<StreamsGroupMetadataValue>>,
+    ) -> Arc<StreamsGroupMetadataValue> {
+        std::mem::replace(&mut self.metadata, metadata.unwrap_or_else(|| Arc::new(no_metadata())))
     }
 
-    /// Replaces a member's current assignment, updates `holders`, and returns the previous assignment.
-    fn replay_current(
-        &mut self,
-        id: &Arc<str>,
-        current: Option<&Arc<CurrentAssignment>>,
-    ) -> Option<Arc<CurrentAssignment>> {
-        let before = update_member(&mut self.members, id, |member| {
-            std::mem::replace(&mut member.current, current.cloned())
-        });
+    fn replay_own(&mut self, change: OwnChange) -> OwnChange {
+        let OwnChange::Topology(value) = change;
+        let subtopologies = value.iter().flat_map(|topology| &topology.subtopologies);
+        self.source_topics = subtopologies.flat_map(topology::sources).map(str::to_owned).collect_set();
+        OwnChange::Topology(std::mem::replace(&mut self.topology, value))
+    }
 
+    fn on_member_replayed(&mut self, id: &Arc<str>, _: Option<&MemberMetadata>) {
+        if self.members.get(id).is_none_or(|member| member.metadata.is_none()) {
+            self.task_offsets.remove(id);
+        }
+        self.clear_shutdown_if_empty();
+    }
+
+    fn on_current_replayed(&mut self, id: &Arc<str>, before: Option<&CurrentAssignment>) {
         // Remove the member from its previous tasks, and drop the entries that become empty.
         for held in before.iter().flat_map(|before| [&before.assigned, &before.pending_revocation]) {
             for (kind, subtopology, partitions) in held.subtopologies() {
@@ -148,6 +124,7 @@ impl StreamsGroup {
             }
         }
 
+        let current = self.members.get(id).and_then(|member| member.current.as_ref());
         for held in current.iter().flat_map(|current| [&current.assigned, &current.pending_revocation]) {
             for (kind, subtopology, partitions) in held.subtopologies() {
                 let tasks = self.holders.entry(subtopology.clone()).or_default();
@@ -158,9 +135,20 @@ impl StreamsGroup {
         }
 
         self.clear_shutdown_if_empty();
-        before
     }
 
+    fn update_config(&mut self, config: &GroupConfigs, image: &MetadataImage) {
+        self.config = EffectiveConfig::of(&self.id, &config.streams_groups, image);
+    }
+
+    fn resume(&mut self, shared: &mut Shared) {
+        self.configured = None;
+        self.checked_topics = None;
+        self.timers.resume(shared, &self.members, self.config.times.session_timeout_ms);
+    }
+}
+
+impl StreamsGroup {
     fn clear_shutdown_if_empty(&mut self) {
         if self.members.is_empty() {
             self.shutdown_requested_by = None;

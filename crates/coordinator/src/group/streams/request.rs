@@ -4,7 +4,7 @@ use ottla_metadata::api_error::ApiError;
 use ottla_metadata::config::StreamsGroupConfig;
 
 use super::super::interface::StreamsHeartbeat;
-use super::super::modern::{JOIN_EPOCH, LEAVE_STATIC_EPOCH};
+use super::super::modern::{HeartbeatIds, JOIN_EPOCH, LEAVE_STATIC_EPOCH};
 use super::task_offsets;
 use crate::messages::{
     ErrorCode, StreamsDescriptionUpdateRequest, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
@@ -33,8 +33,9 @@ pub fn check_description_update(
         let message = "The broker has no streams group topology description plugin configured.";
         return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message));
     }
-    reject_if(is_blank(&request.member_id), "MemberId can't be empty.")?;
-    reject_if(is_blank(&request.group_id), "GroupId can't be empty.")
+
+    let member_id = Some(request.member_id.as_str());
+    HeartbeatIds { member_id, group_id: &request.group_id, instance_id: None, rack_id: None }.check()
 }
 
 /// Builds an error response with the message of `error`.
@@ -59,19 +60,18 @@ fn check_features(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError
     )
 }
 
-fn is_blank(text: &str) -> bool {
-    text.trim().is_empty()
-}
-
 fn has_any(tasks: Option<&[StreamsOwnedTasks]>) -> bool {
     tasks.is_some_and(|tasks| !tasks.is_empty())
 }
 
 fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
-    reject_if(is_blank(&request.member_id), "MemberId can't be empty.")?;
-    reject_if(is_blank(&request.group_id), "GroupId can't be empty.")?;
-    reject_if(request.instance_id.as_deref().is_some_and(is_blank), "InstanceId can't be empty.")?;
-    reject_if(request.rack_id.as_deref().is_some_and(is_blank), "RackId can't be empty.")?;
+    let ids = HeartbeatIds {
+        member_id: Some(&request.member_id),
+        group_id: &request.group_id,
+        instance_id: request.instance_id.as_deref(),
+        rack_id: request.rack_id.as_deref(),
+    };
+    ids.check()?;
 
     let active = &request.active_tasks;
     let standby = &request.standby_tasks;

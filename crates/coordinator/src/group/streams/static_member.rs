@@ -14,7 +14,7 @@ use super::super::rebalances::RebalanceEvent;
 use super::change::MemberMetadata;
 use super::member::{CurrentAssignment, Member};
 use super::tasks::ByKind;
-use super::{Change, Decision, StreamsGroup};
+use super::{Decision, StreamsGroup};
 use crate::memory::{Growth, MemoryBudget};
 
 impl StreamsGroup {
@@ -69,15 +69,9 @@ impl Decision<'_> {
         let member_epoch = JOIN_EPOCH;
         let previous_member_epoch = JOIN_EPOCH;
         let current = CurrentAssignment { member_epoch, previous_member_epoch, ..old.current().clone() };
-        let new_id = Arc::<str>::from(member_id);
-        let changes = [
-            Change::Current(Arc::clone(old_id), None),
-            Change::Target(Arc::clone(old_id), None),
-            Change::Member(Arc::clone(old_id), None),
-            Change::Member(Arc::clone(&new_id), Some(Arc::new(old.metadata().clone()))),
-            Change::Target(Arc::clone(&new_id), Some(self.group.target.get(old_id))),
-            Change::Current(new_id, Some(Arc::new(current))),
-        ];
+        let metadata = Arc::new(old.metadata().clone());
+        let old_id = Arc::clone(old_id);
+        let changes = self.replacement(&old_id, &member_id.into(), metadata, Arc::new(current));
         self.try_apply(changes, budget, Growth::Existing)?;
 
         self.rebalances.push(RebalanceEvent::static_replacement(&*self.group, member_id));
