@@ -120,7 +120,7 @@ text {{ font: 14px system-ui, sans-serif; fill: var(--text) }}
 }
 
 /// Returns `true` if more of this unit is better.
-pub fn is_rate(unit: &str) -> bool {
+fn is_rate(unit: &str) -> bool {
     unit.ends_with("/s")
 }
 

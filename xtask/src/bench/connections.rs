@@ -5,7 +5,7 @@ use std::slice;
 use super::broker::{self, Kind};
 use super::compare::{self, Contestant};
 use super::figures::Figures;
-use super::report::{Goal, Report};
+use super::report::Report;
 use super::{Bench, machine};
 
 const FEW: u64 = 100;
@@ -14,8 +14,6 @@ const MANY: u64 = 10_000;
 /// append completes the long polls of all consumers of its partition.
 const CLIENTS_PER_PARTITION: u64 = 5;
 const SECONDS: f64 = 4.0;
-const THROUGHPUT_GOAL: Goal = Goal::AtLeast(0.7);
-const IDLE_KB_GOAL: Goal = Goal::AtMost(32.0);
 
 /// The connections of one case.
 struct Clients {
@@ -51,7 +49,6 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
         "broker CPU, µs",
         "client CPU, µs",
         "ratio of records/s",
-        "goal",
     ]);
 
     // The first case, with few connections, is the base of the ratios.
@@ -61,7 +58,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
         let mut cells = Vec::from(names.map(|name| medians.median(&case.name, name).into()));
         if index > 0 {
             let ratio = medians.get(&case.name, "records_per_s") / base;
-            cells.extend([ratio.into(), THROUGHPUT_GOAL.check(ratio)]);
+            cells.push(ratio.into());
         }
         report.row(&case.name, &cells);
     }
@@ -70,8 +67,8 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     let kb = bench
         .load(&format!("idle {} --connections {many}", broker::target(&nodes)))?
         .get("kb_per_connection");
-    report.table(&["case", "resident memory per connection, without the kernel's, KB", "goal"]);
-    report.row(&format!("{many} idle connections"), &[kb.into(), IDLE_KB_GOAL.check(kb)]);
+    report.table(&["case", "resident memory per connection, without the kernel's, KB"]);
+    report.row(&format!("{many} idle connections"), &[kb.into()]);
     Ok(())
 }
 

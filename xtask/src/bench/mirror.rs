@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::broker::{self, Broker, Kind};
 use super::compare::{self, Contestant, Medians};
 use super::network::proxy::{Link, Proxy};
-use super::report::{Cell, Goal, Report};
+use super::report::{Cell, Report};
 use super::{Bench, machine};
 
 /// The names of the contestants, which are also the prefixes of their topics.
@@ -52,11 +52,11 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
          Each copies from one Ottla node to another, which syncs. The throughput is that of a backlog in 16 KB batches.\n\
          The CPU time is the target's, plus MirrorMaker's. The lag is from the time at which a record is due at the source\n\
          until a consumer of the copy has it, at 10,000 records/s. A link is the proxy of the suite `network`, at\n\
-         {LINK_MB_PER_S} MB/s. The goal for the lag is 50 ms above the one-way delay."
+         {LINK_MB_PER_S} MB/s."
     ));
-    report.table(&["one-way delay", "MB/s", "CPU s/GB", "lag p50, ms", "lag p99, ms", "goal"]);
+    report.table(&["one-way delay", "MB/s", "CPU s/GB", "lag p50, ms", "lag p99, ms"]);
 
-    let mut goals = Vec::new();
+    let mut derived = Vec::new();
     for (case, delay_ms) in
         [("none, 6 partitions", 0), ("20 ms, 1 partition", 20), ("50 ms, 1 partition", 50)]
     {
@@ -76,22 +76,17 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
 
             let mut cells = vec![Cell::rates(rate[0], rate[1])];
             cells.extend([cpu, p50, p99].map(|[own, other]| Cell::costs(own, other)));
-            cells.push(Goal::AtMost(delay_ms as f64 + 50.0).check(p99[0].value));
             report.row(case, &cells);
 
-            // Two of the cases also have goals in the second table.
+            // Two of the cases also have figures in the second table.
             let [own_rate, other_rate] = rate.map(|median| median.value);
             let [own_cpu, other_cpu] = cpu.map(|median| median.value);
             match delay_ms {
-                0 => goals.extend([
-                    ("throughput, times MirrorMaker's", own_rate / other_rate, Goal::AtLeast(3.0)),
-                    ("CPU time per GB, % of MirrorMaker's", own_cpu / other_cpu * 100.0, Goal::AtMost(20.0)),
+                0 => derived.extend([
+                    ("throughput, times MirrorMaker's", own_rate / other_rate),
+                    ("CPU time per GB, % of MirrorMaker's", own_cpu / other_cpu * 100.0),
                 ]),
-                50 => goals.push((
-                    "link of 50 ms busy, %",
-                    own_rate / LINK_MB_PER_S * 100.0,
-                    Goal::AtLeast(85.0),
-                )),
+                50 => derived.push(("link of 50 ms busy, %", own_rate / LINK_MB_PER_S * 100.0)),
                 _ => {}
             }
             Ok(())
@@ -100,13 +95,13 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
 
     let case = "planned promotion of 1,000 partitions, with its quiet time of 2 s, in s";
     bench.case(report, case, |_| {
-        goals.push((case, promotion_seconds(bench)?, Goal::AtMost(5.0)));
+        derived.push((case, promotion_seconds(bench)?));
         Ok(())
     });
 
-    report.table(&["figure", "Ottla", "goal"]);
-    for (name, value, goal) in goals {
-        report.row(name, &[value.into(), goal.check(value)]);
+    report.table(&["figure", "Ottla"]);
+    for (name, value) in derived {
+        report.row(name, &[value.into()]);
     }
     Ok(())
 }

@@ -9,13 +9,11 @@ use anyhow::ensure;
 use super::Bench;
 use super::broker::{self, Broker, Kind, LONGEST_STEP_METRIC};
 use super::figures::Median;
-use super::report::{Goal, Report};
+use super::report::Report;
 use proxy::{Link, Proxy};
 
 /// The bandwidth of each link. It is low enough that a small machine's CPUs are not the limit.
 const LINK_MB_PER_S: f64 = 25.0;
-/// The goal for the share of the time in which a link carries records, in percent.
-const BUSY_PERCENT_MIN: f64 = 85.0;
 
 /// The cases: the label, the one-way delay in milliseconds, and additional configs.
 const CASES: [(&str, u64, &[&str]); 3] = [
@@ -45,7 +43,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
          shrinks, elections, fenced brokers, and failed connections or requests. The proxy hides the delay from\n\
          TCP, so the figures do not include the limits of its windows."
     ));
-    report.table(&["one-way delay", "MB/s", "link busy, %", "timeouts", "longest step, ms", "goal"]);
+    report.table(&["one-way delay", "MB/s", "link busy, %", "timeouts", "longest step, ms"]);
 
     for (case, delay_ms, configs) in CASES {
         bench.case(report, case, |report| {
@@ -58,11 +56,6 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
             let busy_percent = rate.value / LINK_MB_PER_S * 100.0;
             let mut cells = vec![rate.into(), busy_percent.into()];
             cells.extend([(timeouts.len() as u64).into(), longest_step_ms.into()]);
-
-            // The goal applies only to the default configs.
-            if configs.is_empty() {
-                cells.push(Goal::AtLeast(BUSY_PERCENT_MIN).check(busy_percent));
-            }
             report.row(case, &cells);
 
             ensure!(timeouts.is_empty(), "timeouts have fired:\n{}", timeouts.join("\n"));

@@ -8,7 +8,7 @@ use super::broker::{self, BASELINE, Broker, Kind, ONE_REPLICA};
 use super::clients::{Clients, PROMPT_CLEANER};
 use super::compare::{self, Contestant, Medians};
 use super::figures::Figures;
-use super::report::{self, Goal, Report};
+use super::report::{self, Report};
 use super::{Bench, machine, shards};
 
 const ROUND_SECONDS: f64 = 2.0;
@@ -41,42 +41,20 @@ enum Load {
     JavaShareGroup,
 }
 
-/// The figure of a case that has a goal.
-#[derive(Clone, Copy)]
-enum Target {
-    /// The minimum of Ottla's rate divided by Kafka's.
-    Ratio(f64),
-    /// The minimum of Ottla's rate.
-    Rate(f64),
-}
-
 struct Case {
     name: &'static str,
     load: Load,
-    target: Target,
 }
 
 const CASES: [Case; 8] = [
-    Case { name: "gzip batches, records", load: Load::Compressed("gzip"), target: Target::Ratio(1.5) },
-    Case { name: "zstd batches, records", load: Load::Compressed("zstd"), target: Target::Ratio(2.0) },
-    Case { name: "lz4 batches, records", load: Load::Compressed("lz4"), target: Target::Ratio(2.0) },
-    Case { name: "compaction of lz4 batches, records", load: Load::Compaction, target: Target::Ratio(2.0) },
-    Case {
-        name: "offset commits of 32 groups",
-        load: Load::Coordinator("commits --clients 32"),
-        target: Target::Ratio(1.0),
-    },
-    Case {
-        name: "transactions of 16 producers",
-        load: Load::Coordinator("transactions --clients 16"),
-        target: Target::Ratio(1.0),
-    },
-    Case {
-        name: "share group, franz-go, records",
-        load: Load::GoShareGroup,
-        target: Target::Rate(200_000.0),
-    },
-    Case { name: "share group, Java, records", load: Load::JavaShareGroup, target: Target::Rate(200_000.0) },
+    Case { name: "gzip batches, records", load: Load::Compressed("gzip") },
+    Case { name: "zstd batches, records", load: Load::Compressed("zstd") },
+    Case { name: "lz4 batches, records", load: Load::Compressed("lz4") },
+    Case { name: "compaction of lz4 batches, records", load: Load::Compaction },
+    Case { name: "offset commits of 32 groups", load: Load::Coordinator("commits --clients 32") },
+    Case { name: "transactions of 16 producers", load: Load::Coordinator("transactions --clients 16") },
+    Case { name: "share group, franz-go, records", load: Load::GoShareGroup },
+    Case { name: "share group, Java, records", load: Load::JavaShareGroup },
 ];
 
 /// Measures every case on one node of each program.
@@ -86,8 +64,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
          `acks=1`. Compaction reads a million records in lz4 batches of 64 KB before compression, and keeps one in ten;\n\
          its time includes up to 0.1 s until the cleaner starts. A share group has four members with their defaults, and\n\
          reads uncompressed batches of 16 KB from one partition. Ottla syncs before it confirms an offset commit, a\n\
-         transaction or a share group's acknowledgment, and Kafka does not. CPU time is the broker's, for each operation.\n\
-         A goal is the project's own target, for the ratio or for the rate of a share group.",
+         transaction or a share group's acknowledgment, and Kafka does not. CPU time is the broker's, for each operation.",
     );
 
     let configs = [ONE_REPLICA, CONFIGS].concat();
@@ -99,7 +76,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     }
     let suite = Suite { bench, clients: Clients::build(bench)?, contestants, topic_count: Cell::new(0) };
 
-    let mut columns = vec!["load", "per second", "Ottla ÷ Kafka", "goal", "CPU, µs"];
+    let mut columns = vec!["load", "per second", "Ottla ÷ Kafka", "CPU, µs"];
     if bench.options.baseline.is_some() {
         columns.extend(["before: per second", "before: CPU, µs"]);
     }
@@ -116,7 +93,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
             }
 
             let medians = suite.measure(report, case)?;
-            report.row(case.name, &cells(case, &medians)[..columns.len() - 1]);
+            report.row(case.name, &cells(&medians)[..columns.len() - 1]);
             jit_share_max = jit_share_max.max(medians.pair("jit_share", |_, kafka| kafka.value));
             if !medians.is_steady {
                 rising.push(format!("\"{}\"", case.name));
@@ -136,18 +113,13 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn cells(case: &Case, medians: &Medians) -> [report::Cell; 6] {
+fn cells(medians: &Medians) -> [report::Cell; 5] {
     let ratio = medians.pair("rate", |ottla, kafka| ottla.value / kafka.value);
     let is_within_spread = medians.pair("rate", |ottla, kafka| ottla.overlaps(kafka));
-    let goal = match case.target {
-        Target::Ratio(minimum) => Goal::AtLeast(minimum).check(ratio),
-        Target::Rate(minimum) => medians.pair("rate", |ottla, _| Goal::AtLeast(minimum).check(ottla.value)),
-    };
 
     [
         medians.pair("rate", report::Cell::rates),
         if is_within_spread { "within the spread".into() } else { ratio.into() },
-        goal,
         medians.pair("cpu_us", report::Cell::costs),
         medians.median(BASELINE, "rate").into(),
         medians.median(BASELINE, "cpu_us").into(),

@@ -3,9 +3,9 @@
 //!
 //! ```text
 //! report.text("Each figure is the median of three rounds.");
-//! report.table(&["operation", "10 segments, µs", "50,000 segments, µs", "ratio", "goal"]);
+//! report.table(&["operation", "10 segments, µs", "50,000 segments, µs", "ratio"]);
 //! let ratio = many / few;
-//! report.row("produce", &[few.into(), many.into(), ratio.into(), Goal::AtMost(1.5).check(ratio)]);
+//! report.row("produce", &[few.into(), many.into(), ratio.into()]);
 //! ```
 
 use std::fs::{self, OpenOptions};
@@ -61,30 +61,6 @@ impl From<&str> for Cell {
     }
 }
 
-/// A bound that the project has set for a figure. A missed goal is reported, but is not a failure.
-#[derive(Clone, Copy)]
-pub enum Goal {
-    /// An inclusive lower bound.
-    AtLeast(f64),
-    /// An inclusive upper bound.
-    AtMost(f64),
-}
-
-impl Goal {
-    /// Formats the goal, and whether `value` meets it.
-    pub fn check(self, value: f64) -> Cell {
-        let (goal, is_met) = match self {
-            Self::AtLeast(bound) => (format!("≥ {bound}"), value >= bound),
-            Self::AtMost(bound) => (format!("≤ {bound}"), value <= bound),
-        };
-        Cell(match (value.is_nan(), is_met) {
-            (true, _) => goal,
-            (false, true) => format!("{goal}: met"),
-            (false, false) => format!("{goal}: **missed**"),
-        })
-    }
-}
-
 /// The paragraphs and tables of one suite.
 pub struct Report {
     path: PathBuf,
@@ -123,7 +99,7 @@ impl Report {
         self.column_count = columns.len();
     }
 
-    /// Adds a row to the current table. Missing cells at its end, such as a goal, stay empty.
+    /// Adds a row to the current table. Missing cells at its end stay empty.
     pub fn row(&mut self, label: &str, cells: &[Cell]) {
         assert!(cells.len() < self.column_count, "the row `{label}` has more cells than its table");
         let mut texts = vec![label];
@@ -198,23 +174,16 @@ mod tests {
     }
 
     #[test]
-    fn goal_is_inclusive_and_undecided_without_figure() {
-        let check = |goal: Goal| [1.4, 1.5, 1.6, f64::NAN].map(|value| goal.check(value).0);
-        assert_eq!(check(Goal::AtMost(1.5)), ["≤ 1.5: met", "≤ 1.5: met", "≤ 1.5: **missed**", "≤ 1.5"]);
-        assert_eq!(check(Goal::AtLeast(1.5)), ["≥ 1.5: **missed**", "≥ 1.5: met", "≥ 1.5: met", "≥ 1.5"]);
-    }
-
-    #[test]
     fn failed_case_keeps_rows_before_and_after_it() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("suite.md");
         let mut report = Report::new(path.clone(), "Title");
         report.table(&["empty"]);
-        report.table(&["case", "x", "goal"]);
+        report.table(&["case", "x", "y"]);
         report.row("one", &[1_u64.into()]);
         report.fail("Two", &anyhow::anyhow!("timeout"));
         report.row("three", &[3.0.into(), "none".into()]);
-        let expected = "## Title\n\n| case | x | goal |\n|---|---|---|\n| one | 1 |  |\n\
+        let expected = "## Title\n\n| case | x | y |\n|---|---|---|\n| one | 1 |  |\n\
                         | three | 3.00 | none |\n\n**Two failed:**\n```text\ntimeout\n```\n";
         assert_eq!(fs::read_to_string(path).unwrap(), expected);
         assert!(report.has_failed());

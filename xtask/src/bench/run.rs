@@ -3,7 +3,7 @@
 //! ```text
 //! bench/.cache/runs/NAME/
 //!     crates                  the Git tree ID of the measured code
-//!     machine.md              the machine and the programs
+//!     machine.md              the date, the commit, the machine and the programs
 //!     SUITE.md, SUITE.log     a suite's section, and the figures of each round
 //!     SUITE.svg               a suite's picture, if it has one; published with its section
 //!     SUITE.complete          exists if all standard cases of the suite succeeded
@@ -21,42 +21,6 @@ use super::report::{LOSS_MARK, Report};
 use super::{Options, SUITES, Suite};
 use crate::chart;
 
-/// The rows of the summary: the label, the unit, and the suite, row and column of the figures. The list does
-/// not depend on the results.
-const SUMMARY: &[[&str; 5]] = &[
-    ["Produce 16 KB batches, acks=all *", "MB/s", "acks-all", "16 KB batches", "MB/s"],
-    ["Produce 64 KB batches, acks=all *", "MB/s", "acks-all", "64 KB batches", "MB/s"],
-    ["Single records, acks=all *", "requests/s", "acks-all", "one record, 64 connections", "requests/s"],
-    ["200 partitions, acks=all *", "MB/s", "acks-all", "200 partitions, 50 in a request", "MB/s"],
-    ["Java producer, acks=all *", "MB/s", "acks-all", "Java producer", "MB/s"],
-    ["16 KB batches, both sync", "MB/s", "acks-all", "16 KB batches, Kafka syncs", "MB/s"],
-    ["Produce 16 KB batches, acks=1", "MB/s", "plaintext", "16 KB batches, acks=1", "MB/s"],
-    ["The same with TLS", "MB/s", "tls", "16 KB batches, acks=1", "MB/s"],
-    ["Fetch 64 KB batches", "MB/s", "plaintext", "fetch of 64 KB batches", "MB/s"],
-    ["Produce to 3 nodes, acks=all", "MB/s", "cluster", "16 KB batches, acks=all", "MB/s"],
-    ["End-to-end p99, acks=all *", "ms", "plaintext", "end to end, acks=all", "p99, ms"],
-    ["End-to-end p99, 3 nodes, acks=all", "ms", "cluster", "end to end, acks=all", "p99, ms"],
-    [
-        "Failover after kill -9",
-        "ms",
-        "failover",
-        "kill -9 of the node with the active controller",
-        "pause, ms",
-    ],
-    ["Hung node, Java producer", "ms", "failover", "a broker hangs, Java", "its own partitions, ms"],
-    [
-        "Hung node, idempotent librdkafka",
-        "ms",
-        "failover",
-        "a broker hangs, idempotent librdkafka",
-        "its own partitions, ms",
-    ],
-    ["CPU time per GB, 3 nodes", "s", "cluster", "16 KB batches, acks=all", "CPU s/GB"],
-    ["Memory, idle", "MB", "start", "one node", "idle memory, MB"],
-    ["Time to start", "ms", "start", "one node", "first start, ms"],
-];
-const SUMMARY_FOOTNOTE: &str = "\\* One replica: Ottla syncs before it acknowledges, and Kafka does not. With 3 nodes, min.insync.replicas is 2.";
-
 /// The part of a run that replaces the published results.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Publish {
@@ -69,7 +33,7 @@ pub enum Publish {
 /// The results of one or more commands that measured the same code.
 pub struct Run {
     dir: PathBuf,
-    /// The first paragraph of the sections that this command writes.
+    /// The date and the commit of this command's measurements.
     origin: String,
 }
 
@@ -100,7 +64,7 @@ impl Run {
 
         fs::create_dir_all(&dir)?;
         fs::write(dir.join("crates"), crates)?;
-        fs::write(dir.join("machine.md"), machine)?;
+        fs::write(dir.join("machine.md"), origin_line(&origin) + machine)?;
         Ok(Self { dir, origin })
     }
 
@@ -120,7 +84,11 @@ impl Run {
         }
 
         let mut report = Report::new(self.path(suite.name, "md"), suite.title);
-        report.text(&self.origin);
+
+        // The page states the origin of the run. A run that is resumed on another day has a second one.
+        if !fs::read_to_string(self.dir.join("machine.md"))?.starts_with(&origin_line(&self.origin)) {
+            report.text(&self.origin);
+        }
         Ok(report)
     }
 
@@ -137,7 +105,7 @@ impl Run {
     /// Writes the page and its chart to the run's directory, and updates those in `published`.
     pub fn write_page(&self, published: &Path, publish: Publish) -> anyhow::Result<()> {
         let machine = fs::read_to_string(self.dir.join("machine.md"))?;
-        let page = self.page(&machine, |suite| self.section(suite))?;
+        let page = Self::page(&machine, |suite| self.section(suite));
         write_page_and_chart(&self.dir, &page)?;
 
         // A complete run replaces the published page. An incomplete one changes it only with `--publish`, and
@@ -150,7 +118,7 @@ impl Run {
         } else if publish == Publish::Sections {
             self.publish_pictures(published)?;
             let old = fs::read_to_string(published.join("RESULTS.md"))?;
-            write_page_and_chart(published, &self.updated_page(&old, &machine)?)
+            write_page_and_chart(published, &self.updated_page(&old, &machine))
         } else {
             println!("bench/RESULTS.md is unchanged: no complete standard run of {}", missing.join(", "));
             Ok(())
@@ -170,11 +138,11 @@ impl Run {
 
     /// Returns the page `old` with the sections of the completed suites. Such a section ends with `machine`
     /// if that differs from the page's.
-    fn updated_page(&self, old: &str, machine: &str) -> anyhow::Result<String> {
+    fn updated_page(&self, old: &str, machine: &str) -> String {
         let introduction = old.split_inclusive('\n').take_while(|line| !line.starts_with("## "));
         let old_machine: String = introduction.filter(|line| line.starts_with("* **")).collect();
         let difference = if machine == old_machine { String::new() } else { format!("\n{machine}") };
-        self.page(&old_machine, |suite| {
+        Self::page(&old_machine, |suite| {
             if self.has_completed(suite) {
                 self.section(suite) + &difference
             } else {
@@ -183,50 +151,24 @@ impl Run {
         })
     }
 
-    /// Returns the whole page: the introduction with `machine`, the summary, and the text that `section`
-    /// returns for each suite. The figures of the summary are read back from those sections.
-    fn page(&self, machine: &str, section: impl Fn(&Suite) -> String) -> anyhow::Result<String> {
-        let section_by_name = |name| SUITES.iter().find(|suite| suite.name == name).map(&section);
-
-        let mut summary = String::new();
-        for [label, unit, suite, row, column] in SUMMARY {
-            match pair(&section_by_name(*suite).unwrap_or_default(), row, column) {
-                Some([ottla, kafka]) => {
-                    let is_loss = if chart::is_rate(unit) {
-                        ottla.value < kafka.value
-                    } else {
-                        ottla.value > kafka.value
-                    };
-                    let mark = if is_loss { LOSS_MARK } else { "" };
-                    summary += &format!("| {label} | {ottla} | {kafka} | {unit} | {mark} |\n");
-                }
-
-                // A suite that has not completed may lack the figure. In a complete one, a row or a column
-                // was renamed.
-                None => ensure!(
-                    !self.path(suite, "complete").exists(),
-                    "the suite {suite} has no `{column}` for `{row}`, which the summary needs"
-                ),
-            }
-        }
-
-        let sections: String = SUITES.iter().map(&section).collect();
+    /// Returns the whole page: the introduction with `machine`, and the text that `section` returns for each
+    /// suite.
+    fn page(machine: &str, section: impl Fn(&Suite) -> String) -> String {
+        let sections: String = SUITES.iter().map(section).collect();
         let loss_count =
             sections.lines().filter(|line| line.starts_with('|') && line.contains(LOSS_MARK)).count();
-        Ok(format!(
+        format!(
             "# Benchmark results\n\n\
              <!-- Generated by `cargo xtask bench`: do not edit. -->\n\n\
-             Each section states the date and the commit of its run. [README.md](README.md) describes the method.\n\n\
+             Each section describes its load, and [README.md](README.md) describes the method that all share.\n\n\
              {machine}\
              * The brokers and the load share the machine's cores and its disk, whose speed can vary from\n  \
              minute to minute. Compare figures only within a row.\n\n\
-             **A cell `A / B` is Ottla / Apache Kafka.** {LOSS_MARK} marks a figure in which Ottla is worse; rows\n\
-             with such a figure after the summary: {loss_count}. A dash means not measured.\n\
-             A figure is the median of its rounds, and `±` is half of their range.\n\n\
-             ## Summary\n\n\
-             | case | Ottla | Apache Kafka | unit | |\n|---|---|---|---|---|\n{summary}\n\
-             {SUMMARY_FOOTNOTE}\n{sections}"
-        ))
+             **A cell `A / B` is Ottla / Apache Kafka.** {LOSS_MARK} marks a figure in which Ottla is worse, and {loss_count}\n\
+             rows have such a figure. A dash means not measured.\n\
+             A figure is the median of its rounds, and `±` is half of their range.\n\
+             {sections}"
+        )
     }
 
     /// Returns a suite's section after an empty line, or nothing if the suite has not run.
@@ -252,7 +194,12 @@ fn section_of_page<'a>(page: &'a str, title: &str) -> &'a str {
     rest.match_indices("\n## ").nth(1).map_or(rest, |(end, _)| &rest[..end])
 }
 
-/// Returns the first paragraph of a section: the date and the commit of its measurement.
+/// Returns the line of the page's introduction that states `origin`.
+fn origin_line(origin: &str) -> String {
+    format!("* **Run:** {origin}\n")
+}
+
+/// Returns a sentence with the date and the commit of the measurements.
 fn origin(options: &Options) -> String {
     let date = stdout_of("date", &["-u", "+%Y-%m-%d"]).unwrap_or_default();
     let commit = stdout_of("git", &["rev-parse", "--short", "HEAD"]).unwrap_or_default();
@@ -294,7 +241,6 @@ fn pair(section: &str, row: &str, column: &str) -> Option<[Median; 2]> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::report::Cell;
     use super::*;
 
     #[test]
@@ -327,16 +273,12 @@ mod tests {
         };
         for suite in SUITES {
             assert_eq!(publish(), [false; 2]);
-            let mut report = run.begin(suite).unwrap();
-            for [.., row, column] in SUMMARY.iter().filter(|[_, _, name, ..]| *name == suite.name) {
-                report.table(&["case", column]);
-                report.row(row, &[Cell::rates(1.0.into(), 2.0.into())]);
-            }
+            run.begin(suite).unwrap().text(suite.name);
             run.complete(suite).unwrap();
         }
         assert_eq!(publish(), [true; 2]);
         let page = fs::read_to_string(run.dir.join("RESULTS.md")).unwrap();
-        assert!(page.contains("| 200 partitions, acks=all * | 1.00 | 2.00 | MB/s | ▼ |\n"));
+        assert!(page.contains("\n## Many segments\n\nsegments\n"));
         run.begin(&SUITES[0]).unwrap();
         assert_eq!(publish(), [false; 2]);
     }
@@ -357,7 +299,7 @@ mod tests {
         assert_eq!(publish(), old);
         run.complete(suite).unwrap();
         let [start, end] = ["## Many segments", "## Many partitions"].map(|title| old.find(title).unwrap());
-        let new = "## Many segments\n\nToday.\n\nNew.\n\n* **Machine:** b\n\n";
+        let new = "## Many segments\n\nNew.\n\n* **Run:** Today.\n* **Machine:** b\n\n";
         assert_eq!(publish(), [&old[..start], new, &old[end..]].concat());
     }
 }

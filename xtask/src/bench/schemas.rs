@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::broker::{Broker, Kind};
 use super::figures::median;
-use super::report::{Goal, Report};
+use super::report::Report;
 use super::{Bench, machine};
 
 const VERSION_COUNT: u64 = 100_000;
@@ -22,32 +22,30 @@ const REGISTRY_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 const JSON_TYPE: &str = "application/vnd.kafka.json.v2+json";
 const AVRO_TYPE: &str = "application/vnd.kafka.avro.v2+json";
 
-/// Measures each goal of the registry on one node.
+/// Measures the registry and the HTTP producer on one node.
 pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     report.text(
         "One node. A version is an Avro record with 10 fields, of about 500 bytes. Validation compares the CPU time per\n\
          GB of two topics, with batches of 16 records of 1 KB and `acks=1`. The HTTP clients use 8 connections, and\n\
          produce 100 records per request with `acks=all`. Memory is the process's, without mapped files.",
     );
-    report.table(&["case", "result", "goal"]);
+    report.table(&["case", "result"]);
 
     let port = bench.free_ports()?;
     let [registry, rest] = [port, port + 1].map(|port| format!("127.0.0.1:{port}"));
     let configs = [format!("ottla.registry.listener={registry}"), format!("ottla.rest.listener={rest}")];
 
     // Each row is the median of several calls of its `measure`.
-    let row =
-        |report: &mut Report, case: &str, goal: Goal, measure: &mut dyn FnMut() -> anyhow::Result<f64>| {
-            bench.case(report, case, |report| {
-                let rounds: anyhow::Result<Vec<_>> =
-                    (0..bench.options.repetitions).map(|_| measure()).collect();
-                let value = median(&rounds?);
-                report.row(case, &[value.into(), goal.check(value)]);
-                Ok(())
-            });
-        };
+    let row = |report: &mut Report, case: &str, measure: &mut dyn FnMut() -> anyhow::Result<f64>| {
+        bench.case(report, case, |report| {
+            let rounds: anyhow::Result<Vec<_>> = (0..bench.options.repetitions).map(|_| measure()).collect();
+            let value = median(&rounds?);
+            report.row(case, &[value.into()]);
+            Ok(())
+        });
+    };
 
-    row(report, "memory of an unused registry, MB", Goal::AtMost(2.0), &mut || {
+    row(report, "memory of an unused registry, MB", &mut || {
         Ok(idle_mb(&bench.broker(Kind::Ottla, &[&configs[0]])?)? - idle_mb(&bench.broker(Kind::Ottla, &[])?)?)
     });
 
@@ -55,7 +53,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     let first = json!({ "schema": schema(1) });
     call(&registry, &post("/subjects/validated-value/versions", REGISTRY_TYPE, &first))?;
     let seconds = bench.scaled_seconds(ROUND_SECONDS);
-    row(report, "CPU time added by validating ids, %", Goal::AtMost(10.0), &mut || {
+    row(report, "CPU time added by validating ids, %", &mut || {
         let measure = |topic, level| cpu_per_gb(bench, &broker, topic, level);
         // The first write after a pause pays for fresh pages, so it is discarded. The order plain, validated,
         // validated, plain cancels a drift in the machine's speed.
@@ -73,28 +71,24 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
         ("HTTP, Avro, records/s", AVRO_TYPE, json!({ "value_schema_id": 1, "records": records })),
     ] {
         let requests = [post("/topics/events", media_type, &body)];
-        row(report, case, Goal::AtLeast(50_000.0), &mut || {
-            Ok(rate(&rest, &requests, seconds)? * RECORDS_PER_REQUEST as f64)
-        });
+        row(report, case, &mut || Ok(rate(&rest, &requests, seconds)? * RECORDS_PER_REQUEST as f64));
     }
 
     let empty_mb = idle_mb(&broker)?;
     let count = bench.scaled(VERSION_COUNT);
     write_versions(&rest, count)?;
     let lookup = |id: u64| format!("GET /schemas/ids/{id} HTTP/1.1\r\nHost: localhost\r\n\r\n");
-    row(report, "load 100,000 versions after a restart, s", Goal::AtMost(2.0), &mut || {
+    row(report, "load 100,000 versions after a restart, s", &mut || {
         broker.stop()?;
         broker.start()?;
         let started = Instant::now();
         call(&registry, &lookup(count))?;
         Ok(started.elapsed().as_secs_f64())
     });
-    row(report, "memory of 100,000 versions, MB", Goal::AtMost(200.0), &mut || {
-        Ok(idle_mb(&broker)? - empty_mb)
-    });
+    row(report, "memory of 100,000 versions, MB", &mut || Ok(idle_mb(&broker)? - empty_mb));
 
     let lookups: Vec<_> = (1..=count).map(lookup).collect();
-    row(report, "lookups by id per CPU-second", Goal::AtLeast(20_000.0), &mut || {
+    row(report, "lookups by id per CPU-second", &mut || {
         let before = broker.cpu_seconds()?;
         Ok(rate(&registry, &lookups, seconds)? * seconds / (broker.cpu_seconds()? - before))
     });

@@ -8,7 +8,7 @@ use std::{slice, thread};
 use super::broker::{self, Broker, Kind};
 use super::compare::{self, Contestant, Medians};
 use super::figures::Figures;
-use super::report::{Goal, Report};
+use super::report::Report;
 use super::{Bench, machine};
 
 const TOPIC: &str = "segments";
@@ -17,7 +17,6 @@ const PARTITION_COUNT: u64 = 5;
 /// Number of segments in partition 0 of the small node, and in each partition of the large one.
 const FEW: u64 = 10;
 const MANY: u64 = 10_000;
-const GOAL: Goal = Goal::AtMost(1.5);
 
 const REQUEST_COUNT: u64 = 10_000;
 /// Number of rolls in a round. Each adds a segment, so they are few and come last.
@@ -53,7 +52,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
          {total} in all. Segments are small, and their files are in the page cache. One request is in flight\n\
          at a time. The cost is the node's CPU time per operation, and the ratio is large ÷ small."
     ));
-    report.table(&["operation", "small, µs", "large, µs", "ratio", "goal"]);
+    report.table(&["operation", "small, µs", "large, µs", "ratio"]);
     add_row(report, "seek by offset, first read of a segment after a restart", &restart);
 
     let mut case = |case: &str, round: &mut dyn FnMut(&Node) -> anyhow::Result<Figures>| {
@@ -93,7 +92,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
 
 fn add_row(report: &mut Report, case: &str, medians: &Medians) {
     let [small, large] = ["small", "large"].map(|node| medians.get(node, "cpu_us"));
-    report.row(case, &[small.into(), large.into(), (large / small).into(), GOAL.check(large / small)]);
+    report.row(case, &[small.into(), large.into(), (large / small).into()]);
 }
 
 /// Adds the table of restarts and memory. The large node has `extra_count` more segments.

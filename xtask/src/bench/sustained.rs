@@ -19,7 +19,7 @@ use rustix::fs::{Advice, fadvise};
 use super::broker::{self, BASELINE, Broker, Kind, Program};
 use super::clients::{Clients, PROMPT_CLEANER};
 use super::figures::Figures;
-use super::report::{Cell, Goal, Report};
+use super::report::{Cell, Report};
 use super::workload::Shape;
 use super::{Bench, machine};
 
@@ -36,7 +36,6 @@ const NODE_COUNT: usize = 3;
 /// Requests per second. With [`SHAPE`], these are 50 MB/s.
 const RATE: u32 = 800;
 const SHAPE: Shape = Shape { partitions: 1, connections: 4, depth: 5, each: 1, records: 60, size: 1024 };
-const P99_GOAL_MS: f64 = 10.0;
 
 /// Retention keeps one or two segments of the default size, and so deletes one every 21 seconds.
 const TOPIC_CONFIGS: &str = "min.insync.replicas=2,retention.bytes=1073741824";
@@ -157,20 +156,9 @@ fn pair(all: &[Series], figure: impl Fn(&Series) -> f64) -> Cell {
 
 fn report_whole_run(report: &mut Report, all: &[Series]) {
     const FIGURES: [&str; 5] = ["p50_ms", "p99_ms", "p999_ms", "max_ms", "cpu_s_per_gb"];
-    report.table(&[
-        "the whole run",
-        "p50, ms",
-        "p99, ms",
-        "p99.9, ms",
-        "maximum, ms",
-        "CPU s/GB",
-        "goal for p99",
-    ]);
+    report.table(&["the whole run", "p50, ms", "p99, ms", "p99.9, ms", "maximum, ms", "CPU s/GB"]);
 
-    let ottla_p99 =
-        find(all, &Kind::Ottla.to_string()).map_or(f64::NAN, |series| series.figures.get("p99_ms"));
-    let mut cells = Vec::from(FIGURES.map(|figure| pair(all, |series| series.figures.get(figure))));
-    cells.push(Goal::AtMost(P99_GOAL_MS).check(ottla_p99));
+    let cells = FIGURES.map(|figure| pair(all, |series| series.figures.get(figure)));
     report.row("Ottla / Kafka", &cells);
 
     for (label, name) in [(BASELINE, BASELINE), ("floor", FLOOR)] {

@@ -17,7 +17,7 @@ use self::sink::ConnectWorker;
 use super::broker::{BASELINE, Broker, Kind, ONE_REPLICA};
 use super::compare::{self, Contestant, Medians, Round};
 use super::figures::Figures;
-use super::report::{Cell, Goal, Report, short};
+use super::report::{Cell, Report, short};
 use super::{Bench, machine};
 
 /// The names of the contestants, which are also the namespaces of their tables.
@@ -95,20 +95,18 @@ fn report_backlog(report: &mut Report, medians: &Medians) {
     );
 
     let pair = |figure| [OTTLA, SINK].map(|contestant| medians.median(contestant, figure));
-    report.table(&["figure", "Ottla / sink", "Ottla ÷ sink", "goal"]);
+    report.table(&["figure", "Ottla / sink", "Ottla ÷ sink"]);
 
     let [ottla, sink] = pair("rows_per_cpu_s");
     let ratio = ottla.value / sink.value;
-    let goal = Goal::AtLeast(3.0).check(ratio);
-    report.row("rows per CPU-second", &[Cell::rates(ottla, sink), ratio.into(), goal]);
+    report.row("rows per CPU-second", &[Cell::rates(ottla, sink), ratio.into()]);
 
     let [ottla, sink] = pair("records_per_s");
     report.row("rows per second", &[Cell::rates(ottla, sink), (ottla.value / sink.value).into()]);
 
     let [ottla, sink] = pair("peak_mb");
-    let goal = Goal::AtMost(256.0).check(ottla.value);
     let ratio = ottla.value / sink.value;
-    report.row("peak resident memory, MB", &[Cell::costs(ottla, sink), ratio.into(), goal]);
+    report.row("peak resident memory, MB", &[Cell::costs(ottla, sink), ratio.into()]);
 
     let [ottla, sink] = pair("table_mb");
     report.row("data files, MB", &[Cell::costs(ottla, sink), (ottla.value / sink.value).into()]);
@@ -137,11 +135,16 @@ fn measure_idle_memory(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result
         Ok(Figures::default().with("rss_mb", node.rss_mb()?).with("anonymous_mb", node.anonymous_mb()?))
     })?;
 
-    report.table(&[IDLE_CASE, "Ottla", "before", "growth", "goal"]);
+    let mut columns = vec![IDLE_CASE, "Ottla"];
+    if bench.options.baseline.is_some() {
+        columns.extend(["before", "growth"]);
+    }
+    report.table(&columns);
+
     for (label, figure) in [("resident memory, MB", "rss_mb"), ("without mapped files, MB", "anonymous_mb")] {
         let [now, before] = [OTTLA, BASELINE].map(|contestant| medians.median(contestant, figure));
-        let growth = now.value - before.value;
-        report.row(label, &[now.into(), before.into(), growth.into(), Goal::AtMost(2.0).check(growth)]);
+        let cells: [Cell; 3] = [now.into(), before.into(), (now.value - before.value).into()];
+        report.row(label, &cells[..columns.len() - 1]);
     }
     Ok(())
 }

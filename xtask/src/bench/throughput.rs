@@ -5,7 +5,7 @@ use super::Bench;
 use super::broker::{self, Kind};
 use super::compare::{self, Medians};
 use super::figures::Median;
-use super::report::{Cell, Goal, Report};
+use super::report::{Cell, Report};
 use super::workload::{Acks, Case, Load, Setup, Shape, Testbed};
 
 const BATCHES_16_KB: Shape =
@@ -111,7 +111,7 @@ pub fn cluster(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
 fn columns(case: &Case) -> &'static [&'static str] {
     match case.load {
         Load::EndToEnd(_) => &["2,000 records/s of 1 KiB", "p50, ms", "p99, ms", "p99.9, ms"],
-        Load::FollowerRead => &["a quiet partition", "p50, ms", "goal"],
+        Load::FollowerRead => &["a quiet partition", "p50, ms"],
         _ => &["load", "MB/s", "requests/s", "Ottla ÷ Kafka", "p99, ms", "CPU s/GB", "limit, MB/s"],
     }
 }
@@ -121,10 +121,7 @@ fn cells(case: &Case, medians: &Medians) -> Vec<Cell> {
         Load::EndToEnd(_) => {
             ["p50_ms", "p99_ms", "p999_ms"].map(|name| medians.pair(name, Cell::costs)).into()
         }
-        Load::FollowerRead => vec![
-            medians.pair("p50_ms", Cell::costs),
-            medians.pair("p50_ms", |ottla, _| Goal::AtMost(5.0).check(ottla.value)),
-        ],
+        Load::FollowerRead => vec![medians.pair("p50_ms", Cell::costs)],
         _ => vec![
             medians.pair("mb_per_s", Cell::rates),
             medians.pair("requests_per_s", Cell::rates),

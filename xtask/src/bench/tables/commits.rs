@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::Node;
 use crate::bench::Bench;
 use crate::bench::figures::{Figures, median};
-use crate::bench::report::{Goal, Report};
+use crate::bench::report::Report;
 
 const CASE: &str = "commits";
 const YOUNG_COMMIT_COUNT: u64 = 100;
@@ -56,10 +56,10 @@ fn measure(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
         old_durations.push(old_ms);
     }
 
-    report.table(&["duration of a commit", "after 100, ms", "after 10,000, ms", "ratio", "goal"]);
+    report.table(&["duration of a commit", "after 100, ms", "after 10,000, ms", "ratio"]);
     let [young_ms, old_ms] = [&young_durations, &old_durations].map(|durations| median(durations));
     let ratio = old_ms / young_ms;
-    report.row("median", &[young_ms.into(), old_ms.into(), ratio.into(), Goal::AtMost(2.0).check(ratio)]);
+    report.row("median", &[young_ms.into(), old_ms.into(), ratio.into()]);
 
     let [young_ms, old_ms] = [&young_durations, &old_durations].map(|durations| mean(durations));
     report.row("mean", &[young_ms.into(), old_ms.into(), (old_ms / young_ms).into()]);

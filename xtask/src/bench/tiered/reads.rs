@@ -11,7 +11,7 @@ use super::{SEGMENT_BATCHES_MIN, TIERED, Topic, megabytes, start_nodes};
 use crate::bench::broker::{self, Broker};
 use crate::bench::compare::{self, Contestant, Medians};
 use crate::bench::figures::Figures;
-use crate::bench::report::{Goal, Report, short};
+use crate::bench::report::{Report, short};
 use crate::bench::{Bench, machine};
 
 /// The history is 32 segments of 65 MB.
@@ -19,8 +19,6 @@ const SEGMENT_COUNT: u64 = 32;
 const SEGMENT_BATCHES: u64 = 1000;
 /// The size of the history relative to each cache. At full scale, the larger is about the largest default.
 const HISTORY_PER_CACHE: [u64; 2] = [32, 4];
-/// The goal for the consumer's share of the store's throughput, in percent.
-const SHARE_PERCENT: Goal = Goal::AtLeast(70.0);
 
 /// The other client's topic, and the duration of its rounds.
 const LIVE_TOPIC: &str = "live";
@@ -73,15 +71,11 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
 fn report_throughput(report: &mut Report, readers: &[Contestant<Reader>], medians: &Medians) {
     let plain = readers.iter().filter(|reader| matches!(reader.subject, Reader::Plain(_)));
     let limit = plain.map(|reader| medians.get(&reader.name, "mb_per_s")).fold(0.0, f64::max);
-    report.table(&["reader", "MB/s", "share of the store's, %", "broker CPU s/GB", "goal"]);
-    for Contestant { name, subject, .. } in readers {
+    report.table(&["reader", "MB/s", "share of the store's, %", "broker CPU s/GB"]);
+    for Contestant { name, .. } in readers {
         let [rate, cpu] = ["mb_per_s", "cpu_s_per_gb"].map(|figure| medians.median(name, figure));
         let share = rate.value / limit * 100.0;
-        let mut cells = vec![rate.into(), share.into(), cpu.into()];
-        if matches!(subject, Reader::Consumer(_)) {
-            cells.push(SHARE_PERCENT.check(share));
-        }
-        report.row(name, &cells);
+        report.row(name, &[rate.into(), share.into(), cpu.into()]);
     }
 }
 
