@@ -119,7 +119,7 @@ jobs:
           if-no-files-found: error
 
   site:
-    needs: verify
+    needs: archive
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     steps:
@@ -131,7 +131,14 @@ jobs:
           init-shell: none
           generate-run-shell: false
       - run: rustup toolchain install
-      - run: cargo xtask site --source-url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME"
+      - uses: actions/download-artifact@v4
+        with:
+          name: release-archive-ubuntu-24.04
+          path: target/publish
+      - run: tar -xzf target/publish/ottla-*-linux.tar.gz -C target/publish --strip-components=1
+      - run: >-
+          cargo xtask site --binary target/publish/bin/ottla
+          --source-url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME"
       - uses: actions/upload-pages-artifact@v3
         with:
           path: target/site

@@ -7,7 +7,8 @@ use anyhow::{Context, ensure};
 
 use crate::{chart, root};
 
-const COMMANDS_PAGE: &str = "docs/reference/commands.md";
+/// The index of the commands.
+pub const COMMANDS_PAGE: &str = "docs/reference/commands.md";
 
 /// Writes the pages. Errors: the generator failed.
 pub fn run() -> anyhow::Result<()> {

@@ -6,11 +6,12 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{self, Path};
+use std::path::{self, Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, ensure};
 
+use crate::docs::COMMANDS_PAGE;
 use crate::{conda, optimized, root};
 
 const SUMMARY: &str = "docs/SUMMARY.md";
@@ -30,6 +31,10 @@ pub struct Options {
     /// (default: this checkout).
     #[arg(long, value_name = "URL")]
     source_url: Option<String>,
+    /// An `ottla` binary, whose help becomes the command reference (default: only the index of the commands,
+    /// which needs no build).
+    #[arg(long, value_name = "PATH")]
+    binary: Option<PathBuf>,
 }
 
 /// Writes the site to `target/site`, and prints the path of its first page.
@@ -52,6 +57,9 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     let book = tempfile::tempdir()?;
     let source_url = options.source_url.clone().unwrap_or_else(|| format!("file://{}", root().display()));
     stage(&root(), &book.path().join("src"), source_url.trim_end_matches('/'))?;
+    if let Some(binary) = &options.binary {
+        write(&book.path().join("src").join(COMMANDS_PAGE), full_command_reference(binary)?)?;
+    }
     copy(&root().join("docs/book.toml"), &book.path().join("book.toml"))?;
     copy(&root().join("docs/book.css"), &book.path().join("book.css"))?;
     copy(&root().join("crates/console/assets/logo.svg"), &book.path().join("theme/favicon.svg"))?;
@@ -64,6 +72,14 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     check_links(&site, &["**/*.html"])?;
     println!("{}", site.join("index.html").display());
     Ok(())
+}
+
+/// Returns the page with the help of every command. Errors: `binary` failed.
+fn full_command_reference(binary: &Path) -> anyhow::Result<Vec<u8>> {
+    let output = Command::new(binary).args(["reference", "--full"]).output();
+    let output = output.with_context(|| format!("cannot run {}", binary.display()))?;
+    ensure!(output.status.success(), "`ottla reference` failed: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(output.stdout)
 }
 
 /// Writes the summary, its pages and their images from the checkout `root` to `staging`.

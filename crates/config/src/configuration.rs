@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use ottla_client::Address;
-use ottla_metadata::config::{BrokerConfig, ConfigLayers, StaticConfig};
+use ottla_metadata::config::{BrokerConfig, ConfigLayers, StaticConfig, partial_defaults};
 use ottla_metadata::features::MetadataVersion;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::scram::ScramMechanism;
@@ -26,37 +26,6 @@ use crate::ephemeral::{self, TemporaryDirectory};
 use crate::secure_mode::{SecureMode, SecureOptions};
 use crate::zookeeper::ZooKeeperSettings;
 
-/// The defaults of a partial configuration, besides [`REPLICATION_DEFAULTS`]: a combined broker and
-/// controller.
-const ZERO_CONFIGURATION: [(&str, &str); 12] = [
-    ("process.roles", "broker,controller"),
-    ("node.id", "1"),
-    ("controller.listener.names", "CONTROLLER"),
-    ("log.dirs", "ottla-data"),
-    ("group.initial.rebalance.delay.ms", "0"),
-    ("ottla.audit.enable", "true"),
-    ("ottla.trash.retention.ms", "86400000"),
-    ("ottla.balancer.enable", "true"),
-    ("ottla.scrubber.enable", "true"),
-    ("ottla.two.copies.enable", "true"),
-    ("ottla.usage.retention.days", "35"),
-    ("ottla.registry.listener", "localhost:8081"),
-];
-/// The defaults of a partial configuration that concern security. With Kafka's files, a node admits the
-/// clients that Kafka admits, and its console adds no way to change the cluster without a login.
-const SECURITY_DEFAULTS: [(&str, &str); 5] = [
-    ("ottla.authorizer.ignore.acls", "false"),
-    ("ottla.http.read.only", "auto"),
-    ("ottla.ssl.strict.trust.enable", "true"),
-    ("sasl.oauthbearer.allow.unverified.audience", "false"),
-    ("sasl.oauthbearer.allow.unverified.issuer", "false"),
-];
-/// The defaults with which the replication factor follows the number of nodes.
-pub(super) const REPLICATION_DEFAULTS: [(&str, &str); 3] = [
-    ("ottla.replication.factor.max", "3"),
-    ("transaction.state.log.min.isr", "1"),
-    ("share.coordinator.state.topic.min.isr", "1"),
-];
 const EPHEMERAL: Source = Source::Default("default of --ephemeral");
 
 /// The static configuration of a node with the source of each value, and the options that are not keys.
@@ -334,9 +303,7 @@ fn merge(options: &Options, flags: &Flags, warnings: &mut Vec<Warning>) -> anyho
     zookeeper::check_options(&settings, flags)?;
 
     if !is_kafka_configuration {
-        for (key, value) in
-            ZERO_CONFIGURATION.into_iter().chain(SECURITY_DEFAULTS).chain(REPLICATION_DEFAULTS)
-        {
+        for (key, value) in partial_defaults::all() {
             settings.set(key, value, &Source::Default("zero-configuration default"));
         }
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Error, anyhow, bail, ensure};
+use ottla_metadata::config::partial_defaults;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 use ottla_security::kerberos::EnvironmentError;
@@ -12,7 +13,7 @@ use ottla_storage::io::posix::PosixDisk;
 use ottla_storage::layout::META_PROPERTIES;
 use ottla_storage::meta_properties::MetaProperties;
 
-use super::configuration::{REPLICATION_DEFAULTS, inherit_min_isr};
+use super::configuration::inherit_min_isr;
 use super::flags::Flags;
 use super::review::{Rejected, Warning};
 use super::settings::{Settings, Source};
@@ -99,7 +100,7 @@ impl Configuration {
 
     /// Sets the defaults with which the replication factor follows the number of nodes.
     pub fn set_replication_defaults(&mut self) {
-        for (key, value) in REPLICATION_DEFAULTS {
+        for (key, value) in partial_defaults::REPLICATION {
             self.settings.set(key, value, &Source::Default("default of a new cluster"));
         }
         inherit_min_isr(&mut self.settings);
@@ -107,7 +108,7 @@ impl Configuration {
 
     /// Removes the defaults of [`Self::set_replication_defaults`], so that Kafka's apply.
     pub fn remove_replication_defaults(&mut self) {
-        for (key, _) in REPLICATION_DEFAULTS {
+        for (key, _) in partial_defaults::REPLICATION {
             if matches!(self.settings.source(key), Some(Source::Default(_))) {
                 self.settings.remove(key);
             }

@@ -20,6 +20,7 @@ pub mod markdown;
 pub mod min_isr;
 pub mod mirrors;
 mod number_set;
+pub mod partial_defaults;
 mod placeholder;
 pub mod protection;
 pub mod queues;

@@ -195,9 +195,13 @@ pub enum Command {
     /// Write the man pages of all commands.
     #[command(hide = true)]
     Man(ManOptions),
-    /// Print the reference of all commands as Markdown.
+    /// Print an index of all commands as Markdown.
     #[command(hide = true)]
-    Reference,
+    Reference {
+        /// Add the options and examples of each command
+        #[arg(long)]
+        full: bool,
+    },
 }
 
 /// Options that select the output format.

@@ -104,7 +104,8 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Restore(options) => restore::run(&options),
         Command::Completion(options) => manual::print_completion(&options),
         Command::Man(options) => manual::write_man_pages(&options),
-        Command::Reference => reference::print(),
+        Command::Reference { full: false } => reference::print_index(),
+        Command::Reference { full: true } => reference::print_full(),
     }
 }
 

@@ -123,7 +123,7 @@ section! {
     /// Automatic moves of replicas and leaders (docs/design/operations.md#balancer).
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct BalancerConfig from keys {
-        is_enabled: bool = key("ottla.balancer.enable", Boolean, Text("false"), Any, ClusterWide, "move replicas and leaders automatically; true by default for a node without process.roles", Implemented);
+        is_enabled: bool = key("ottla.balancer.enable", Boolean, Text("false"), Any, ClusterWide, "move replicas and leaders automatically", Implemented);
         interval_ms: i64 = key("ottla.balancer.interval.ms", Long, Text("5000"), AtLeast(100.0), ClusterWide, "time between two measurements of the brokers, and between two plans; it grows with more than 5,000 partitions", Implemented);
         replace_after_ms: i64 = key("ottla.balancer.replace.after.ms", Long, Text("1800000"), AtLeast(-1.0), ClusterWide, "time for which a broker is down before its replicas are rebuilt on the others; -1 = never", Implemented);
         moves_max: i32 = key("ottla.balancer.concurrent.moves", Int, Text("4"), AtLeast(1.0), ClusterWide, "maximum number of partitions that the balancer copies at a time", Implemented);
@@ -143,7 +143,7 @@ section! {
     /// The audit log (docs/design/security.md#audit-receipts).
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct AuditConfig from keys {
-        is_enabled: bool = key("ottla.audit.enable", Boolean, Text("false"), Any, ClusterWide, "record changes with their authors in the topic __ottla.audit; true by default for a node without process.roles, zookeeper.connect or --ephemeral", Implemented);
+        is_enabled: bool = key("ottla.audit.enable", Boolean, Text("false"), Any, ClusterWide, "record changes with their authors in the topic __ottla.audit", Implemented);
         retention_ms: i64 = key("ottla.audit.retention.ms", Long, Text("7776000000"), AtLeast(-1.0), ClusterWide, "time for which __ottla.audit keeps an event; -1 = forever", Implemented);
         /// `ottla.audit.events`.
         events: AuditedEvents {
@@ -217,7 +217,7 @@ section! {
         allows_open_console: bool = key("ottla.http.open.console.enable", Boolean, Text("false"), Any, ReadOnly, "serve a console without a login to other machines and through proxies; all who reach the port can then read every record", Implemented);
         /// `ottla.http.read.only`.
         read_only: ReadOnlyConsole {
-            let value: String = key("ottla.http.read.only", String, Text("without-login"), OneOf(&["auto", "without-login", "true", "false"]), ReadOnly, "reject changes through the console; auto = if it has no login and other machines can reach it; auto by default without a Kafka configuration", Implemented);
+            let value: String = key("ottla.http.read.only", String, Text("without-login"), OneOf(&["auto", "without-login", "true", "false"]), ReadOnly, "reject changes through the console; auto = if it has no login and other machines can reach it", Implemented);
             => match value.as_str() {
                 "true" => ReadOnlyConsole::Always,
                 "false" => ReadOnlyConsole::Never,
@@ -239,7 +239,7 @@ section! {
         };
         has_partition_metrics: bool = key("ottla.metrics.per.partition.enable", Boolean, Text("true"), Any, ReadOnly, "include the series of each partition and replica in /metrics", Implemented);
         interval: Duration = key("ottla.monitor.interval.ms", Int, Text("5000"), Between(100.0, 60000.0), ReadOnly, "interval between the samples for lag, charts and diagnosis", Implemented);
-        usage_retention_days: i32 = key("ottla.usage.retention.days", Int, Text("0"), Between(0.0, 400.0), ReadOnly, "days of history in the topic __ottla.usage; 0 creates no topic; 35 by default for a node without process.roles, zookeeper.connect or --ephemeral", Implemented);
+        usage_retention_days: i32 = key("ottla.usage.retention.days", Int, Text("0"), Between(0.0, 400.0), ReadOnly, "days of history in the topic __ottla.usage; 0 creates no topic", Implemented);
         disk_warning_percent: i32 = key("ottla.disk.warning.percent", Int, Text("85"), Between(1.0, 100.0), ClusterWide, "used part of a log directory's file system, as df shows it, from which the diagnosis warns; 100 = never", Implemented);
         telemetry_bytes_max: i32 = key("telemetry.max.bytes", Int, Text("1048576"), AtLeast(1.0), ReadOnly, "maximum size of a PushTelemetry payload", Implemented);
     }
@@ -438,7 +438,7 @@ section! {
             => if is_enabled { resolve::super_users(&listed)? } else { BTreeSet::new() }
         };
         allows_if_no_acl_found: bool = internal("allow.everyone.if.no.acl.found", Boolean, Text("false"), Any, ReadOnly, "allow every operation on a resource that no ACL covers", Implemented);
-        may_ignore_acls: bool = key("ottla.authorizer.ignore.acls", Boolean, Text("true"), Any, ReadOnly, "a node without authorizer.class.name starts although the cluster has ACLs, and gives every client full access; false by default without a Kafka configuration", Implemented);
+        may_ignore_acls: bool = key("ottla.authorizer.ignore.acls", Boolean, Text("true"), Any, ReadOnly, "a node without authorizer.class.name starts although the cluster has ACLs, and gives every client full access", Implemented);
         has_node_acls: bool = key("ottla.authorizer.node.acls.enable", Boolean, Text("false"), Any, ReadOnly, "a principal with ClusterAction on the cluster can run a node without being a super user: it may change the voters and the broker configs, and elections are authorized with the ACLs of the local metadata log; the default with zookeeper.connect", Implemented);
         /// `ottla.registry.group.id`, or `None` if the schema registry is off on this node.
         registry_group_id: Option<String> {
@@ -474,7 +474,7 @@ section! {
             => keys.is_set("num.partitions").then_some(num_partitions)
         };
         replication_factor: i16 = key("default.replication.factor", Int, Text("1"), Any, ReadOnly, "replication factor of topics that are auto-created or created with -1", Implemented);
-        syncs_two_copies: bool = key("ottla.two.copies.enable", Boolean, Text("false"), Any, ReadOnly, "acks=all on three or more replicas means at least two synced copies: min.insync.replicas defaults to 2 there, and ack.durability=auto syncs; true by default for a node without process.roles", Implemented);
+        syncs_two_copies: bool = key("ottla.two.copies.enable", Boolean, Text("false"), Any, ReadOnly, "acks=all on three or more replicas means at least two synced copies: min.insync.replicas defaults to 2 there, and ack.durability=auto syncs", Implemented);
         /// The default of `min.insync.replicas`, which may depend on a partition's number of replicas.
         min_isr: MinIsr {
             => MinIsr::default_in(keys.0)
@@ -518,7 +518,7 @@ section! {
     /// The trash for deleted topics (docs/design/storage.md#trash).
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct TrashConfig from keys {
-        retention_ms: i64 = key("ottla.trash.retention.ms", Long, Text("0"), AtLeast(0.0), ClusterWide, "time for which a deleted topic can be restored; 0 deletes at once; a change applies to later deletions; one day by default for a node without process.roles, zookeeper.connect or --ephemeral", Implemented);
+        retention_ms: i64 = key("ottla.trash.retention.ms", Long, Text("0"), AtLeast(0.0), ClusterWide, "time for which a deleted topic can be restored; 0 deletes at once; a change applies to later deletions", Implemented);
         partitions_max: usize = key("ottla.trash.partitions.max", Int, Text("10000"), Between(1.0, 100000.0), ClusterWide, "number of partitions in the trash beyond which the principal with the most loses its oldest topic", Implemented);
     }
 }
@@ -527,7 +527,7 @@ section! {
     /// The background verification of logs (docs/design/recovery.md#scrubber).
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct ScrubberConfig from keys {
-        is_enabled: bool = key("ottla.scrubber.enable", Boolean, Text("false"), Any, ClusterWide, "read all logs in the background, to find and repair corruption; true by default for a node without process.roles or zookeeper.connect", Implemented);
+        is_enabled: bool = key("ottla.scrubber.enable", Boolean, Text("false"), Any, ClusterWide, "read all logs in the background, to find and repair corruption", Implemented);
         interval_ms: i64 = key("ottla.scrubber.interval.ms", Long, Text("604800000"), AtLeast(100.0), ClusterWide, "time from the start of one pass of the scrubber to the start of the next; a pass that takes longer is overdue", Implemented);
         bytes_per_second_max: u64 = key("ottla.scrubber.io.max.bytes.per.second", Long, Text("8388608"), AtLeast(65536.0), ClusterWide, "bytes/s that the scrubber of a broker reads, from all log directories together", Implemented);
     }
@@ -936,7 +936,7 @@ section! {
     pub struct RegistryConfig from keys {
         /// `ottla.registry.listener`, or `None` if it is empty.
         listener: Option<String> {
-            let address: String = key("ottla.registry.listener", String, Text(""), Any, ReadOnly, "HOST:PORT of the schema registry; empty = this node accepts no changes to schemas; without process.roles the default is localhost:8081, if that port is free", Implemented);
+            let address: String = key("ottla.registry.listener", String, Text(""), Any, ReadOnly, "HOST:PORT of the schema registry; empty = this node accepts no changes to schemas; the default applies only if its port is free", Implemented);
             => Some(address).filter(|address| !address.is_empty())
         };
         group_id: String = key("ottla.registry.group.id", String, Text("schema-registry"), NotEmptyText, ReadOnly, "group of Confluent's registry or Karapace; while it has members, Ottla only reads the topic _schemas", Implemented);

@@ -16,7 +16,11 @@ A cluster is more than its records. This page lists all that it holds, and what 
 * State that *follows* is copied, or is deleted with its topic. A planned promotion compares all such state
   with the source.
 * State that *is rebuilt* needs no action: the cluster or its clients derive it again.
-* State that *stays behind* is not copied, or outlives its topic. The command names it.
+* State that *stays behind* is not copied, or outlives its topic. Commands that name such state list its
+  kinds from this page, whether or not your cluster has any of it.
+
+A deletion can leave copies of the records; see
+[Erase data everywhere](../guide/protection.md#erase-data-everywhere).
 ";
 
 const SECTIONS: [(Operation, &str); 5] = [

@@ -202,7 +202,8 @@ pub struct TopicDeleteOptions {
     /// Succeed without changes if a topic does not exist
     #[arg(long)]
     pub if_exists: bool,
-    /// Erase the records at once, instead of keeping them in the trash
+    /// Bypass the trash; copies can remain in journals, on stopped brokers, and in backups, mirrors and
+    /// tables
     #[arg(long)]
     pub purge: bool,
     /// The mode and the confirmation.
