@@ -87,6 +87,11 @@ pub const SUITES: &[Suite] = &[
             "cargo xtask sim --plant AbandonElr --nodes 5 --think-time-factor 50 --seeds 0..200",
         ],
     ),
+    long(
+        "churn",
+        "the group coordinator alone: 100,000 seeds of changing members, topics and failovers",
+        &["cargo xtask churn"],
+    ),
     long("crashes", "a million crashes of a log on a simulated disk", &["cargo xtask crashes"]),
     long(
         "instructions",

@@ -4,6 +4,7 @@ mod bench;
 mod build;
 mod chart;
 mod check;
+mod churn;
 mod codegen;
 mod compat;
 mod conda;
@@ -52,6 +53,8 @@ enum Task {
     Build,
     /// Clippy, the optimized simulator, the Rust tests that need an S3 server, the website and the workflows.
     Check(suite::Selection),
+    /// Test the group coordinator with 100,000 seeds of changing members, topics and failovers.
+    Churn(churn::Options),
     /// Generate the Rust code of every message from the schema files.
     Codegen(codegen::Options),
     /// Test tier 2: real clients, Kafka's tools and Apache Kafka itself against Ottla.
@@ -102,6 +105,7 @@ fn run(task: &Task) -> anyhow::Result<()> {
         Task::Instructions(options) => bench::instructions::run(options),
         Task::Build => build::run(),
         Task::Check(selection) => check::run(selection),
+        Task::Churn(options) => churn::run(options),
         Task::Codegen(options) => codegen::run(options),
         Task::Compat(options) => compat::run(options),
         Task::Crashes(options) => crashes::run(options),

@@ -24,7 +24,7 @@ const COVERAGE: &[(&str, &str)] = &[
     ),
     ("crates/replication/", "SIMULATIONS quorum mixed cluster-faults"),
     ("crates/metadata/", "SIMULATIONS metadata quorum acls cluster"),
-    ("crates/coordinator/", "sim groups transactions share streams connect planted-bugs"),
+    ("crates/coordinator/", "sim churn groups transactions share streams connect planted-bugs"),
     (
         "crates/broker/",
         "SIMULATIONS fuzz isolation power-loss mixed cluster cluster-faults upgrade instructions soak",
@@ -72,6 +72,7 @@ const COVERAGE: &[(&str, &str)] = &[
     ("bench/instructions.tsv", "instructions"),
     (".ci/optimize-core", "sim"),
     ("xtask/src/bench", "instructions"),
+    ("xtask/src/churn.rs", "churn"),
     ("xtask/src/crashes.rs", "crashes"),
     ("xtask/src/fuzz.rs", "fuzz"),
     ("xtask/src/optimized.rs", "fuzz planted-bugs"),

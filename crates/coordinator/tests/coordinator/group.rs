@@ -1,5 +1,6 @@
 //! Scenario tests of the group coordinator, and byte-for-byte comparisons with Apache Kafka 4.3.1.
 
+mod churn;
 mod commits;
 mod consumer;
 mod conversion;

@@ -154,7 +154,8 @@ impl Topics {
         self.replay(records.collect())
     }
 
-    fn replay(&mut self, records: Vec<MetadataRecord>) -> MetadataChanges {
+    /// Applies `records` as one change of the image.
+    pub fn replay(&mut self, records: Vec<MetadataRecord>) -> MetadataChanges {
         let offset = self.image.provenance.last_contained_offset.next();
         let mut delta = MetadataDelta::new(&self.image);
         let at = Provenance { last_contained_offset: offset, ..Provenance::default() };
