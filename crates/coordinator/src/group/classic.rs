@@ -32,6 +32,7 @@ use crate::messages::{ErrorCode, JoinGroupRequestProtocol};
 use crate::timers::Timer;
 
 mod convert;
+mod coverage;
 mod describe;
 mod heartbeat;
 mod join;
@@ -45,6 +46,7 @@ mod static_member;
 mod sync;
 
 pub(super) use convert::{ClassicMemberView, ConvertedMember};
+pub(super) use coverage::Coverage;
 pub use describe::reduce_list_filters;
 pub(super) use leave::response as leave_response;
 pub(super) use static_member::{SKIP_ASSIGNMENT_FROM, StaticReplacement};

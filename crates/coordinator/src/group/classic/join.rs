@@ -1,6 +1,5 @@
 //! JoinGroup for classic groups.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,11 +12,12 @@ use super::super::member_ids::PREFIX_SIZE_MAX;
 use super::super::rebalances::RebalanceCause;
 use super::super::share::ShareGroup;
 use super::super::streams::StreamsGroup;
+use super::super::topics::TopicsView;
 use super::memory::admit_join;
 use super::rebalance::EmptyGroupRecord;
 use super::{ClassicGroup, ClassicState, Member, WaitingJoin};
 use crate::host::RequestToken;
-use crate::messages::{ErrorCode, JoinGroupRequest, JoinGroupRequestProtocol};
+use crate::messages::{ErrorCode, JoinGroupRequest};
 use crate::timers::Timer;
 
 /// Maximum time that a new member may wait in JoinGroup, in milliseconds. It cannot send heartbeats, and a
@@ -34,6 +34,7 @@ pub(super) struct Join<'a> {
     pub(super) token: RequestToken,
     pub(super) context: &'a RequestContext,
     pub(super) request: JoinGroupRequest,
+    pub(super) topics: &'a TopicsView,
 }
 
 impl Join<'_> {
@@ -90,15 +91,15 @@ impl GroupCoordinator {
         // The same holds for an empty streams group. One with members cannot serve classic members.
         match self.groups.get::<StreamsGroup>(&request.group_id).map(StreamsGroup::is_empty) {
             Some(false) => {
-                let join = Join { token, context, request };
+                let join = Join { token, context, request, topics: &self.topics };
                 return join.reject(&mut self.shared, "", ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
             }
             Some(true) if is_new_member => self.delete_group(&request.group_id),
             Some(true) | None => {}
         }
 
-        let Self { groups, shared, .. } = self;
-        let join = Join { token, context, request };
+        let Self { groups, shared, topics, .. } = self;
+        let join = Join { token, context, request, topics };
         let is_new_group = !groups.contains::<ClassicGroup>(&join.request.group_id);
         if is_new_group {
             if !is_new_member {
@@ -280,31 +281,16 @@ impl ClassicGroup {
         let JoinGroupRequest { protocols, session_timeout_ms, reason, .. } = join.request;
 
         if self.state != ClassicState::PreparingRebalance {
-            let cause = self.rejoin_cause(member_id, &protocols);
+            let cause = if self.has_other_topics(member_id, &protocols) {
+                RebalanceCause::SubscriptionChanged
+            } else {
+                RebalanceCause::MemberRejoined
+            };
             self.record_rebalance(shared, cause, Some(member_id), reason.as_deref());
         }
 
         self.update_member(member_id, protocols, rebalance_timeout_ms, session_timeout_ms);
         self.wait_in_join(shared, member_id, waiting);
         self.rebalance(shared)
-    }
-
-    /// Returns the cause of the rebalance that a member starts by rejoining with `protocols`. A consumer's
-    /// metadata also changes with the partitions that it owns, so only the topics are compared.
-    fn rejoin_cause(&self, member_id: &str, protocols: &[JoinGroupRequestProtocol]) -> RebalanceCause {
-        let topics = |protocols: &[JoinGroupRequestProtocol]| {
-            let selected =
-                protocols.iter().find(|protocol| Some(&protocol.name) == self.protocol_name.as_ref())?;
-            super::record::subscribed_topics(&selected.metadata).map(BTreeSet::from_iter)
-        };
-
-        if self.is_consumer()
-            && let Some(member) = self.members.get(member_id)
-            && topics(&member.protocols) != topics(protocols)
-        {
-            RebalanceCause::SubscriptionChanged
-        } else {
-            RebalanceCause::MemberRejoined
-        }
     }
 }

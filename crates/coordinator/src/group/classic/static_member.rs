@@ -67,9 +67,11 @@ impl ClassicGroup {
         self.update_member(new_member_id, join.request.protocols, rebalance_timeout_ms, session_timeout_ms);
         self.wait_in_join(shared, new_member_id, replacement.join);
 
-        // A restart of a static member needs no rebalance, unless its protocols change the group's choice.
+        // A restart of a static member needs no rebalance, unless its protocols change the group's choice,
+        // or the assignments are outdated.
         let keeps_generation = self.state == ClassicState::Stable
-            && self.protocol_name.as_deref() == Some(&*self.select_protocol());
+            && self.protocol_name.as_deref() == Some(&*self.select_protocol())
+            && !self.is_outdated_by_restart(new_member_id, &replacement.protocols_before, join.topics);
         let mut event = if keeps_generation {
             RebalanceEvent::static_replacement(self, new_member_id)
         } else {

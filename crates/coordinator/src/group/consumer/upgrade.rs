@@ -8,12 +8,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
-use ottla_protocol::collect::CollectTree;
 use ottla_protocol::message::Message;
 use ottla_protocol::types::TopicId;
 use ottla_protocol::wire::Reader;
 
-use super::super::classic::{ClassicGroup, ClassicMemberView};
+use super::super::classic::{ClassicGroup, ClassicMemberView, Coverage};
 use super::super::coordinator::{GroupCoordinator, Shared};
 use super::super::error::not_found;
 use super::super::modern::{FIRST_EPOCH, GroupUpdate, ModernGroup};
@@ -180,31 +179,9 @@ impl UpgradedGroup {
             });
         }
 
-        let is_stale = !group.is_stable() || !is_complete(&decoded, topics);
+        let is_stale = !group.is_stable() || group.coverage(topics) == Some(Coverage::Wrong);
         Ok(Self { members, epoch, is_stale })
     }
-}
-
-/// Returns `true` if the assignments give each partition of the subscribed topics to exactly one member, and
-/// no member a topic that it does not subscribe to. Partitions that do not exist are ignored.
-fn is_complete(members: &[DecodedMember<'_>], topics: &TopicsView) -> bool {
-    let mut subscribed = BTreeSet::new();
-    let mut assigned = BTreeSet::new();
-    for member in members {
-        let own_topics = member.subscription.topics.iter().collect_set();
-        for entry in &member.assignment.assigned_partitions {
-            let Some(topic) = topics.topic(&entry.topic) else { continue };
-            for partition in entry.partitions.iter().filter(|index| topic.partitions.contains_key(*index)) {
-                if !own_topics.contains(&entry.topic) || !assigned.insert((topic.id, *partition)) {
-                    return false;
-                }
-            }
-        }
-        subscribed.extend(own_topics);
-    }
-
-    let existing = subscribed.into_iter().filter_map(|name| topics.topic(name));
-    assigned.len() == existing.map(|topic| topic.partitions.len()).sum::<usize>()
 }
 
 /// The partitions that have an owner so far.
