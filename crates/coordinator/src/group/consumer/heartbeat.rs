@@ -77,6 +77,9 @@ impl GroupCoordinator {
         match self.groups.get_any(group_id) {
             Some(Group::Consumer(group)) => Ok(GroupUpdate::new(&group.id, None)),
             Some(Group::Classic(_)) if is_joining => self.upgrade_group(group_id),
+            // The member has expired, and its removal has downgraded the group. It must join again, but
+            // GROUP_ID_NOT_FOUND would be fatal for its client.
+            Some(Group::Classic(group)) if group.is_consumer() => Err(ErrorCode::UNKNOWN_MEMBER_ID.into()),
             Some(_) => Err(self.groups.not_found(group_id, GROUP_TYPE)),
             None if is_joining => Ok(self.create_group(&group_id.into())),
             None => Err(not_found(format!("Consumer group {group_id} not found."))),
