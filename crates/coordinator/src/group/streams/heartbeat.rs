@@ -261,7 +261,7 @@ impl Heartbeat<'_> {
 
         let validated = if configured.is_ready() { topology.epoch } else { NOT_VALIDATED };
         if configured.is_ready() {
-            check_tasks(self.request, &configured)?;
+            check_tasks(self.request, &configured, group.members.get(self.request.member_id.as_str()))?;
         }
 
         // The group's record holds the inputs of the assignment. If one differs, a new assignment is needed.
@@ -447,10 +447,12 @@ fn owned(request: &StreamsGroupHeartbeatRequest) -> Option<OwnedTasks<'_>> {
     })
 }
 
-/// Checks that the tasks that the member reports exist in the topology.
+/// Checks that the tasks that the member reports exist in the topology, or were assigned to it. A source
+/// topic may have been created again with fewer partitions, and the member has yet to revoke the others.
 fn check_tasks(
     request: &StreamsGroupHeartbeatRequest,
     configured: &ConfiguredTopology,
+    member: Option<&Member>,
 ) -> Result<(), ApiError> {
     let kinds = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     for StreamsOwnedTasks { subtopology_id: id, partitions } in kinds.into_iter().flatten().flatten() {
@@ -459,7 +461,8 @@ fn check_tasks(
             return Err(ApiError::invalid_request(message));
         };
 
-        if let Some(task) = partitions.iter().find(|partition| !(0..*count).contains(*partition)) {
+        let is_held = |task: i32| member.is_some_and(|member| member.current().holds(id, task));
+        if let Some(task) = partitions.iter().find(|task| !(0..*count).contains(*task) && !is_held(**task)) {
             return Err(ApiError::invalid_request(format!(
                 "Task {task} for subtopology {id} is invalid. Number of tasks for this subtopology: {count}"
             )));

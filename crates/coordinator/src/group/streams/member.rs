@@ -55,6 +55,14 @@ pub(in super::super) struct CurrentAssignment {
     pub(super) pending_revocation: ByKind<HeldTasks>,
 }
 
+impl CurrentAssignment {
+    /// Returns `true` if the member has the task in any role, or has yet to revoke it.
+    pub(super) fn holds(&self, subtopology_id: &str, partition: i32) -> bool {
+        let mut kinds = self.assigned.iter().chain(self.pending_revocation.iter());
+        kinds.any(|(_, tasks)| tasks.get(subtopology_id).is_some_and(|tasks| tasks.contains_key(&partition)))
+    }
+}
+
 /// The current assignment of a new member.
 static NO_ASSIGNMENT: CurrentAssignment = CurrentAssignment {
     member_epoch: JOIN_EPOCH,
