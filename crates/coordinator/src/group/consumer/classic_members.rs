@@ -374,7 +374,8 @@ impl Join<'_> {
                 -1 => before.rebalance_timeout_ms,
                 timeout_ms => timeout_ms,
             },
-            server_assignor: before.server_assignor.clone(),
+            // A classic member must not keep the vote of the process that it replaces.
+            server_assignor: None,
             classic_member_metadata: Some(ClassicMemberMetadata {
                 session_timeout_ms: request.session_timeout_ms,
                 supported_protocols: protocols.collect(),

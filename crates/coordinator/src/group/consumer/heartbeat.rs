@@ -335,7 +335,9 @@ impl Decision<'_> {
         let assignor_before = self.group.preferred_assignor(&shared.config.consumer_groups).to_owned();
 
         let mut have_names_changed = false;
+        let mut requests_assignor = false;
         if let Some(metadata) = change(before.metadata()) {
+            requests_assignor = metadata.server_assignor.is_some();
             have_names_changed = metadata.subscribed_topic_names != before.metadata().subscribed_topic_names;
             if metadata.subscribed_topic_names.len() > SUBSCRIBED_TOPICS_MAX {
                 let message =
@@ -364,9 +366,11 @@ impl Decision<'_> {
             self.add_cause(RebalanceCause::SubscriptionChanged, Some(member_id));
         }
 
-        // A static member that restarts with another assignor changes nothing else (KAFKA-20434).
-        let has_assignor_changed =
-            self.group.preferred_assignor(&shared.config.consumer_groups) != assignor_before;
+        // A static member that restarts with another assignor changes nothing else (KAFKA-20434). An
+        // upgraded group still has the assignment of a client's assignor, so there the default is a change too.
+        let has_assignor_changed = self.group.preferred_assignor(&shared.config.consumer_groups)
+            != assignor_before
+            || (requests_assignor && !self.group.target.is_computed());
         if has_assignor_changed && !is_changed {
             self.add_cause(RebalanceCause::MemberChanged, Some(member_id));
         }

@@ -27,6 +27,11 @@ impl<T: Default + PartialEq> TargetAssignment<T> {
         self.members.get(member_id).cloned().unwrap_or_default()
     }
 
+    /// Returns `true` if an assignor of the coordinator is known to have computed the assignment.
+    pub(in super::super) fn is_computed(&self) -> bool {
+        self.timestamp_ms != 0
+    }
+
     /// Returns `true` if `interval_ms` has elapsed since the last computation, or if there was none. A
     /// timestamp in the future means that the clock was set back, and does not delay the next computation.
     pub(in super::super) fn has_interval_elapsed(&self, interval_ms: i32, now: Timestamp) -> bool {
