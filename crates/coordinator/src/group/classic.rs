@@ -107,6 +107,9 @@ struct Member {
     /// The member's epoch in the consumer group that was downgraded to this group, until the next generation.
     /// The member sends it as its generation.
     downgraded_epoch: Option<i32>,
+    /// The generation with which the member was loaded from the log, until its next JoinGroup. The log has
+    /// only its selected protocol, and lacks any rebalance that had not reached its SyncGroup.
+    loaded_generation: Option<i32>,
     waiting_join: Option<WaitingJoin>,
     waiting_sync: Option<RequestToken>,
     /// The first JoinGroup response is pending, so the member may not know its id and cannot send heartbeats.

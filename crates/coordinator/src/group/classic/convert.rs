@@ -40,6 +40,8 @@ pub(in super::super) struct ConvertedMember {
     pub(in super::super) assignment: Bytes,
     /// The member epoch.
     pub(in super::super) epoch: i32,
+    /// The member may support more than `protocols`.
+    pub(in super::super) may_lack_protocols: bool,
 }
 
 impl ClassicGroup {
@@ -51,6 +53,11 @@ impl ClassicGroup {
     /// Returns `true` if the group is in the `Stable` state.
     pub(in super::super) fn is_stable(&self) -> bool {
         self.state == ClassicState::Stable
+    }
+
+    /// Returns `true` if a member has not joined since the load, so that only one of its protocols is known.
+    pub(in super::super) fn has_loaded_member(&self) -> bool {
+        self.members.values().any(|member| member.loaded_generation.is_some())
     }
 
     /// Returns the number of members.
@@ -120,6 +127,7 @@ impl ClassicGroup {
                 .collect(),
             assignment,
             downgraded_epoch: Some(converted.epoch),
+            loaded_generation: converted.may_lack_protocols.then_some(converted.epoch),
             waiting_join: None,
             waiting_sync: None,
             is_new: false,

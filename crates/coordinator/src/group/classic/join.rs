@@ -17,7 +17,7 @@ use super::memory::admit_join;
 use super::rebalance::EmptyGroupRecord;
 use super::{ClassicGroup, ClassicState, Member, WaitingJoin};
 use crate::host::RequestToken;
-use crate::messages::{ErrorCode, JoinGroupRequest};
+use crate::messages::{ErrorCode, JoinGroupRequest, JoinGroupRequestProtocol};
 use crate::timers::Timer;
 
 /// Maximum time that a new member may wait in JoinGroup, in milliseconds. It cannot send heartbeats, and a
@@ -159,8 +159,7 @@ impl ClassicGroup {
     /// Handles a JoinGroup without a member id. Source: Kafka `classicGroupJoinNewMember`.
     fn join_new(&mut self, shared: &mut Shared, join: Join<'_>) -> EmptyGroupRecord {
         if !self.supports_protocols(&join.request.protocol_type, &join.request.protocols) {
-            join.reject(shared, "", ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
-            return None;
+            return self.reject_protocols(shared, &join, "");
         }
 
         let prefix = join.request.group_instance_id.as_deref().unwrap_or(&join.context.client_id);
@@ -188,6 +187,39 @@ impl ClassicGroup {
         None
     }
 
+    /// Rejects a JoinGroup without a protocol that all members are known to support.
+    ///
+    /// Only the selected protocol of a loaded member is known. For example, it may list `range` and then
+    /// `cooperative-sticky`, while the joining member has only the latter. A rebalance makes the members send
+    /// their lists, and the joining member retries meanwhile.
+    fn reject_protocols(
+        &mut self,
+        shared: &mut Shared,
+        join: &Join<'_>,
+        member_id: &str,
+    ) -> EmptyGroupRecord {
+        let rejoined_count =
+            self.members.values().filter(|member| member.loaded_generation.is_none()).count();
+        let may_be_common = |protocol: &JoinGroupRequestProtocol| {
+            self.protocol_counts.get(&protocol.name).copied().unwrap_or(0) >= rejoined_count
+        };
+
+        let is_undecided = self.has_loaded_member()
+            && self.protocol_type.as_ref() == Some(&join.request.protocol_type)
+            && join.request.protocols.iter().any(may_be_common);
+        if !is_undecided {
+            join.reject(shared, member_id, ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+            return None;
+        }
+
+        join.reject(shared, member_id, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
+        if self.state == ClassicState::PreparingRebalance {
+            return None;
+        }
+        self.record_rebalance(shared, RebalanceCause::MemberJoined, None, join.request.reason.as_deref());
+        self.prepare_rebalance(shared)
+    }
+
     fn unused_member_id(&self, shared: &mut Shared, prefix: &str) -> Arc<str> {
         loop {
             let id: Arc<str> = shared.member_ids.next(prefix).into();
@@ -203,8 +235,7 @@ impl ClassicGroup {
         let request = &join.request;
         let member_id: Arc<str> = request.member_id.as_str().into();
         if !self.supports_protocols(&request.protocol_type, &request.protocols) {
-            join.reject(shared, &member_id, ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
-            return None;
+            return self.reject_protocols(shared, &join, &member_id);
         }
 
         if self.pending_joins.contains_key(&member_id) {
@@ -254,6 +285,7 @@ impl ClassicGroup {
             protocols: join.request.protocols,
             assignment: Bytes::new(),
             downgraded_epoch: None,
+            loaded_generation: None,
             waiting_sync: None,
             is_new: true,
             session: Timer::default(),

@@ -68,6 +68,7 @@ impl ClassicGroup {
         let Some(member) = self.members.get_mut(member_id) else { return };
         uncount_protocols(&mut self.protocol_counts, member);
         member.protocols = protocols;
+        member.loaded_generation = None;
         member.update_memory();
         member.rebalance_timeout_ms = rebalance_timeout_ms;
         member.session_timeout_ms = session_timeout_ms;

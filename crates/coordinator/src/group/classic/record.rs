@@ -132,6 +132,7 @@ impl ClassicGroup {
             }],
             assignment: metadata.assignment,
             downgraded_epoch: None,
+            loaded_generation: Some(self.generation),
             waiting_join: None,
             waiting_sync: None,
             is_new: false,

@@ -31,6 +31,7 @@ pub(in super::super) struct StaticReplacement {
     join: WaitingJoin,
     leader_before: String,
     protocols_before: Vec<JoinGroupRequestProtocol>,
+    loaded_generation_before: Option<i32>,
     rebalance_timeout_ms_before: i32,
     session_timeout_ms_before: i32,
 }
@@ -58,6 +59,7 @@ impl ClassicGroup {
             join: join.waiting(),
             leader_before,
             protocols_before: member.protocols.clone(),
+            loaded_generation_before: member.loaded_generation,
             rebalance_timeout_ms_before: member.rebalance_timeout_ms,
             session_timeout_ms_before: member.session_timeout_ms,
         };
@@ -198,6 +200,9 @@ impl ClassicGroup {
             replacement.rebalance_timeout_ms_before,
             replacement.session_timeout_ms_before,
         );
+        if let Some(member) = self.members.get_mut(&new_member_id) {
+            member.loaded_generation = replacement.loaded_generation_before;
+        }
         self.swap_static_member(shared, &new_member_id, &old_member_id);
         self.renew_session(shared, &old_member_id);
     }

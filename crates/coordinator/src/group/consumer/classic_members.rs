@@ -268,9 +268,18 @@ fn check_join(group: &ConsumerGroup, shared: &Shared, request: &JoinGroupRequest
     // The classic members must keep a protocol in common, because a downgrade selects one for all of them.
     let is_offered_by_all =
         |name: &str| group.classic_protocols.get(name).copied().unwrap_or(0) == group.classic_count;
-    let is_supported = request.protocol_type == CONSUMER_PROTOCOL_TYPE
-        && request.protocols.iter().any(|protocol| is_offered_by_all(&protocol.name));
-    if is_supported { Ok(()) } else { Err(inconsistent) }
+    if request.protocol_type != CONSUMER_PROTOCOL_TYPE || request.protocols.is_empty() {
+        return Err(inconsistent);
+    }
+    if request.protocols.iter().any(|protocol| is_offered_by_all(&protocol.name)) {
+        return Ok(());
+    }
+
+    // The client retries, until the protocols of all members are known.
+    if group.members.values().any(|member| group.may_lack_protocols(member)) {
+        return Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.into());
+    }
+    Err(inconsistent)
 }
 
 /// Decodes a consumer's subscription. Returns `None` if it is malformed.
@@ -394,6 +403,16 @@ impl Join<'_> {
 }
 
 impl ConsumerGroup {
+    /// Returns `true` if a classic member may support more protocols than its record names, and must join
+    /// again anyway. A classic group that was loaded and then upgraded knew only the selected protocol. The
+    /// upgrade makes both epochs of a member equal, and they differ once it has advanced.
+    pub(super) fn may_lack_protocols(&self, member: &Member) -> bool {
+        let current = member.current();
+        member.classic().is_some_and(|classic| classic.supported_protocols.len() == 1)
+            && current.member_epoch == current.previous_member_epoch
+            && current.member_epoch < self.group_epoch
+    }
+
     /// Returns the member of a classic request, after checking its protocol and generation.
     fn classic_member(
         &self,

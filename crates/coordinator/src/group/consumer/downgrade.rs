@@ -166,6 +166,7 @@ impl ConsumerGroup {
                     .collect(),
                 assignment: encode_assignment(&member.current().owned(), &subscription, topics),
                 epoch: member.current().member_epoch,
+                may_lack_protocols: self.may_lack_protocols(member),
             })
         });
         members.collect()

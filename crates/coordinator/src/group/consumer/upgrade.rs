@@ -179,7 +179,10 @@ impl UpgradedGroup {
             });
         }
 
-        let is_stale = !group.is_stable() || group.coverage(topics) == Some(Coverage::Wrong);
+        // A new epoch also makes loaded members join again, and so name all of their protocols.
+        let is_stale = !group.is_stable()
+            || group.has_loaded_member()
+            || group.coverage(topics) == Some(Coverage::Wrong);
         Ok(Self { members, epoch, is_stale })
     }
 }
