@@ -49,7 +49,7 @@ pub(super) use convert::{ClassicMemberView, ConvertedMember};
 pub(super) use coverage::Coverage;
 pub use describe::reduce_list_filters;
 pub(super) use leave::response as leave_response;
-pub(super) use static_member::{SKIP_ASSIGNMENT_FROM, StaticReplacement};
+pub(super) use static_member::{SKIP_ASSIGNMENT_FROM, StaticReplacement, is_lost_replacement};
 pub(super) use sync::Assignments;
 
 /// The protocol type of consumers. The coordinator cannot decode the subscriptions of other types, such as
@@ -261,13 +261,27 @@ impl ClassicGroup {
         }
     }
 
-    /// Checks that the member exists and owns `group_instance_id`. Source: Kafka
-    /// `ClassicGroup.validateMember`.
-    fn validate_member(&self, member_id: &str, group_instance_id: Option<&str>) -> Result<(), ErrorCode> {
+    /// Checks that the member exists and owns `group_instance_id`. `generation` is the last one that it has
+    /// received, if the request has it. Source: Kafka `ClassicGroup.validateMember`.
+    fn validate_member(
+        &self,
+        member_id: &str,
+        group_instance_id: Option<&str>,
+        generation: Option<i32>,
+    ) -> Result<(), ErrorCode> {
         if let Some(instance_id) = group_instance_id {
             match self.static_members.get(instance_id) {
                 None => return Err(ErrorCode::UNKNOWN_MEMBER_ID),
-                Some(current) if &**current != member_id => return Err(ErrorCode::FENCED_INSTANCE_ID),
+                Some(current) if &**current != member_id => {
+                    let owner = self.members.get(current);
+                    let restored = owner.and_then(|owner| owner.loaded_generation.or(owner.downgraded_epoch));
+                    let is_lost = restored.is_some_and(|restored| is_lost_replacement(generation, restored));
+                    return Err(if is_lost {
+                        ErrorCode::UNKNOWN_MEMBER_ID
+                    } else {
+                        ErrorCode::FENCED_INSTANCE_ID
+                    });
+                }
                 Some(_) => {}
             }
         }
@@ -308,7 +322,7 @@ impl ClassicGroup {
             if has_bug(Bug::AcceptStaleCommits) {
                 return Ok(());
             }
-            self.validate_member(member_id, group_instance_id)?;
+            self.validate_member(member_id, group_instance_id, Some(generation))?;
             self.validate_generation(member_id, generation)?;
         } else if !is_transactional {
             return Err(ErrorCode::UNKNOWN_MEMBER_ID);

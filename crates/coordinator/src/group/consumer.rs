@@ -54,6 +54,7 @@ mod target;
 mod timers;
 mod upgrade;
 
+pub(super) use classic_members::read_subscription;
 pub(super) use describe::GROUP_TYPE as CONSUMER_GROUP_TYPE;
 pub(super) use heartbeat::check_request;
 pub use regexes::{RegexJob, ResolvedRegexes};

@@ -38,7 +38,9 @@ impl GroupCoordinator {
 impl ClassicGroup {
     fn heartbeat(&mut self, shared: &mut Shared, request: &HeartbeatRequest) -> ErrorCode {
         let member_id = request.member_id.as_str();
-        if let Err(error) = self.validate_member(member_id, request.group_instance_id.as_deref()) {
+        if let Err(error) =
+            self.validate_member(member_id, request.group_instance_id.as_deref(), Some(request.generation_id))
+        {
             return error;
         }
         if let Err(error) = self.validate_generation(member_id, request.generation_id) {

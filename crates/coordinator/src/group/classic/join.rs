@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::super::consumer::ConsumerGroup;
+use super::super::consumer::{ConsumerGroup, read_subscription};
 use super::super::coordinator::{Done, GroupCoordinator, Shared};
 use super::super::error::join_error;
 use super::super::interface::{GroupResponse, RequestContext};
@@ -15,7 +15,7 @@ use super::super::streams::StreamsGroup;
 use super::super::topics::TopicsView;
 use super::memory::admit_join;
 use super::rebalance::EmptyGroupRecord;
-use super::{ClassicGroup, ClassicState, Member, WaitingJoin};
+use super::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, ClassicState, Member, WaitingJoin};
 use crate::host::RequestToken;
 use crate::messages::{ErrorCode, JoinGroupRequest, JoinGroupRequestProtocol};
 use crate::timers::Timer;
@@ -40,6 +40,15 @@ pub(super) struct Join<'a> {
 impl Join<'_> {
     fn reject(&self, shared: &mut Shared, as_member_id: &str, error: ErrorCode) {
         shared.respond_join(self.token, join_error(as_member_id, error, self.context.api_version));
+    }
+
+    /// Returns the generation that a static consumer reports in its subscription.
+    fn last_generation(&self) -> Option<i32> {
+        if self.request.group_instance_id.is_none() || self.request.protocol_type != CONSUMER_PROTOCOL_TYPE {
+            return None;
+        }
+        let subscription = read_subscription(&self.request.protocols.first()?.metadata)?;
+        Some(subscription.generation_id)
     }
 
     pub(super) fn waiting(&self) -> WaitingJoin {
@@ -247,7 +256,9 @@ impl ClassicGroup {
             return self.join_as(shared, join, &member_id);
         }
 
-        if let Err(error) = self.validate_member(&member_id, request.group_instance_id.as_deref()) {
+        if let Err(error) =
+            self.validate_member(&member_id, request.group_instance_id.as_deref(), join.last_generation())
+        {
             join.reject(shared, &member_id, error);
             return None;
         }

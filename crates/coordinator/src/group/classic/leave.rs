@@ -94,7 +94,7 @@ impl ClassicGroup {
             }
             return Ok(());
         } else {
-            self.validate_member(member_id, group_instance_id)?;
+            self.validate_member(member_id, group_instance_id, None)?;
             member_id.into()
         };
 

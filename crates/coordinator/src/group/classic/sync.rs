@@ -86,7 +86,11 @@ impl GroupCoordinator {
 
 impl ClassicGroup {
     fn validate_sync(&self, request: &SyncGroupRequest) -> Result<(), ErrorCode> {
-        self.validate_member(&request.member_id, request.group_instance_id.as_deref())?;
+        self.validate_member(
+            &request.member_id,
+            request.group_instance_id.as_deref(),
+            Some(request.generation_id),
+        )?;
         self.validate_generation(&request.member_id, request.generation_id)?;
 
         let differs =

@@ -283,7 +283,7 @@ fn check_join(group: &ConsumerGroup, shared: &Shared, request: &JoinGroupRequest
 }
 
 /// Decodes a consumer's subscription. Returns `None` if it is malformed.
-pub(super) fn read_subscription(metadata: &[u8]) -> Option<ConsumerProtocolSubscription> {
+pub(in super::super) fn read_subscription(metadata: &[u8]) -> Option<ConsumerProtocolSubscription> {
     let mut reader = Reader::new(metadata);
     let version = reader.i16().ok()?;
     // Newer versions only add fields.
@@ -350,7 +350,11 @@ impl Join<'_> {
                 decision.join_static(member_id, instance_id, true)
             }
             Some(instance_id) => {
-                let (id, member) = decision.group.known_static_member(&member_id, instance_id)?;
+                let (id, member) = decision.group.known_classic_static_member(
+                    &member_id,
+                    instance_id,
+                    self.subscription.generation_id,
+                )?;
                 Ok((Arc::clone(id), member.clone()))
             }
             None => {
@@ -422,7 +426,7 @@ impl ConsumerGroup {
     ) -> Result<(Arc<str>, Member), ApiError> {
         let (id, member) = match instance_id {
             None => self.member(member_id)?,
-            Some(instance_id) => self.known_static_member(member_id, instance_id)?,
+            Some(instance_id) => self.known_classic_static_member(member_id, instance_id, generation)?,
         };
 
         if member.classic().is_none() {

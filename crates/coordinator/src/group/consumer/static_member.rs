@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
 
+use super::super::classic::is_lost_replacement;
+use super::super::error::unknown_member;
 use super::super::modern::{
     GroupMember, JOIN_EPOCH, LEAVE_STATIC_EPOCH, check_instance, check_same_instance, unreleased_instance,
 };
@@ -29,6 +31,22 @@ impl ConsumerGroup {
         instance_id: &str,
     ) -> Result<(&Arc<str>, &Member), ApiError> {
         check_instance(self.static_member(instance_id), member_id, instance_id)
+    }
+
+    /// Like [`Self::known_static_member`], for a classic member whose last generation is `generation`.
+    pub(super) fn known_classic_static_member(
+        &self,
+        member_id: &str,
+        instance_id: &str,
+        generation: i32,
+    ) -> Result<(&Arc<str>, &Member), ApiError> {
+        if let Some((id, owner)) = self.static_member(instance_id)
+            && &**id != member_id
+            && is_lost_replacement(Some(generation), owner.epoch())
+        {
+            return Err(unknown_member(&self.id, member_id));
+        }
+        self.known_static_member(member_id, instance_id)
     }
 }
 
