@@ -37,6 +37,7 @@ mod describe;
 mod heartbeat;
 mod join;
 mod leave;
+mod loaded_members;
 mod membership;
 mod memory;
 mod rebalance;

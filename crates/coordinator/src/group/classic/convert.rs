@@ -55,11 +55,6 @@ impl ClassicGroup {
         self.state == ClassicState::Stable
     }
 
-    /// Returns `true` if a member has not joined since the load, so that only one of its protocols is known.
-    pub(in super::super) fn has_loaded_member(&self) -> bool {
-        self.members.values().any(|member| member.loaded_generation.is_some())
-    }
-
     /// Returns the number of members.
     pub(in super::super) fn member_count(&self) -> usize {
         self.members.len()

@@ -17,7 +17,7 @@ use super::memory::admit_join;
 use super::rebalance::EmptyGroupRecord;
 use super::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, ClassicState, Member, WaitingJoin};
 use crate::host::RequestToken;
-use crate::messages::{ErrorCode, JoinGroupRequest, JoinGroupRequestProtocol};
+use crate::messages::{ErrorCode, JoinGroupRequest};
 use crate::timers::Timer;
 
 /// Maximum time that a new member may wait in JoinGroup, in milliseconds. It cannot send heartbeats, and a
@@ -38,7 +38,7 @@ pub(super) struct Join<'a> {
 }
 
 impl Join<'_> {
-    fn reject(&self, shared: &mut Shared, as_member_id: &str, error: ErrorCode) {
+    pub(super) fn reject(&self, shared: &mut Shared, as_member_id: &str, error: ErrorCode) {
         shared.respond_join(self.token, join_error(as_member_id, error, self.context.api_version));
     }
 
@@ -167,7 +167,9 @@ impl ClassicGroup {
 
     /// Handles a JoinGroup without a member id. Source: Kafka `classicGroupJoinNewMember`.
     fn join_new(&mut self, shared: &mut Shared, join: Join<'_>) -> EmptyGroupRecord {
-        if !self.supports_protocols(&join.request.protocol_type, &join.request.protocols) {
+        if !self.supports_protocols(&join.request.protocol_type, &join.request.protocols)
+            && !self.fits_by_replacing(&join.request)
+        {
             return self.reject_protocols(shared, &join, "");
         }
 
@@ -194,39 +196,6 @@ impl ClassicGroup {
         self.add_pending(shared, &member_id, join.request.session_timeout_ms);
         join.reject(shared, &member_id, ErrorCode::MEMBER_ID_REQUIRED);
         None
-    }
-
-    /// Rejects a JoinGroup without a protocol that all members are known to support.
-    ///
-    /// Only the selected protocol of a loaded member is known. For example, it may list `range` and then
-    /// `cooperative-sticky`, while the joining member has only the latter. A rebalance makes the members send
-    /// their lists, and the joining member retries meanwhile.
-    fn reject_protocols(
-        &mut self,
-        shared: &mut Shared,
-        join: &Join<'_>,
-        member_id: &str,
-    ) -> EmptyGroupRecord {
-        let rejoined_count =
-            self.members.values().filter(|member| member.loaded_generation.is_none()).count();
-        let may_be_common = |protocol: &JoinGroupRequestProtocol| {
-            self.protocol_counts.get(&protocol.name).copied().unwrap_or(0) >= rejoined_count
-        };
-
-        let is_undecided = self.has_loaded_member()
-            && self.protocol_type.as_ref() == Some(&join.request.protocol_type)
-            && join.request.protocols.iter().any(may_be_common);
-        if !is_undecided {
-            join.reject(shared, member_id, ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
-            return None;
-        }
-
-        join.reject(shared, member_id, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
-        if self.state == ClassicState::PreparingRebalance {
-            return None;
-        }
-        self.record_rebalance(shared, RebalanceCause::MemberJoined, None, join.request.reason.as_deref());
-        self.prepare_rebalance(shared)
     }
 
     fn unused_member_id(&self, shared: &mut Shared, prefix: &str) -> Arc<str> {

@@ -239,6 +239,9 @@ fn static_member_rejoin_records_match_kafka() {
     let first = group_value(&kafkas[1]);
     let second = group_value(&kafkas[2]);
     let mut twin = Twin::new();
+    let mut topics = super::topics::Topics::default();
+    topics.set(&[("t", "2")]);
+    twin.handle(Input::Metadata { image: topics.image(), changes: None });
 
     twin.now.wall = Timestamp(group_value(&kafkas[0]).current_state_timestamp);
     twin.send("beta", GroupRequest::JoinGroup(join_for("g-static", &first, "")), 9);
