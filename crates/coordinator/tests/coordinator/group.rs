@@ -18,6 +18,7 @@ mod properties;
 mod rebalance;
 mod reconciliation;
 mod rejoin;
+mod restarts;
 mod scale;
 mod scenario;
 mod share;
