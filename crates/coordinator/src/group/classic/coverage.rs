@@ -26,7 +26,8 @@ pub(in super::super) enum Coverage {
 }
 
 impl ClassicGroup {
-    /// Returns the coverage of the last assignments, or `None` if they or the subscriptions cannot be decoded.
+    /// Returns the coverage of the last assignments, or `None` if they or the subscriptions cannot be
+    /// decoded.
     pub(in super::super) fn coverage(&self, topics: &TopicsView) -> Option<Coverage> {
         let mut subscribed = BTreeSet::new();
         let mut assigned = BTreeSet::new();

@@ -36,8 +36,8 @@ pub(in super::super) struct StaticReplacement {
     session_timeout_ms_before: i32,
 }
 
-/// Returns `true` if a static member with an unknown id has `generation`, and so is newer than the owner of its
-/// instance id, which the log has in `owner_generation`.
+/// Returns `true` if a static member with an unknown id has `generation`, and so is newer than the owner of
+/// its instance id, which the log has in `owner_generation`.
 ///
 /// A replacement during a rebalance is logged only with the assignments, so a failover can lose it. The new
 /// process must then join again. FENCED_INSTANCE_ID would end it, in favor of a process that is gone.

@@ -367,7 +367,8 @@ impl Decision<'_> {
         }
 
         // A static member that restarts with another assignor changes nothing else (KAFKA-20434). An
-        // upgraded group still has the assignment of a client's assignor, so there the default is a change too.
+        // upgraded group still has the assignment of a client's assignor, so there the default is a change
+        // too.
         let has_assignor_changed = self.group.preferred_assignor(&shared.config.consumer_groups)
             != assignor_before
             || (requests_assignor && !self.group.target.is_computed());

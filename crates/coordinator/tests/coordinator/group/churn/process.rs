@@ -16,7 +16,7 @@ use super::{consumer, share, streams};
 enum Connection {
     Idle,
     Waiting(RequestToken),
-    /// The response is on its way.
+    /// The response is in flight.
     Receiving(Box<GroupResponse>),
     /// The request or its response is lost, and the member will notice the disconnect.
     Broken,
