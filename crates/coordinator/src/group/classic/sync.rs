@@ -105,8 +105,9 @@ impl ClassicGroup {
         // Before a downgrade, the consumer group has named each member's own first protocol. Such a member
         // learns the selected one by joining again. INCONSISTENT_GROUP_PROTOCOL would be fatal for its
         // client.
+        // A loaded member may be one too, because the log does not show a downgrade.
         let member = self.members.get(request.member_id.as_str());
-        if member.is_some_and(|member| member.downgraded_epoch.is_some()) {
+        if member.is_some_and(|member| member.downgraded_epoch.or(member.loaded_generation).is_some()) {
             Err(ErrorCode::REBALANCE_IN_PROGRESS)
         } else {
             Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL)

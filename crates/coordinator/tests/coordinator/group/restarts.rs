@@ -184,3 +184,19 @@ fn streams_member_revokes_a_task_whose_partition_is_gone() {
     ",
     );
 }
+
+#[test]
+fn sync_with_the_protocol_from_before_a_downgrade_rejoins_after_a_failover() {
+    check_responses(
+        r"
+        config interval=0s              =>
+        topics t=2                      =>
+        beat b epoch=0                  => beat b: epoch 2 has t:0,1
+        join a v3                       => join a: m1 gen 3 range leader
+        join c v3 protocols=sticky:t,range:t => join c: m2 gen 4 sticky leader
+        beat b epoch=-1                 => beat b: epoch -1
+        restart                         =>
+        sync m2 gen=4 protocol=sticky   => sync m2: REBALANCE_IN_PROGRESS
+    ",
+    );
+}
