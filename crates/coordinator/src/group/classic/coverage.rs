@@ -78,13 +78,31 @@ impl ClassicGroup {
         protocols_before: &[JoinGroupRequestProtocol],
         topics: &TopicsView,
     ) -> bool {
-        let assignor = self.protocol_name.as_deref().unwrap_or_default();
-        if !self.is_consumer() || !COVERING_ASSIGNORS.contains(&assignor) {
-            return false;
+        match self.promised_coverage(topics) {
+            Some(Coverage::Exact) => self.has_other_topics(member_id, protocols_before),
+            Some(Coverage::Surplus | Coverage::Wrong) => true,
+            None => false,
         }
+    }
 
-        let Some(coverage) = self.coverage(topics) else { return false };
-        coverage != Coverage::Exact || self.has_other_topics(member_id, protocols_before)
+    /// Returns `true` if `member_id` has resumed the leadership of a stable group whose topics have changed.
+    ///
+    /// A leader that skips the assignment takes the topics that it sees on its JoinGroup response for the
+    /// assigned ones. So it never notices a change while that response was in flight.
+    pub(super) fn has_leader_missed_change(&self, member_id: &str, topics: &TopicsView) -> bool {
+        self.is_stable()
+            && self.is_leader(member_id)
+            && self.promised_coverage(topics).is_some_and(|coverage| coverage != Coverage::Exact)
+    }
+
+    /// Like [`Self::coverage`], but also `None` unless the group's assignor promises an exact one.
+    fn promised_coverage(&self, topics: &TopicsView) -> Option<Coverage> {
+        let assignor = self.protocol_name.as_deref()?;
+        if self.is_consumer() && COVERING_ASSIGNORS.contains(&assignor) {
+            self.coverage(topics)
+        } else {
+            None
+        }
     }
 
     /// Returns `true` if a consumer's subscription differs from the one in `protocols`. Its metadata also

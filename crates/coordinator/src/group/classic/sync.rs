@@ -41,7 +41,7 @@ impl GroupCoordinator {
             return self.sync_consumer_group(token, context.api_version, request);
         }
 
-        let Self { groups, shared, .. } = self;
+        let Self { groups, shared, topics, .. } = self;
         let group = groups.get_mut::<ClassicGroup>(&request.group_id);
         let Some(group) = group.filter(|group| group.state != ClassicState::Empty) else {
             return shared.respond_sync(token, sync_error(ErrorCode::UNKNOWN_MEMBER_ID));
@@ -52,6 +52,13 @@ impl GroupCoordinator {
             Err(error) => shared.respond_sync(token, sync_error(error)),
             Ok(()) if !shared.memory.admits(size, Growth::Existing) => {
                 shared.respond_sync(token, sync_error(memory::EXHAUSTED));
+            }
+            Ok(()) if group.has_leader_missed_change(&request.member_id, topics) => {
+                shared.respond_sync(token, sync_error(ErrorCode::REBALANCE_IN_PROGRESS));
+                group.record_rebalance(shared, RebalanceCause::TopicsChanged, None, None);
+                if let Some(record) = group.prepare_rebalance(shared) {
+                    shared.write_group(record, Done::Nothing);
+                }
             }
             Ok(()) => group.sync(shared, token, request),
         }

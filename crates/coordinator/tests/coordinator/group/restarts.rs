@@ -200,3 +200,16 @@ fn sync_with_the_protocol_from_before_a_downgrade_rejoins_after_a_failover() {
     ",
     );
 }
+
+#[test]
+fn new_partition_during_the_join_of_a_returning_leader_rebalances() {
+    check_after(
+        STATIC_LEADER,
+        r"
+        join s instance=i               => join s: i2 gen 1 range leader i2 leads i2 skip
+        topics t=3                      =>
+        sync i2 gen=1 instance=i        => sync i2: REBALANCE_IN_PROGRESS
+        join s id=i2 instance=i         => join s: i2 gen 2 range leader i2 leads i2
+    ",
+    );
+}
