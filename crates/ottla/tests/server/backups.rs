@@ -70,6 +70,23 @@ async fn only_voter_neither_gains_two_voters_nor_starts_without_its_metadata() {
 }
 
 #[tokio::test]
+async fn combined_node_runs_as_a_controller_and_keeps_its_replicas() {
+    let mut cluster = with_orders(configured(1, "broker,controller", None)).await;
+    let node = &mut cluster.nodes[0];
+    node.stop(Signal::KILL).await;
+
+    let combined = node.arguments.clone();
+    let listeners = format!("listeners=CONTROLLER://127.0.0.1:{}", node.port + 1);
+    node.arguments.extend(["--set".into(), "process.roles=controller".into(), "--set".into(), listeners]);
+    node.start().await;
+    assert!(node.stop(Signal::TERM).await.success(), "{}", node.output());
+
+    node.arguments = combined;
+    node.start().await;
+    cluster.prints("consume orders --from beginning --count 2", "first\nfirst\n");
+}
+
+#[tokio::test]
 async fn clone_of_a_running_node_does_not_start() {
     let original = configured(1, "broker,controller", None);
     let mut voter = configured(1, "broker,controller", Some(original.port + 1));

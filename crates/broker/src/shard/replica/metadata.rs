@@ -144,6 +144,12 @@ impl ReplicaManager {
         source: MetadataSource,
         now: Now,
     ) {
+        // A controller has no log directories. The metadata still assigns replicas to its id if it was a
+        // combined node before.
+        if !cx.config.node.roles.broker {
+            return;
+        }
+
         let mut topic_config = None;
         for index in indexes {
             let Some(registration) = topic.partition(*index) else { continue };
