@@ -61,7 +61,7 @@ fn finding(sources: &Sources, named: &NamedBudget<'_>) -> Finding {
             let user = shell_word(user).unwrap_or_else(|| "NAME".to_owned());
             remedy += &format!(
                 " Otherwise stop the user with `ottla acl add {user} --deny --operation all --topic '*' --group '*' \
-                 --transactional-id '*'`, and delete what it has created (docs/guide/security/tenants.md)."
+                 --transactional-id '*'`, and delete what it has created (docs/guide/security.md)."
             );
         }
     }
