@@ -8,6 +8,7 @@ write at least once.
 
 import json
 import os
+import pathlib
 import subprocess
 import time
 import urllib.error
@@ -15,7 +16,7 @@ import urllib.request
 
 import pytest
 
-from ottla_compat.lib import broker, clients, paths, wire
+from ottla_compat.lib import broker, maven, paths, wire
 from ottla_compat.tiers import compat_tier, full_tier
 
 HERE = os.path.dirname(os.path.abspath(__file__))
@@ -50,22 +51,7 @@ WORKER = {
 
 def libs():
     """Returns the directory of Connect's jars."""
-    source = os.path.join(HERE, "pom.xml")
-    return clients.once(
-        "connect",
-        [source],
-        lambda directory: clients.run(
-            paths.need("mvn"),
-            "--quiet",
-            "--batch-mode",
-            "--no-transfer-progress",
-            "--file",
-            source,
-            "dependency:copy-dependencies",
-            "-DincludeScope=runtime",
-            f"-DoutputDirectory={directory}",
-        ),
-    )
+    return str(maven.dependencies("connect", pathlib.Path(HERE, "pom.xml")))
 
 
 class Worker:

@@ -27,6 +27,7 @@ HINTS = {
     "promtool": "Prometheus (Debian: apt-get install prometheus)",
     "chromium": "the Chromium browser (Debian: apt-get install chromium)",
     "ip": "iproute2 (Debian: apt-get install iproute2)",
+    "pg_createcluster": "PostgreSQL (Debian: apt-get install postgresql)",
     "strace": "strace (Debian: apt-get install strace)",
     "sudo": "sudo (Debian: apt-get install sudo)",
     "systemctl": "systemd (Debian: apt-get install systemd)",
