@@ -47,7 +47,6 @@ mod static_member;
 mod sync;
 
 pub(super) use convert::{ClassicMemberView, ConvertedMember};
-pub(super) use coverage::Coverage;
 pub use describe::reduce_list_filters;
 pub(super) use leave::response as leave_response;
 pub(super) use static_member::{SKIP_ASSIGNMENT_FROM, StaticReplacement, is_lost_replacement};

@@ -14,25 +14,14 @@ use crate::messages::{ConsumerProtocolAssignment, JoinGroupRequestProtocol};
 /// application's own assignor need not.
 const COVERING_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
 
-/// The relation between the assignments and the existing partitions of the subscribed topics.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in super::super) enum Coverage {
-    /// Each partition has one owner, which subscribes to its topic.
-    Exact,
-    /// The same, but the assignments also name partitions that do not exist.
-    Surplus,
-    /// A partition has no owner, two owners, or one that does not subscribe to its topic.
-    Wrong,
-}
-
 impl ClassicGroup {
-    /// Returns the coverage of the last assignments, or `None` if they or the subscriptions cannot be
+    /// Returns `true` if the last assignments give each existing partition of the subscribed topics to one of
+    /// its subscribers, and contain nothing else. Returns `None` if they or the subscriptions cannot be
     /// decoded.
-    pub(in super::super) fn coverage(&self, topics: &TopicsView) -> Option<Coverage> {
+    pub(in super::super) fn is_exactly_assigned(&self, topics: &TopicsView) -> Option<bool> {
         let mut subscribed = BTreeSet::new();
         let mut assigned = BTreeSet::new();
-        let mut has_surplus = false;
-        let mut is_wrong = false;
+        let mut is_valid = true;
 
         for member in self.views() {
             let own_topics = subscribed_topics(&member.metadata)?.into_iter().collect_set();
@@ -43,13 +32,11 @@ impl ClassicGroup {
             };
 
             for entry in &assignment.assigned_partitions {
-                let topic = topics.topic(&entry.topic);
-                let is_subscribed = own_topics.contains(&entry.topic);
+                let topic = if own_topics.contains(&entry.topic) { topics.topic(&entry.topic) } else { None };
                 for index in &entry.partitions {
-                    match topic.filter(|topic| topic.partitions.contains_key(index)) {
-                        Some(topic) => is_wrong |= !assigned.insert((topic.id, *index)) || !is_subscribed,
-                        None => has_surplus = true,
-                    }
+                    is_valid &= topic.is_some_and(|topic| {
+                        topic.partitions.contains_key(index) && assigned.insert((topic.id, *index))
+                    });
                 }
             }
             subscribed.extend(own_topics.into_iter().filter(|name| topics.topic(name).is_some()));
@@ -57,13 +44,7 @@ impl ClassicGroup {
 
         let existing = subscribed.iter().filter_map(|name| topics.topic(name));
         let partition_count: usize = existing.map(|topic| topic.partitions.len()).sum();
-        Some(if is_wrong || assigned.len() != partition_count {
-            Coverage::Wrong
-        } else if has_surplus {
-            Coverage::Surplus
-        } else {
-            Coverage::Exact
-        })
+        Some(is_valid && assigned.len() == partition_count)
     }
 
     /// Returns `true` if the group needs new assignments after the restart of the static member `member_id`,
@@ -78,11 +59,10 @@ impl ClassicGroup {
         protocols_before: &[JoinGroupRequestProtocol],
         topics: &TopicsView,
     ) -> bool {
-        match self.promised_coverage(topics) {
-            Some(Coverage::Exact) => self.has_other_topics(member_id, protocols_before),
-            Some(Coverage::Surplus | Coverage::Wrong) => true,
-            None => false,
-        }
+        self.has_covering_assignor()
+            && self
+                .is_exactly_assigned(topics)
+                .is_some_and(|is_exact| !is_exact || self.has_other_topics(member_id, protocols_before))
     }
 
     /// Returns `true` if `member_id` has resumed the leadership of a stable group whose topics have changed.
@@ -92,17 +72,13 @@ impl ClassicGroup {
     pub(super) fn has_leader_missed_change(&self, member_id: &str, topics: &TopicsView) -> bool {
         self.is_stable()
             && self.is_leader(member_id)
-            && self.promised_coverage(topics).is_some_and(|coverage| coverage != Coverage::Exact)
+            && self.has_covering_assignor()
+            && self.is_exactly_assigned(topics) == Some(false)
     }
 
-    /// Like [`Self::coverage`], but also `None` unless the group's assignor promises an exact one.
-    fn promised_coverage(&self, topics: &TopicsView) -> Option<Coverage> {
-        let assignor = self.protocol_name.as_deref()?;
-        if self.is_consumer() && COVERING_ASSIGNORS.contains(&assignor) {
-            self.coverage(topics)
-        } else {
-            None
-        }
+    fn has_covering_assignor(&self) -> bool {
+        self.is_consumer()
+            && self.protocol_name.as_deref().is_some_and(|name| COVERING_ASSIGNORS.contains(&name))
     }
 
     /// Returns `true` if a consumer's subscription differs from the one in `protocols`. Its metadata also

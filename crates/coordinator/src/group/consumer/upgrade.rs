@@ -12,7 +12,7 @@ use ottla_protocol::message::Message;
 use ottla_protocol::types::TopicId;
 use ottla_protocol::wire::Reader;
 
-use super::super::classic::{ClassicGroup, ClassicMemberView, Coverage};
+use super::super::classic::{ClassicGroup, ClassicMemberView};
 use super::super::coordinator::{GroupCoordinator, Shared};
 use super::super::error::not_found;
 use super::super::modern::{FIRST_EPOCH, GroupUpdate, ModernGroup};
@@ -182,7 +182,7 @@ impl UpgradedGroup {
         // A new epoch also makes loaded members join again, and so name all of their protocols.
         let is_stale = !group.is_stable()
             || group.has_loaded_member()
-            || group.coverage(topics) == Some(Coverage::Wrong);
+            || group.is_exactly_assigned(topics) == Some(false);
         Ok(Self { members, epoch, is_stale })
     }
 }

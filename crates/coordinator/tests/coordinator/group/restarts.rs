@@ -213,3 +213,20 @@ fn new_partition_during_the_join_of_a_returning_leader_rebalances() {
     ",
     );
 }
+
+#[test]
+fn upgrade_makes_a_member_give_up_a_partition_that_is_gone() {
+    check_after(
+        STATIC_LEADER,
+        r"
+        join c v3                       =>
+        join s id=i1 instance=i         => join c: c1 gen 2 range leader i1
+                                        => join s: i1 gen 2 range leader i1 leads c1 i1
+        sync i1 gen=2 i1=consumer:t:0 c1=consumer:t:1 => sync i1: t:0
+        topic-gone t                    =>
+        topics t=1                      =>
+        beat b epoch=0 instance=i       => beat b: epoch 3 has t:0
+        heartbeat c1 gen=2              => heartbeat c1: REBALANCE_IN_PROGRESS
+    ",
+    );
+}

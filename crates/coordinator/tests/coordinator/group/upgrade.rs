@@ -106,7 +106,7 @@ fn partitions_that_do_not_exist_are_dropped() {
         join s instance=i               =>
         after 3s                        => join s: i1 gen 1 range leader i1 leads i1
         sync i1 gen=1 i1=consumer:t:0,1,2,3 => sync i1: t:0,1,2,3
-        beat b epoch=0 instance=i       => beat b: epoch 1 has t:0,1
+        beat b epoch=0 instance=i       => beat b: epoch 2 has t:0,1
     ",
     );
 }
