@@ -50,20 +50,32 @@ pub(crate) fn brokers(
     }
 }
 
-/// Describes the registered controllers, each by its first listener. `active` is the quorum's leader, if
-/// there is one.
+/// Describes the registered controllers that have an endpoint on the request's listener. `active` is the
+/// quorum's leader, if there is one.
 pub(crate) fn controllers(
     cluster_id: &str,
     image: &MetadataImage,
     active: Option<BrokerId>,
+    context: &RequestContext,
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     if request.endpoint_type != CONTROLLERS {
         return rejected(request.endpoint_type, "CONTROLLER");
     }
 
+    // An admin client would wait for a controller to appear in an empty list. The cluster's id lets a copy of
+    // this controller recognize its original.
+    if !image.features.metadata_version_or_minimum().is_controller_registration_supported() {
+        return DescribeClusterResponse {
+            error_message: Some("Controllers register only from metadata.version 3.7-IV0 on.".to_owned()),
+            cluster_id: cluster_id.to_owned(),
+            ..DescribeClusterResponse::from_error(ErrorCode::UNSUPPORTED_VERSION)
+        };
+    }
+
     let controllers = image.cluster.controllers.values().filter_map(|controller| {
-        controller.endpoints.first().map(|endpoint| DescribeClusterBroker {
+        let endpoint = controller.endpoints.iter().find(|endpoint| endpoint.listener == *context.listener);
+        endpoint.map(|endpoint| DescribeClusterBroker {
             broker_id: controller.id.0,
             host: endpoint.host.clone(),
             port: endpoint.port.into(),

@@ -76,6 +76,11 @@ impl Admin {
             let request =
                 DescribeClusterRequest { endpoint_type: CONTROLLER_ENDPOINTS, ..Default::default() };
             let response = connection.send(&request).await?;
+
+            // No controller is registered below `metadata.version` 3.7-IV0.
+            if ErrorCode(response.error_code) == ErrorCode::UNSUPPORTED_VERSION {
+                return Ok(BTreeMap::new());
+            }
             ApiError::check(response.error_code, response.error_message)
                 .map_err(|error| Error::api("describe the controllers", error))?;
 

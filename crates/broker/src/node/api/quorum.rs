@@ -32,7 +32,8 @@ impl Node {
         let authorizer = self.authorizer.clone();
 
         self.read(request, |body| {
-            let mut response = describe_cluster::controllers(&cluster_id, &image, leader, body);
+            let mut response =
+                describe_cluster::controllers(&cluster_id, &image, leader, &request.context, body);
             if response.cluster_authorized_operations != NOT_REQUESTED {
                 response.cluster_authorized_operations =
                     Access::new(&authorizer, &request.context).cluster_operations();
