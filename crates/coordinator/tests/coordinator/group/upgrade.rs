@@ -97,7 +97,7 @@ fn static_member_gets_partitions_that_the_leader_has_not_seen() {
     );
 }
 
-/// KAFKA-21649. The rest of the assignment is complete, so the epoch stays.
+/// KAFKA-21649. The epoch advances, so that classic members learn of the loss.
 #[test]
 fn partitions_that_do_not_exist_are_dropped() {
     check_responses(
