@@ -24,6 +24,12 @@ const SUITES: &[Suite] = &[
     )
     .exclusive(),
     Suite::new(
+        "kafka-tests",
+        15,
+        "a selection of Apache Kafka's own integration tests",
+        &["pytest compat/ottla_compat/kafka_tests -m compat"],
+    ),
+    Suite::new(
         "isolation",
         15,
         "hostile schemas, payloads, headers and queue configs on a node with 1 GiB",

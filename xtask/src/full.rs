@@ -139,6 +139,34 @@ pub const SUITES: &[Suite] = &[
         &["cargo xtask oracle"],
     ),
     long(
+        "kafka-tests",
+        "Apache Kafka's own integration tests: the module core, without security",
+        &[
+            "pytest compat/ottla_compat/kafka_tests -m full -k test_list",
+            "pytest compat/ottla_compat/kafka_tests -m full -k test_part[core]",
+        ],
+    ),
+    long(
+        "kafka-tests-security",
+        "Kafka's own tests of TLS, SASL and ACLs",
+        &["pytest compat/ottla_compat/kafka_tests -m full -k test_part[security]"],
+    ),
+    long(
+        "kafka-tests-server",
+        "Kafka's own tests of the modules server and storage",
+        &["pytest compat/ottla_compat/kafka_tests -m full -k test_part[server]"],
+    ),
+    long(
+        "kafka-tests-tools",
+        "Kafka's own tests of its command-line tools",
+        &["pytest compat/ottla_compat/kafka_tests -m full -k test_part[tools]"],
+    ),
+    long(
+        "kafka-tests-connect",
+        "Kafka's own tests of Kafka Connect",
+        &["pytest compat/ottla_compat/kafka_tests -m full -k test_part[connect]"],
+    ),
+    long(
         "groups",
         "consumer groups that change their protocol, or whose broker is swapped for Apache Kafka",
         &["pytest compat/ottla_compat/groups -m full"],

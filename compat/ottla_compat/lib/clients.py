@@ -12,6 +12,8 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from collections.abc import Callable, Iterable
+from typing import Any
 
 from ottla_compat.lib import paths
 
@@ -19,8 +21,10 @@ SOURCES = os.path.join(paths.COMPAT, "clients")
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 NAMES = ("java-console", "java", "kcat", "confluent-kafka", "kafka-python", "franz-go", "kafkajs")
 
+StrPath = str | os.PathLike[str]
 
-def once(name, sources, build):
+
+def once(name: str, sources: Iterable[StrPath], build: Callable[[str], object]) -> str:
     """Runs `build(directory)` unless the cache has its result for these sources. Returns the directory."""
     digest = hashlib.sha256()
     for source in sources:
@@ -41,11 +45,11 @@ def once(name, sources, build):
     return directory
 
 
-def run(*command, **options):
+def run(*command: StrPath, **options: Any) -> None:
     subprocess.run(command, check=True, stdout=sys.stderr, **options)
 
 
-def javac(class_path, directory, *sources):
+def javac(class_path: str, directory: StrPath, *sources: StrPath) -> None:
     """Compiles `sources` into `directory`. The compiler ends before its own optimization would pay off."""
     jvm_options = ["-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC"]
     run(paths.need("javac"), *jvm_options, "-proc:none", "-cp", class_path, "-d", directory, *sources)

@@ -6,6 +6,7 @@ import os
 import shutil
 import subprocess
 import sys
+from collections.abc import Callable
 
 LIB = os.path.dirname(os.path.abspath(__file__))
 COMPAT = os.path.dirname(os.path.dirname(LIB))
@@ -56,7 +57,7 @@ def cache_lock(name):
         yield
 
 
-def need(tool):
+def need(tool: str) -> str:
     """Returns the path of a program. Raises `MissingDependency` if it is not installed."""
     path = shutil.which(tool)
     if path is None:
@@ -64,7 +65,7 @@ def need(tool):
     return path
 
 
-def java():
+def java() -> str:
     home = os.environ.get("JAVA_HOME")
     return os.path.join(home, "bin", "java") if home else need("java")
 
@@ -83,7 +84,7 @@ def kafka_libs(version=None):
     return os.path.join(home, "libs")
 
 
-def ottla_binary():
+def ottla_binary() -> str:
     """Returns the binary under test: `$OTTLA_BIN`, or the release build of this checkout."""
     path = os.environ.get("OTTLA_BIN") or os.path.join(TARGET, "release", "ottla")
     if not os.access(path, os.X_OK):
@@ -100,7 +101,7 @@ def rust_example(name):
     return os.path.join(TARGET, "debug", "examples", name)
 
 
-def main(function):
+def main(function: Callable[[], int | None]) -> None:
     """Runs a program's main function. Reports a missing dependency in one line, with exit code 2."""
     try:
         sys.exit(function())

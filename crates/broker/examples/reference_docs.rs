@@ -34,7 +34,7 @@ pub fn file(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
 }
 
-/// The hand-written part of COMPAT.md, up to the rows of the API table.
+/// The beginning of COMPAT.md, up to the rows of the table of Kafka's tests.
 const COMPAT_INTRODUCTION: &str = "\
 # Compatibility
 
@@ -59,7 +59,31 @@ compared. `cargo xtask compat` runs all suites, and `cargo xtask compat SUITE` r
 | data directories handed from Kafka to Ottla and back | `directories`, `metadata` |
 | clusters and quorums with both Ottla and Kafka nodes | `mixed`, `quorum` |
 | ACLs | `acls` |
+| Kafka's own integration tests | `kafka-tests` |
 
+## Kafka's own tests
+
+The integration tests of Apache Kafka 4.4.0 run with Ottla's processes in the place of the brokers and
+controllers. They are those of every published test jar; Kafka does not publish the integration tests of its
+clients, of Streams or of MirrorMaker. The adapter changes how a test starts and inspects a cluster, and never
+what it expects. A test counts once for each of its parameters and cluster configurations.
+
+A test *needs internals* if it depends on objects in the JVM of a Kafka broker, or on an accident such as a
+hash order. It *differs on purpose* if it meets one of the [documented
+differences](docs/guide/differences.md), most often a Java plug-in. [One
+file](compat/ottla_compat/kafka_tests/known_failures.toml) lists these tests with their reasons. The suite
+fails if any other test fails twice in a row, if a node crashes, if a listed test passes, or if these counts
+are wrong. CI runs a selection, and the suites `kafka-tests*` of `cargo xtask full` run them all.
+
+| Kafka's module | passed | needs internals | differs on purpose |
+|---|---:|---:|---:|
+";
+
+/// The numbers of Kafka's tests for each module and outcome. The suite `kafka-tests` checks them.
+const KAFKA_TEST_COUNTS: &str = include_str!("../../../compat/ottla_compat/kafka_tests/counts.tsv");
+
+/// The middle of COMPAT.md, up to the rows of the API table.
+const COMPAT_MIGRATIONS_AND_APIS: &str = "
 ## Taking over from ZooKeeper
 
 The suite `zookeeper` [takes over](docs/guide/migration-zookeeper.md) these clusters of three brokers, writes
@@ -102,6 +126,8 @@ ApiVersions omits an API that is not served, and a request for it closes the con
 
 fn compat() -> String {
     let mut page = String::from(COMPAT_INTRODUCTION);
+    page += &kafka_test_rows();
+    page += COMPAT_MIGRATIONS_AND_APIS;
     for api in ApiKey::ALL {
         let name_of = |listener: &Listener| match listener {
             Listener::Broker => "broker",
@@ -117,4 +143,20 @@ fn compat() -> String {
         let _ = writeln!(page, "| {key} | {name} | {versions} | {} | {served} |", listeners.join(", "));
     }
     page
+}
+
+/// Returns a row for each module of [`KAFKA_TEST_COUNTS`], and one with the totals.
+fn kafka_test_rows() -> String {
+    let mut rows = String::new();
+    let mut totals = [0_u32; 3];
+    for line in KAFKA_TEST_COUNTS.lines().skip(1) {
+        let _ = writeln!(rows, "| {} |", line.replace('\t', " | "));
+        for (total, count) in totals.iter_mut().zip(line.split('\t').skip(1)) {
+            *total += count.parse::<u32>().expect("counts.tsv has numbers after the module");
+        }
+    }
+
+    let [passed, internals, differences] = totals;
+    let _ = writeln!(rows, "| **all** | **{passed}** | **{internals}** | **{differences}** |");
+    rows
 }

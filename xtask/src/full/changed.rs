@@ -11,8 +11,12 @@ use super::SUITES;
 const SIMULATIONS: &str =
     "sim sim-tiering sim-operator sim-mirror sim-tables sim-combinations sim-load planted-bugs";
 
+/// The suites that run Apache Kafka's own tests.
+const KAFKA_TESTS: &str =
+    "kafka-tests kafka-tests-security kafka-tests-server kafka-tests-tools kafka-tests-connect";
+
 /// The beginning of a path, and the suites that cover such files. Every matching row applies. `SIMULATIONS`
-/// stands for [`SIMULATIONS`], and `PYTEST` for all suites of `compat/`.
+/// and `KAFKA_TESTS` stand for those constants, and `PYTEST` for all suites of `compat/`.
 ///
 /// A file in the directory of a suite of `compat/` also selects that suite. Such a directory has a row only
 /// for the other suites that import from it.
@@ -23,18 +27,18 @@ const COVERAGE: &[(&str, &str)] = &[
         "SIMULATIONS crashes kill9 power-loss compaction directories tiered instructions fuzz",
     ),
     ("crates/replication/", "SIMULATIONS quorum mixed cluster-faults"),
-    ("crates/metadata/", "SIMULATIONS metadata quorum acls cluster"),
-    ("crates/coordinator/", "sim churn groups transactions share streams connect planted-bugs"),
+    ("crates/metadata/", "SIMULATIONS KAFKA_TESTS metadata quorum acls cluster"),
+    ("crates/coordinator/", "KAFKA_TESTS sim churn groups transactions share streams connect planted-bugs"),
     (
         "crates/broker/",
-        "SIMULATIONS fuzz isolation power-loss mixed cluster cluster-faults upgrade instructions soak",
+        "SIMULATIONS KAFKA_TESTS fuzz isolation power-loss mixed cluster cluster-faults upgrade instructions soak",
     ),
     ("crates/broker/src/shard", "groups transactions share streams tiered usage"),
     ("crates/broker/src/node", "metadata quorum"),
     ("crates/balancer/", "sim sim-operator cluster remedies"),
     ("crates/mirror/", "sim-mirror sim-combinations planted-bugs mirror combinations"),
     ("crates/table/", "sim-tables planted-bugs"),
-    ("crates/security/", "security kerberos fuzz"),
+    ("crates/security/", "security kafka-tests-security kerberos fuzz"),
     ("crates/client/", "first-programs examples kerberos mirror"),
     ("crates/reports/", "remedies console helm roll usage audit"),
     ("crates/config/", "image helm zookeeper"),
@@ -49,7 +53,7 @@ const COVERAGE: &[(&str, &str)] = &[
     ("crates/server/", "bad-input isolation security cluster-faults tiered dist instructions soak"),
     ("crates/server/src/runtime", "kill9 power-loss"),
     ("crates/server/src/remote_storage", "tables"),
-    ("crates/server/src/security", "kerberos"),
+    ("crates/server/src/security", "kafka-tests-security kerberos"),
     ("crates/ottla/", "remedies cluster guide zookeeper dist roll mirror kerberos usage audit"),
     ("crates/sim/", "SIMULATIONS"),
     ("fuzz/", "fuzz"),
@@ -128,6 +132,7 @@ fn suites_of(path: &str) -> Vec<&'static str> {
 fn expand(word: &'static str) -> Vec<&'static str> {
     match word {
         "SIMULATIONS" => SIMULATIONS.split(' ').collect(),
+        "KAFKA_TESTS" => KAFKA_TESTS.split(' ').collect(),
         "PYTEST" => pytest_directories().into_iter().map(|(name, _)| name).collect(),
         name => vec![name],
     }
