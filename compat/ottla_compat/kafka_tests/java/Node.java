@@ -110,7 +110,7 @@ public final class Node {
         isDiscarded = true;
     }
 
-    /** Reports a process that has exited although nobody stopped it. */
+    /** Reports a process that has exited although the test did not stop it. */
     synchronized void checkAlive() throws IOException {
         if (process != null && process.hasCrashed()) {
             Nodes.reportCrash("node " + shared.nodeId() + " has exited by itself");
