@@ -192,7 +192,7 @@ def without_map_entries(declarations):
 
 
 def without_custom_options(facts):
-    """The registry keeps custom options only in the text (docs/reference/schemas.md)."""
+    """The registry keeps custom options only in the text (docs/guide/schemas.md)."""
     return {key: value for key, value in facts.items() if ": custom option " not in key}
 
 

@@ -220,7 +220,7 @@ class Version:
         return json_text(lambda parsed, value: self._is_json_of(schema, parsed, value))
 
     def _is_json_of(self, schema, parsed, value):
-        """Returns `True` if `parsed` is `value` as in "Values as JSON" of docs/reference/schemas.md."""
+        """Returns `True` if `parsed` is `value` as in "Values as JSON" of docs/guide/schemas.md."""
         if value is None:
             return parsed is None
 

@@ -1,4 +1,4 @@
-"""A model of docs/reference/table-columns.md, without the parts that depend on a schema's format.
+"""A model of docs/guide/tables.md#columns, without the parts that depend on a schema's format.
 
 It was written from that page, and shares no code with Ottla. A format's module translates a schema to a
 `Type`. A `Table` gives its fields their columns, and turns a deserializer's values into the expected rows.

@@ -1,6 +1,6 @@
 """For generated schemas and their evolutions, pyiceberg reads what Confluent's deserializers return.
 
-`columns.py` and the module of each format implement docs/reference/table-columns.md. A failure names its
+`columns.py` and the module of each format implement docs/guide/tables.md#columns. A failure names its
 seed, and the seed alone decides the schemas and the values.
 """
 

@@ -86,7 +86,7 @@ const KAFKA_TEST_COUNTS: &str = include_str!("../../../compat/ottla_compat/kafka
 const COMPAT_MIGRATIONS_AND_APIS: &str = "
 ## Taking over from ZooKeeper
 
-The suite `zookeeper` [takes over](docs/guide/migration-zookeeper.md) these clusters of three brokers, writes
+The suite `zookeeper` [takes over](docs/guide/migration.md#take-over-from-zookeeper) these clusters of three brokers, writes
 to them, and rolls them back. They hold transactions, compacted topics, group offsets, configs, users and
 ACLs, which are verified on every broker after each step.
 
@@ -102,7 +102,7 @@ ACLs, which are verified on every broker after each step.
 ## Rolling a KRaft cluster
 
 The suite `roll` moves these clusters to Ottla and back with
-[`ottla migrate roll`](docs/guide/migration-kraft.md), one node at a time, on the same directories and
+[`ottla migrate roll`](docs/guide/migration.md#roll-a-kraft-cluster), one node at a time, on the same directories and
 configuration files. A client copies records between two topics in transactions meanwhile. No record is lost
 or duplicated, no aborted one is visible, and the replicas end up identical.
 

@@ -1,4 +1,4 @@
-//! The conversion of records to the rows of a table (docs/reference/table-columns.md).
+//! The conversion of records to the rows of a table (docs/guide/tables.md#columns).
 //!
 //! Each row starts with the *envelope*, the fields that every record has. The fields of its decoded value
 //! follow. Both get their columns by the same rules.

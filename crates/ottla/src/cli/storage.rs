@@ -45,7 +45,7 @@ Examples:
     /// changes that had not reached this node are lost.
     #[command(after_help = "\
 Stop all nodes first. Compare them with --dry-run, and run the command on one only: the one whose metadata log
-ends at the highest epoch and, within that epoch, at the highest offset. See docs/guide/recovery.md.
+ends at the highest epoch and, within that epoch, at the highest offset. See docs/guide/backups.md#recover-a-lost-quorum.
 
 Examples:
   ottla storage recover-quorum --config /etc/ottla/server.properties --dry-run

@@ -1,4 +1,4 @@
-//! Payloads as the typed rows of a table (docs/reference/table-columns.md).
+//! Payloads as the typed rows of a table (docs/guide/tables.md#columns).
 //!
 //! Each format turns a schema into a [`Conversion`]: a type, and a plan that writes a payload as a value of
 //! that type. Both come from one walk over the schema, so they cannot disagree.

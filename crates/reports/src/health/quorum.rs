@@ -174,7 +174,7 @@ pub(crate) fn no_controller(quorum: &Quorum) -> Option<Finding> {
     let summary = "No active controller can be reached, so failed leaders are not replaced.";
     let remedy = "Start the stopped controllers. If a majority runs, check the network to their listeners. \
                   Only if a majority is lost for good, stop all nodes and rebuild the quorum with `ottla storage \
-                  recover-quorum`, as docs/guide/recovery.md describes. That can lose recent metadata changes.";
+                  recover-quorum`, as docs/guide/backups.md#recover-a-lost-quorum describes. That can lose recent metadata changes.";
     Some(Finding::new(NO_CONTROLLER, Severity::Critical, Subject::Cluster, summary, evidence, remedy))
 }
 

@@ -1,4 +1,4 @@
-//! The choice of a column for each field of a record's schema (docs/reference/table-columns.md).
+//! The choice of a column for each field of a record's schema (docs/guide/tables.md#columns).
 //!
 //! Every field gets a column that can hold its values: if none can, one is added. So no change of a schema
 //! loses a value, and no column is ever dropped or narrowed.

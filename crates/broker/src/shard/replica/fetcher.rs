@@ -14,7 +14,7 @@
 //! fetcher interrupts that long poll (docs/design/structure.md#request-order).
 //!
 //! A leader does not end a long poll for a new high watermark. While consumers of this follower wait for one,
-//! the fetcher therefore asks for a short wait (docs/design/structure.md#bounded-steps).
+//! the fetcher therefore asks for a short wait (docs/design/structure.md#follower-fetches).
 //! Source: Kafka `AbstractFetcherThread`, `FetchSessionHandler`.
 
 use std::collections::{BTreeMap, BTreeSet};
