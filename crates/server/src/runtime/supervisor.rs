@@ -13,7 +13,7 @@ use anyhow::{anyhow, bail};
 use ottla_broker::log_event::LogEvent;
 use ottla_broker::node::{Node, NodeInput, NodeSetup};
 use ottla_config::{Configuration, Options, TemporaryDirectory};
-use ottla_metadata::config::{BrokerConfig, ConfigLayers, check_startup};
+use ottla_metadata::config::{BrokerConfig, ConfigLayers, StaticConfig, check_startup};
 use ottla_migration::configuration::adopt_node_state;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_registry::workers::{Isolation, PoolSize, WorkerPool};
@@ -136,9 +136,7 @@ impl Supervisor {
         wait_reason.send_replace(None);
         config = BrokerConfig::resolve(&ConfigLayers::of_static(Arc::new(static_config.clone())))?;
 
-        // A process may have no working directory, and then cannot use relative paths either.
-        static_config.set_working_dir(std::env::current_dir().unwrap_or_default());
-        let static_config = Arc::new(static_config);
+        let static_config = Arc::new(with_working_dir(static_config));
         let limits = ProcessLimits::read();
         let shard_count = if config.node.roles.broker { threads::shard_count(&config, limits) } else { 0 };
         let descriptors = Descriptors::of_process(&config, shard_count)?;
@@ -504,4 +502,10 @@ fn bind_unless_running(
          a clone, empty its data directory and give it another node.id (docs/guide/backups.md)",
         config.node.id
     )
+}
+
+/// Lets `config` resolve relative paths. A process may have no working directory, and then cannot use them.
+fn with_working_dir(mut config: StaticConfig) -> StaticConfig {
+    config.set_working_dir(std::env::current_dir().unwrap_or_default());
+    config
 }
