@@ -181,14 +181,8 @@ impl ReplicaManager {
                 let mut partition =
                     self.create_partition(cx, id, topic, registration, Arc::clone(topic_config), now);
 
-                // A new log has no record that could diverge. Its first fetch may wait for records, and
-                // consumers need not wait with it.
-                let is_missing = matches!(partition.log_state(), LogState::Closed { is_new: true, .. });
-                if is_missing {
-                    partition.on_log_validated();
-                }
-
                 if let Some(epoch) = cx.image.trash.restored_epoch_of(id) {
+                    let is_missing = matches!(partition.log_state(), LogState::Closed { is_new: true, .. });
                     partition.set_restored(Restored { epoch, is_missing }, self.trash.job_of(id));
                 }
                 if partition.lacks_remote_storage() {

@@ -151,7 +151,7 @@ pub(crate) struct Partition {
     cleanup_allowed_until: Monotonic,
     /// `true` if `retention.bytes` was lowered since the free space was last checked.
     has_lowered_retention: bool,
-    /// `true` if the log is new, the replica has led since startup, or a leader has validated the log.
+    /// `true` if the replica has led since startup, or a leader has found no divergence in its log.
     is_log_validated: bool,
     /// `true` if the replica started with an empty log because its former log directory is gone.
     has_lost_log: bool,
@@ -630,7 +630,7 @@ impl Partition {
         }
     }
 
-    /// Records that this follower's log does not diverge from the leader's.
+    /// Records that the leader has found no divergence in this follower's log.
     pub fn on_log_validated(&mut self) {
         self.is_log_validated = true;
     }

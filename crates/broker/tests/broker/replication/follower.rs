@@ -30,6 +30,18 @@ fn restarted_follower_serves_consumers_only_after_divergence_check() {
 }
 
 #[test]
+fn empty_follower_without_a_divergence_check_serves_only_offset_zero() {
+    on_three_brokers(&[], |cluster| {
+        cluster.kill(2, None);
+        cluster.partition(1, 2);
+        cluster.start(2);
+        cluster.advance(seconds(1));
+        assert_eq!(fetch(cluster, 2, 0).error_code, 0);
+        assert_eq!(fetch(cluster, 2, 3).error_code, 6, "OFFSET_OUT_OF_RANGE would make a consumer reset");
+    });
+}
+
+#[test]
 fn follower_behind_log_start_restarts_at_leaders_log_start() {
     on_three_brokers(&[("segment.bytes", "1048576"), ("retention.ms", "60000")], |cluster| {
         acknowledged(cluster, 1, &["a"]);

@@ -19,8 +19,8 @@ use crate::shard::api::fetch_session::Reported;
 use crate::shard::context::ShardContext;
 use crate::shard::job::remote::PermittedRead;
 use crate::shard::replica::ReplicaManager;
-use crate::shard::replica::partition::Partition;
 use crate::shard::replica::partition::remote::{READ_BACKOFF, RemoteAccess};
+use crate::shard::replica::partition::{LogState, Partition};
 use crate::shard::rpc::fetch::{
     FetchParams, FetchTarget, Fetched, Isolation, PROBE_OFFSET, REPAIR_REPLICA_ID, ReaderKind, RepairScope,
     TopicKey,
@@ -287,7 +287,10 @@ fn check_reader(
     partition.check_epoch(target.current_leader_epoch)?;
     let is_served = match params.reader() {
         ReaderKind::Consumer if RepairScope::of(params, target) == Some(RepairScope::Written) => true,
-        ReaderKind::Consumer if params.version >= FOLLOWERS_SERVE_FROM => partition.serves_consumers(),
+        ReaderKind::Consumer if params.version >= FOLLOWERS_SERVE_FROM => {
+            let is_consumer = RepairScope::of(params, target).is_none();
+            partition.serves_consumers() || (is_consumer && waits_at_empty_follower(image, partition, target))
+        }
         ReaderKind::Consumer | ReaderKind::Follower => partition.is_leader(),
     };
     if !is_served {
@@ -310,6 +313,21 @@ fn check_reader(
     }
 
     Ok(())
+}
+
+/// Returns `true` for a read at offset 0 of an empty log, in a partition that has a leader.
+///
+/// A new follower is validated only by the response to its first fetch, which waits for records. This read
+/// can wait with it. Any other offset would get OFFSET_OUT_OF_RANGE, although the leader may have it.
+fn waits_at_empty_follower(image: &MetadataImage, partition: &Partition, target: &FetchTarget) -> bool {
+    let is_empty = match partition.log_state() {
+        LogState::Closed { is_new, .. } => *is_new,
+        LogState::Open(log) => log.log_end_offset() == Offset::ZERO,
+        LogState::Busy { .. } | LogState::Offline(_) => false,
+    };
+    let registration = image.topics.partition(partition.id());
+    let has_leader = registration.is_some_and(|registration| registration.leader != BrokerId::NONE);
+    is_empty && has_leader && target.fetch_offset == Offset::ZERO
 }
 
 /// The restrictions of a read from the local log.
