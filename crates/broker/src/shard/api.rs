@@ -209,6 +209,7 @@ pub(crate) fn on_disconnected(apis: &mut Apis<'_>, connection: ConnectionId, now
     for member in apis.state.share_sessions.disconnected(connection) {
         share::fetch::close_session(apis.cx, &member);
     }
+    apis.state.sessions.disconnected(connection);
 }
 
 /// Reports the end of a connection that a follower fetched on, or that a broker sent heartbeats on.

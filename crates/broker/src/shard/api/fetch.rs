@@ -174,7 +174,7 @@ pub(crate) fn handle(
         context = apis.state.sessions.close(&context);
     }
 
-    params.quota_wait = apis.state.sessions.quota_wait(&context);
+    params.quota_wait = apis.state.sessions.quota_wait(&context, origin.request.connection);
     check_quota(apis.cx, &mut params, now);
 
     // An incremental request is small, but it holds all partitions of its session while it waits. Without the

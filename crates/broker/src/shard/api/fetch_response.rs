@@ -73,7 +73,7 @@ pub(super) fn encode(
     if params.held_until.is_none() || fetched.iter().all(|fetched| fetched.held_until.is_none()) {
         quota_wait.end();
     }
-    apis.state.sessions.set_quota_wait(session, quota_wait);
+    apis.state.sessions.set_quota_wait(session, origin.request.connection, quota_wait);
 
     // An incremental response lists only the partitions that have changed.
     let context = &origin.context;

@@ -15,6 +15,7 @@ use ottla_protocol::types::Offset;
 
 use crate::budget::BrokerBudgets;
 use crate::quota::wait::QuotaWait;
+use crate::request::ConnectionId;
 use crate::security::Principal;
 use crate::shard::rpc::fetch::{FetchTarget, TopicKey};
 
@@ -130,6 +131,9 @@ pub struct FetchSessions {
     slots: Budget,
     bytes: Budget,
     sessions: BTreeMap<i32, Session>,
+    /// The waits for a quota of the readers without a session. Each ends with a transfer, or with its
+    /// connection.
+    sessionless_waits: BTreeMap<ConnectionId, QuotaWait>,
     random: Random,
 }
 
@@ -141,7 +145,15 @@ impl FetchSessions {
     pub fn new(slots_max: usize, bytes_max: usize, budgets: &BrokerBudgets, seed: u64) -> Self {
         let slots = budgets.fetch_sessions.clone();
         let bytes = budgets.session_bytes.clone();
-        Self { slots_max, bytes_max, slots, bytes, sessions: BTreeMap::new(), random: Random::new(seed | 1) }
+        Self {
+            slots_max,
+            bytes_max,
+            slots,
+            bytes,
+            sessions: BTreeMap::new(),
+            sessionless_waits: BTreeMap::new(),
+            random: Random::new(seed | 1),
+        }
     }
 
     /// Evicts abandoned sessions, and also idle ones if a budget is more than half used: another shard may
@@ -242,16 +254,29 @@ impl FetchSessions {
         session.report(&(topic.clone(), partition), report, is_full) || is_full
     }
 
-    /// Returns the wait for a quota that the earlier requests of a fetch's session have begun.
-    pub fn quota_wait(&self, context: &FetchContext) -> QuotaWait {
-        self.sessions.get(&context.session_id()).map(|session| session.quota_wait).unwrap_or_default()
+    /// Returns the wait for a quota that the earlier requests of a fetch's session have begun, or those of
+    /// its connection if it has no session.
+    pub fn quota_wait(&self, context: &FetchContext, connection: ConnectionId) -> QuotaWait {
+        match self.sessions.get(&context.session_id()) {
+            Some(session) => session.quota_wait,
+            None => self.sessionless_waits.get(&connection).copied().unwrap_or_default(),
+        }
     }
 
-    /// Stores the wait for a quota for the next request, if the fetch has a session.
-    pub fn set_quota_wait(&mut self, context: &FetchContext, wait: QuotaWait) {
+    /// Stores the wait for a quota for the next request.
+    pub fn set_quota_wait(&mut self, context: &FetchContext, connection: ConnectionId, wait: QuotaWait) {
         if let Some(session) = self.sessions.get_mut(&context.session_id()) {
             session.quota_wait = wait;
+        } else if wait == QuotaWait::default() {
+            self.sessionless_waits.remove(&connection);
+        } else {
+            self.sessionless_waits.insert(connection, wait);
         }
+    }
+
+    /// Forgets the wait of a closed connection. Its sessions remain.
+    pub fn disconnected(&mut self, connection: ConnectionId) {
+        self.sessionless_waits.remove(&connection);
     }
 
     /// Removes the session of a fetch, and returns the context of a response that closes it.

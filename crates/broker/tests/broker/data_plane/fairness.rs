@@ -149,3 +149,21 @@ fn eager_consumer_leaves_some_of_the_remote_quota_to_a_slow_one() {
     assert!(slow_count >= 10, "{eager_count} and {slow_count}");
     assert!((90..=110).contains(&(eager_count + slow_count)), "{eager_count} and {slow_count} in 100 s");
 }
+
+#[test]
+fn consumer_without_a_session_gets_a_share_of_the_remote_quota() {
+    let mut host = start(Tier::ThrottledRemote);
+    let mut with_session = Consumer::new(&[0], 0, 1 << 20);
+    let without_session =
+        FetchRequest { session_epoch: -1, max_bytes: 1 << 20, ..fetch_from(WIDE, &[(1, 0)], 0, 1) };
+
+    let mut partitions = Vec::new();
+    for _ in 0..2_000 {
+        partitions.extend(with_session.poll(&mut host));
+        partitions.extend(served(&complete(&mut host, &without_session)));
+        host.advance(STEP);
+    }
+
+    let count = partitions.iter().filter(|partition| **partition == 1).count();
+    assert!(count >= 25, "{count} of {}", partitions.len());
+}
