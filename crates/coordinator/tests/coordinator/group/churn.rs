@@ -59,6 +59,7 @@ fn groups_keep_their_promises_under_churn() {
     );
 }
 
+#[expect(clippy::disallowed_methods, reason = "it selects the test's input")]
 fn seeds() -> Range<u64> {
     let Ok(text) = std::env::var(SEEDS_VARIABLE) else { return DEFAULT_SEEDS };
     let number = |text: &str| text.parse::<u64>().expect("a seed, or a range such as 0..5000");
