@@ -34,7 +34,7 @@ pub(super) fn list_offsets(
     request: &mut ListOffsetsRequest,
 ) -> Decision<ListOffsetsResponse> {
     let needs_cluster_action = is_for_replicas(request);
-    if needs_cluster_action && access.allows_on_cluster(ClusterAction) {
+    if needs_cluster_action && access.check_cluster(ClusterAction).is_ok() {
         return Decision::Allow;
     }
 
