@@ -5,7 +5,7 @@ use ottla_protocol::record::validate::{
     BatchOrigin, TargetCompression, ValidationDepth, ValidationError, ValidationPolicy, rebuild,
     single_batch, validate,
 };
-use ottla_protocol::record::{BatchHeader, BatchView, Compression, TimestampType};
+use ottla_protocol::record::{BatchHeader, BatchView, Compression, TimestampType, records};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
@@ -38,6 +38,10 @@ fn validation_results_match_kafka() {
                 } else {
                     assert_eq!(*bytes, expected, "{input}");
                 }
+            }
+            // Kafka accepts such a batch up to 4.4.0, and rejects it from 4.4.1.
+            (Some(_), Err(error)) if has_wrong_offset_delta(&bytes) => {
+                assert_eq!(ErrorCode::from(error), ErrorCode::INVALID_RECORD, "{input}");
             }
             (None, Err(error)) => {
                 let mut ours = format!("> error {}", ErrorCode::from(error).0);
@@ -82,6 +86,13 @@ fn run_case(fields: &[&str], bytes: &[u8]) -> Result<(Vec<u8>, bool), Validation
     }
     let header = BatchHeader { base_offset: Offset(1_000), leader_epoch: LeaderEpoch(7), ..valid.header };
     Ok(([&header.to_bytes(), &*valid.records].concat(), was_rebuilt))
+}
+
+fn has_wrong_offset_delta(bytes: &[u8]) -> bool {
+    let (header, plain) = plain(bytes);
+    (0..)
+        .zip(records(&plain, header.record_count))
+        .any(|(index, record)| record.unwrap().offset_delta != index)
 }
 
 /// Returns the header without the fields that depend on the compressor, and the decompressed records.
