@@ -1,9 +1,10 @@
 """A rolling upgrade of three nodes under load, from the old binary to the one under test.
 
-The nodes are replaced one at a time, as in docs/guide/operations.md. The last one is also rolled back once, and
-then the feature levels are raised. An idempotent Java producer writes throughout, and four more clients send,
-poll and commit offsets in groups, with and without transactions (`lib/workload.py`). Every acknowledged
-record must be present once and in order, the history must have no anomaly, and the replicas must be equal.
+The nodes are replaced one at a time, as in docs/guide/operations.md. The last one is also rolled back once,
+and then the feature levels are raised. An idempotent Java producer writes throughout, and four more clients
+send, poll and commit offsets in groups, with and without transactions (`lib/workload.py`). Every
+acknowledged record must be present once and in order, the history must have no anomaly, and the replicas must
+be equal.
 """
 
 import contextlib

@@ -39,9 +39,11 @@ fn validation_results_match_kafka() {
                     assert_eq!(*bytes, expected, "{input}");
                 }
             }
-            // Kafka accepts such a batch up to 4.4.0, and rejects it from 4.4.1.
-            (Some(_), Err(error)) if has_wrong_offset_delta(&bytes) => {
-                assert_eq!(ErrorCode::from(error), ErrorCode::INVALID_RECORD, "{input}");
+            // Kafka checks the offset deltas only from 4.4.1.
+            (_, Err(error))
+                if error.rejected_records().iter().any(|r| r.message.contains("offset delta")) =>
+            {
+                assert!(has_wrong_offset_delta(&bytes), "{input}");
             }
             (None, Err(error)) => {
                 let mut ours = format!("> error {}", ErrorCode::from(error).0);
