@@ -55,24 +55,36 @@ impl Controller {
         }
     }
 
-    /// Checks that `replicas` add no cordoned broker to the `current` replicas of a partition.
+    /// Checks that `replicas` add no cordoned broker to the `current` replicas of a partition, and that they do not
+    /// shrink it to cordoned brokers alone.
     ///
-    /// A cordoned broker may keep a replica. Apache Kafka refuses that too, so that two cordoned brokers of
-    /// one partition cannot be drained one after the other.
+    /// A cordoned broker may keep a replica beside one that is not cordoned. Apache Kafka refuses that too, so
+    /// that two cordoned brokers of one partition cannot be drained one after the other.
     ///
     /// Errors: `INVALID_REPLICA_ASSIGNMENT`.
     /// Source: KAFKA-20832.
     pub(super) fn check_cordons(&self, replicas: &[i32], current: &[BrokerId]) -> Result<(), ApiError> {
         let listed = self.broker_set(CORDONED_BROKERS);
-        let added = replicas.iter().copied().map(BrokerId).filter(|id| !current.contains(id));
-        let mut brokers = added.filter_map(|id| self.latest.cluster.broker(id));
-        let Some(cordoned) = brokers.find(|broker| self.is_cordoned(broker, &listed)) else { return Ok(()) };
+        let brokers = replicas.iter().filter_map(|id| self.latest.cluster.broker(BrokerId(*id)));
+        let cordoned: Vec<BrokerId> =
+            brokers.filter(|broker| self.is_cordoned(broker, &listed)).map(|broker| broker.id).collect();
 
-        let id = cordoned.id;
-        let reason = format!(
-            "The manual partition assignment adds broker {id}, which is cordoned and gets no new replicas. \
-             `ottla cluster uncordon {id}` ends that."
-        );
+        let reason = if let Some(id) = cordoned.iter().find(|id| !current.contains(id)) {
+            format!(
+                "The manual partition assignment adds broker {id}, which is cordoned and gets no new replicas. \
+                 `ottla cluster uncordon {id}` ends that."
+            )
+        } else if let Some(id) = cordoned.first()
+            && cordoned.len() == replicas.len()
+            && replicas.len() < current.len()
+        {
+            format!(
+                "The manual partition assignment leaves the partition only on cordoned brokers, such as {id}. \
+                 `ottla cluster uncordon {id}` ends that broker's cordon."
+            )
+        } else {
+            return Ok(());
+        };
         Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, reason))
     }
 

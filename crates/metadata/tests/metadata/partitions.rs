@@ -585,6 +585,7 @@ fn reassignment_may_keep_but_not_add_a_cordoned_broker() {
     }
 
     assert_eq!(reassign(&mut scenario, Some(&[1, 3]), true).0, 39);
+    assert_eq!(reassign(&mut scenario, Some(&[1]), true).0, 39, "only a cordoned broker would be left");
     assert_eq!(reassign(&mut scenario, Some(&[1, 4]), true).0, 0, "a drain of 2");
     assert_eq!(reassign(&mut scenario, None, true).0, 0, "its cancellation");
     assert_eq!(assignment(&scenario), "1,2 + -");
