@@ -23,12 +23,14 @@ const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/cluster -m compat"],
     )
     .exclusive(),
+    // Its four JVMs start a cluster for each test. They use every core, and would starve the other suites.
     Suite::new(
         "kafka-tests",
         15,
         "a selection of Apache Kafka's own integration tests",
         &["pytest compat/ottla_compat/kafka_tests -m compat"],
-    ),
+    )
+    .exclusive(),
     Suite::new(
         "isolation",
         15,
