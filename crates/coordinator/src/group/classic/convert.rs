@@ -25,6 +25,8 @@ pub(in super::super) struct ClassicMemberView<'a> {
     /// The member's metadata for a protocol that all members support.
     pub(in super::super) metadata: Bytes,
     pub(in super::super) assignment: &'a Bytes,
+    /// The generation that the member sends. After a downgrade, it may be below that of the group.
+    pub(in super::super) generation: i32,
 }
 
 /// A classic member of a consumer group, as carried over by a downgrade.
@@ -76,6 +78,7 @@ impl ClassicGroup {
             protocols: &member.protocols,
             metadata: member.metadata(&protocol_name),
             assignment: &member.assignment,
+            generation: member.downgraded_epoch.unwrap_or(self.generation),
         })
     }
 

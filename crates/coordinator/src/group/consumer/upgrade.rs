@@ -46,7 +46,7 @@ struct UpgradedMember {
 /// The contents of the consumer group that replaces a classic group.
 struct UpgradedGroup {
     members: Vec<UpgradedMember>,
-    /// The assignment epoch, and the epoch of every member.
+    /// The assignment epoch.
     epoch: i32,
     /// The last classic assignment is not final, so the group needs a new target assignment.
     is_stale: bool,
@@ -139,15 +139,12 @@ impl UpgradedGroup {
         let decoded = group.views().map(|view| DecodedMember::new(&group.id, view));
         let decoded: Vec<_> = decoded.collect::<Result<_, _>>()?;
 
-        // The members go on sending the generation, so it becomes their epoch. They have never received
-        // generation 0, and epoch 0 would mark them as joining (KAFKA-21584).
-        let epoch = group.generation().max(FIRST_EPOCH);
-        let mut claims = Claims { topics, epoch, owned: BTreeSet::new() };
-
+        let mut claims = Claims { topics, owned: BTreeSet::new() };
         let mut assignments = Vec::new();
         for member in &decoded {
             let assigned = member.assignment.assigned_partitions.iter();
-            assignments.push(claims.claim(assigned.map(|topic| (&topic.topic, &topic.partitions))));
+            let assigned = assigned.map(|topic| (&topic.topic, &topic.partitions));
+            assignments.push(claims.claim(assigned, member.epoch()));
         }
 
         let mut members = Vec::new();
@@ -156,7 +153,8 @@ impl UpgradedGroup {
             // reported it in its last JoinGroup may still be consuming it, and must revoke it first
             // (KAFKA-21684).
             let reported = member.subscription.owned_partitions.iter();
-            let pending_revocation = claims.claim(reported.map(|topic| (&topic.topic, &topic.partitions)));
+            let reported = reported.map(|topic| (&topic.topic, &topic.partitions));
+            let pending_revocation = claims.claim(reported, member.epoch());
             let state = if pending_revocation.is_empty() {
                 MemberState::Stable
             } else {
@@ -164,8 +162,8 @@ impl UpgradedGroup {
             };
 
             let current = CurrentAssignment {
-                member_epoch: epoch,
-                previous_member_epoch: epoch,
+                member_epoch: member.epoch(),
+                previous_member_epoch: member.epoch(),
                 state,
                 assigned,
                 pending_revocation,
@@ -183,30 +181,33 @@ impl UpgradedGroup {
         let is_stale = !group.is_stable()
             || group.has_loaded_member()
             || group.is_exactly_assigned(topics) == Some(false);
-        Ok(Self { members, epoch, is_stale })
+        Ok(Self { members, epoch: group.generation().max(FIRST_EPOCH), is_stale })
     }
 }
 
 /// The partitions that have an owner so far.
 struct Claims<'a> {
     topics: &'a TopicsView,
-    /// The assignment epoch of every partition.
-    epoch: i32,
     owned: BTreeSet<(TopicId, i32)>,
 }
 
 impl Claims<'_> {
     /// Returns those of the `wanted` partitions that exist and have no owner yet, and marks them as owned.
+    /// `epoch` becomes their assignment epoch.
     ///
     /// A classic assignment may name others: its topic may have been created again with fewer partitions
     /// (KAFKA-21649), and a client's assignor may give a partition to two members (KAFKA-21647).
-    fn claim<'a>(&mut self, wanted: impl Iterator<Item = (&'a String, &'a Vec<i32>)>) -> HeldPartitions {
+    fn claim<'a>(
+        &mut self,
+        wanted: impl Iterator<Item = (&'a String, &'a Vec<i32>)>,
+        epoch: i32,
+    ) -> HeldPartitions {
         let mut claimed = HeldPartitions::new();
         for (name, partitions) in wanted {
             let Some(topic) = self.topics.topic(name) else { continue };
             for partition in partitions {
                 if topic.partitions.contains_key(partition) && self.owned.insert((topic.id, *partition)) {
-                    claimed.entry(topic.id).or_default().insert(*partition, self.epoch);
+                    claimed.entry(topic.id).or_default().insert(*partition, epoch);
                 }
             }
         }
@@ -237,6 +238,12 @@ impl<'a> DecodedMember<'a> {
         }
 
         Ok(Self { view, subscription, assignment })
+    }
+
+    /// Returns the member's epoch in the consumer group. That is its generation, which it goes on sending.
+    /// It has never received generation 0, and epoch 0 would mark it as joining (KAFKA-21584).
+    fn epoch(&self) -> i32 {
+        self.view.generation.max(FIRST_EPOCH)
     }
 
     /// Returns the member's metadata in the consumer group.

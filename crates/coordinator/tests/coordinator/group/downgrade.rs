@@ -39,7 +39,7 @@ fn replacement_gets_no_partition_that_another_member_still_owns() {
 }
 
 #[test]
-fn upgrade_during_the_rebalance_of_a_downgrade_finds_the_owners() {
+fn upgrade_during_the_rebalance_of_a_downgrade_keeps_the_owners_and_their_epochs() {
     check_responses(
         r"
         config interval=0s              =>
@@ -50,7 +50,9 @@ fn upgrade_during_the_rebalance_of_a_downgrade_finds_the_owners() {
         beat b epoch=0                  => beat b: epoch 2 has nothing
         beat b epoch=-1                 => beat b: epoch -1
         beat c epoch=0                  => beat c: epoch 4 has nothing
-        show g                          => show g: g Reconciling 4/4 uniform (a1 @2 classic t:0,1 wants t:0, c @4 nothing wants t:1)
+        show g                          => show g: g Reconciling 4/4 uniform (a1 @1 classic t:0,1 wants t:0, c @4 nothing wants t:1)
+        heartbeat a1 gen=1              => heartbeat a1: REBALANCE_IN_PROGRESS
+        commit t-1=5 member=a1 gen=1 id=116 => commit t-1=5: ok
     ",
     );
 }
