@@ -38,6 +38,7 @@ mod heartbeat;
 mod join;
 mod leave;
 mod loaded_members;
+mod lost_epochs;
 mod membership;
 mod memory;
 mod rebalance;
@@ -158,6 +159,8 @@ pub(super) struct ClassicGroup {
     /// Time of the last transition, or `None` if the group was loaded from an old record without it.
     state_timestamp: Option<Timestamp>,
     generation: i32,
+    /// The group was loaded during the rebalance of a downgrade, and has had no generation since.
+    has_lost_epochs: bool,
     /// `None` for a simple group, which only stores offsets.
     protocol_type: Option<String>,
     protocol_name: Option<String>,
@@ -203,6 +206,7 @@ impl ClassicGroup {
             previous_state: None,
             state_timestamp: Some(now),
             generation: 0,
+            has_lost_epochs: false,
             protocol_type: None,
             protocol_name: None,
             leader: None,
@@ -295,6 +299,7 @@ impl ClassicGroup {
     /// make such a member drop its partitions without a commit, and their records would be processed twice.
     fn validate_generation(&self, member_id: &str, generation: i32) -> Result<(), ErrorCode> {
         let is_current = generation == self.generation
+            || self.may_be_lost_epoch(generation)
             || self.members.get(member_id).is_some_and(|member| member.downgraded_epoch == Some(generation));
         if is_current { Ok(()) } else { Err(ErrorCode::ILLEGAL_GENERATION) }
     }

@@ -145,6 +145,7 @@ impl ClassicGroup {
         }
 
         self.generation = self.generation.wrapping_add(1);
+        self.has_lost_epochs = false;
         self.pending_syncs.clear();
 
         // An empty generation has no SyncGroup, so it is logged here.

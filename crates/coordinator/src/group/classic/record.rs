@@ -83,9 +83,10 @@ impl ClassicGroup {
         }
         group.protocol_name = protocol_name;
 
-        // Members are logged together with their assignments. Without a leader those are not final, and
-        // `loaded` starts a rebalance.
+        // Members are logged together with their assignments. Without a leader the record is that of a
+        // downgrade, and `loaded` resumes its rebalance.
         if !group.members.is_empty() {
+            group.has_lost_epochs = value.leader.is_none();
             group.state =
                 if value.leader.is_some() { ClassicState::Stable } else { ClassicState::CompletingRebalance };
         }

@@ -68,6 +68,10 @@ impl GroupCoordinator {
         // Every check comes before the first change, so that a group that cannot be upgraded goes on as it
         // is.
         classic.check_upgrade(shared)?;
+        if classic.has_lost_epochs() {
+            // A consumer group must know each member's epoch. The client retries until the next generation.
+            return Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.into());
+        }
         let upgraded = UpgradedGroup::of(classic, topics)?;
 
         classic.fail_pending_requests(shared, ErrorCode::REBALANCE_IN_PROGRESS);

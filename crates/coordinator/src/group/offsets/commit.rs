@@ -240,7 +240,10 @@ impl GroupCoordinator {
 
         let Self { groups, shared, topics, .. } = self;
         match groups.get_any_mut(group_id) {
-            Some(Group::Classic(group)) => group.admit_commit(shared, committer).map(|()| Admission::All),
+            Some(Group::Classic(group)) => {
+                group.admit_commit(shared, committer)?;
+                Ok(group.admission(committer, topics))
+            }
             Some(Group::Consumer(group)) => group.admit_commit(committer, api_version),
             Some(Group::Streams(group)) => group.admit_commit(committer, api_version, topics),
             // Share groups have no committed offsets.

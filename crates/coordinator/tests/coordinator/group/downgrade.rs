@@ -80,6 +80,31 @@ fn rebalance_of_a_downgrade_resumes_on_a_new_coordinator() {
     );
 }
 
+#[test]
+fn member_in_an_earlier_epoch_commits_its_partitions_on_a_new_coordinator() {
+    check_responses(
+        r"
+        config interval=0s              =>
+        topics t=2                      =>
+        join a v3                       =>
+        after 3s                        => join a: a1 gen 1 range leader a1 leads a1
+        sync a1 gen=1 a1=consumer:t:0   => sync a1: t:0
+        beat b epoch=0 topics=u         => beat b: epoch 3 has nothing
+        beat b epoch=-1                 => beat b: epoch -1
+        restart                         =>
+        heartbeat a1 gen=1              => heartbeat a1: REBALANCE_IN_PROGRESS
+        commit t-0=5 member=a1 gen=1 id=116 => commit t-0=5: ok
+        commit t-1=5 member=a1 gen=1 id=116 => commit t-1=5: ILLEGAL_GENERATION
+        sync a1 gen=4                   => sync a1: REBALANCE_IN_PROGRESS
+        beat c epoch=0                  => beat c: COORDINATOR_LOAD_IN_PROGRESS
+        join a id=a1                    => join a: a1 gen 4 range leader a1 leads a1
+        heartbeat a1 gen=1              => heartbeat a1: ILLEGAL_GENERATION
+        sync a1 gen=4 a1=consumer:t:0,1 => sync a1: t:0,1
+        beat c epoch=0                  => beat c: epoch 5 has nothing
+    ",
+    );
+}
+
 /// Only the leader watches the topics for new partitions.
 #[test]
 fn replacement_leads_a_stable_group_or_starts_a_rebalance() {
