@@ -46,6 +46,11 @@ pub(in super::super) fn is_lost_replacement(generation: Option<i32>, owner_gener
 }
 
 impl ClassicGroup {
+    /// Returns `true` if a member has `instance_id`.
+    pub(in super::super) fn has_instance(&self, instance_id: &str) -> bool {
+        self.static_members.contains_key(instance_id)
+    }
+
     /// Replaces `old_member_id` with `new_member_id`. Source: Kafka
     /// `updateStaticMemberThenRebalanceOrCompleteJoin`.
     pub(super) fn replace_static_member(

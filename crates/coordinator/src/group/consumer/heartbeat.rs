@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
 
+use super::super::classic::ClassicGroup;
 use super::super::coordinator::{GroupCoordinator, Shared};
 use super::super::error::not_found;
 use super::super::groups::Group;
@@ -58,8 +59,7 @@ impl GroupCoordinator {
         context: &RequestContext,
         request: &ConsumerGroupHeartbeatRequest,
     ) -> Result<(), ApiError> {
-        let is_joining = request.member_epoch == JOIN_EPOCH;
-        let update = self.open_consumer_group(&request.group_id, is_joining)?;
+        let update = self.open_consumer_group(request)?;
         self.decide_heartbeat(update, token, context, |decision, shared, topics| {
             let response = Heartbeat { shared, topics, context, request }.decide(decision)?;
             Ok(GroupResponse::ConsumerGroupHeartbeat(response))
@@ -71,20 +71,33 @@ impl GroupCoordinator {
     /// Source: Kafka `getOrMaybeCreateConsumerGroup`.
     fn open_consumer_group(
         &mut self,
-        group_id: &str,
-        is_joining: bool,
+        request: &ConsumerGroupHeartbeatRequest,
     ) -> Result<GroupUpdate<ConsumerGroup>, ApiError> {
+        let group_id = request.group_id.as_str();
+        let is_joining = request.member_epoch == JOIN_EPOCH;
         match self.groups.get_any(group_id) {
             Some(Group::Consumer(group)) => Ok(GroupUpdate::new(&group.id, None)),
             Some(Group::Classic(_)) if is_joining => self.upgrade_group(group_id),
-            // The member has expired, and its removal has downgraded the group. It must join again, but
-            // GROUP_ID_NOT_FOUND would be fatal for its client.
-            Some(Group::Classic(group)) if group.is_consumer() => Err(ErrorCode::UNKNOWN_MEMBER_ID.into()),
+            Some(Group::Classic(group)) if group.is_consumer() => {
+                Err(downgraded_error(group, request).into())
+            }
             Some(_) => Err(self.groups.not_found(group_id, GROUP_TYPE)),
             None if is_joining => Ok(self.create_group(&group_id.into())),
             None => Err(not_found(format!("Consumer group {group_id} not found."))),
         }
     }
+}
+
+/// Returns the error for a member of a consumer group that has since been downgraded to `group`.
+fn downgraded_error(group: &ClassicGroup, request: &ConsumerGroupHeartbeatRequest) -> ErrorCode {
+    // A classic process has replaced the member. If the member joined again, it would take the partitions
+    // that its successor is consuming, and fence it.
+    if request.instance_id.as_deref().is_some_and(|instance_id| group.has_instance(instance_id)) {
+        return ErrorCode::FENCED_INSTANCE_ID;
+    }
+
+    // The member has expired. It must join again, but GROUP_ID_NOT_FOUND would be fatal for its client.
+    ErrorCode::UNKNOWN_MEMBER_ID
 }
 
 /// Builds an error response with the message of `error`.

@@ -135,3 +135,16 @@ fn sync_with_a_protocol_that_the_downgrade_did_not_select_makes_the_member_rejoi
     ",
     );
 }
+
+#[test]
+fn static_member_whose_replacement_has_downgraded_the_group_is_fenced() {
+    check_responses(
+        r"
+        topics t=2                      =>
+        beat b epoch=0 instance=i       => beat b: epoch 2 has t:0,1
+        join s instance=i               => join s: m1 gen 2 range leader m1 leads m1 skip
+        beat b epoch=2 instance=i       => beat b: FENCED_INSTANCE_ID
+        beat c epoch=2 instance=j       => beat c: UNKNOWN_MEMBER_ID
+    ",
+    );
+}
