@@ -166,6 +166,8 @@ pub(super) struct ClassicGroup {
     protocol_name: Option<String>,
     /// Member id of the leader. Invariant: if the group has members, the leader is one of them.
     leader: Option<Arc<str>>,
+    /// The leader's current process has sent a SyncGroup to this coordinator.
+    has_leader_synced: bool,
     /// Members by member id.
     members: BTreeMap<Arc<str>, Member>,
     /// Member id by instance id.
@@ -210,6 +212,7 @@ impl ClassicGroup {
             protocol_type: None,
             protocol_name: None,
             leader: None,
+            has_leader_synced: false,
             members: BTreeMap::new(),
             static_members: BTreeMap::new(),
             pending_joins: BTreeMap::new(),

@@ -69,9 +69,12 @@ impl ClassicGroup {
     ///
     /// A leader that skips the assignment takes the topics that it sees on its JoinGroup response for the
     /// assigned ones. So it never notices a change while that response was in flight.
+    ///
+    /// Only its first SyncGroup is checked, because the check decodes the subscriptions of all members.
     pub(super) fn has_leader_missed_change(&self, member_id: &str, topics: &TopicsView) -> bool {
         self.is_stable()
             && self.is_leader(member_id)
+            && !self.has_leader_synced
             && self.has_covering_assignor()
             && self.is_exactly_assigned(topics) == Some(false)
     }

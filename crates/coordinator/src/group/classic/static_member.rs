@@ -129,6 +129,7 @@ impl ClassicGroup {
         }
         if self.is_leader(old_id) {
             self.leader = Some(Arc::clone(new_id));
+            self.has_leader_synced = false;
         }
         if self.pending_syncs.remove(old_id) {
             self.pending_syncs.insert(Arc::clone(new_id));

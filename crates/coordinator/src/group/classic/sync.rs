@@ -156,6 +156,10 @@ impl ClassicGroup {
 
     /// Notes that the member has sent SyncGroup, and stops the sync timer if it was the last.
     fn has_synced(&mut self, shared: &mut Shared, member_id: &str) {
+        if self.is_leader(member_id) {
+            self.has_leader_synced = true;
+        }
+
         self.pending_syncs.remove(member_id);
         if self.pending_syncs.is_empty() {
             shared.timers.cancel(&mut self.sync_timer);

@@ -215,6 +215,19 @@ fn new_partition_during_the_join_of_a_returning_leader_rebalances() {
 }
 
 #[test]
+fn repeated_sync_of_a_leader_does_not_check_the_topics() {
+    check_after(
+        STATIC_LEADER,
+        r"
+        join s instance=i               => join s: i2 gen 1 range leader i2 leads i2 skip
+        sync i2 gen=1 instance=i        => sync i2: t:0,1
+        topics t=3                      =>
+        sync i2 gen=1 instance=i        => sync i2: t:0,1
+    ",
+    );
+}
+
+#[test]
 fn upgrade_makes_a_member_give_up_a_partition_that_is_gone() {
     check_after(
         STATIC_LEADER,
