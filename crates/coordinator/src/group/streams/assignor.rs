@@ -109,6 +109,11 @@ impl Previous {
             }
             for stored in member.stored {
                 let Some(&subtopology) = indexes.get(stored.subtopology_id.as_str()) else { continue };
+
+                // A member can report any number of tasks that do not exist, and each would allocate a map.
+                if !(0..subtopologies[subtopology].task_count).contains(&stored.partition) {
+                    continue;
+                }
                 let copies = previous.copies.entry((subtopology, stored.partition)).or_default();
                 copies.entry(index).or_default().offset = stored.offset;
             }
@@ -438,6 +443,19 @@ mod tests {
         let busy = ByKind { active: tasks(&[1]), ..ByKind::default() };
         let members = [("a", full), ("a", ByKind::default()), ("b", busy), ("b", has_copy)];
         check(&[("0", 4, true)], &members, 0, &["0_0", "0_2", "0_1", "0_3"]);
+    }
+
+    #[test]
+    fn offsets_of_tasks_that_do_not_exist_are_ignored() {
+        let offset =
+            |partition| StreamsDescribedTaskOffset { subtopology_id: "0".to_owned(), partition, offset: 7 };
+        let stored = [offset(-1), offset(1), offset(2)];
+        let nothing = ByKind::default();
+        let member = AssignedMember { process_id: "a", previous: &nothing, stored: &stored };
+        let subtopology = AssignedSubtopology { id: "0", task_count: 2, is_stateful: true };
+
+        let previous = Previous::new(&[subtopology], &[member]);
+        assert_eq!(previous.copies.into_keys().collect::<Vec<_>>(), [(0, 1)]);
     }
 
     #[test]
