@@ -292,14 +292,9 @@ impl ShareStateCoordinator {
                 check_state_epoch(state, *state_epoch)?;
                 self.check_exists(key)?;
 
-                // A retry may arrive long after the successful attempt, and must not undo later
-                // acknowledgements. It has the epoch of that attempt (KAFKA-21516). Only a retry without a
-                // start offset can have a higher one: the group epoch of its time.
-                let is_retry = |state: &Arc<ShareState>| {
-                    state.state_epoch == *state_epoch
-                        || (*start_offset == Offset::UNKNOWN && state.start_offset != Offset::UNKNOWN)
-                };
-                if state.is_some_and(is_retry) {
+                if let Some(state) = state
+                    && is_initialized(state, *state_epoch, *start_offset)?
+                {
                     return Ok((None, ShareStateResponse::Done));
                 }
 
@@ -644,6 +639,29 @@ fn check_state_epoch(state: Option<&Arc<ShareState>>, state_epoch: i32) -> Resul
         return Err((ErrorCode::FENCED_STATE_EPOCH, None));
     }
     Ok(())
+}
+
+/// Returns `true` if an initialization must succeed without changing `state`, because it is a retry. A retry
+/// may arrive long after the successful attempt, and must not undo later acknowledgements.
+///
+/// Errors: `FENCED_STATE_EPOCH` if the initialization may be a retry as well as a new reset.
+/// Source: KAFKA-21516.
+fn is_initialized(state: &ShareState, state_epoch: i32, start_offset: Offset) -> Result<bool, Rejection> {
+    // A retry without a start offset can have a higher epoch: the group epoch of its time.
+    if start_offset == Offset::UNKNOWN {
+        return Ok(state.state_epoch == state_epoch || state.start_offset != Offset::UNKNOWN);
+    }
+    if state.state_epoch != state_epoch {
+        return Ok(false);
+    }
+
+    // The group coordinator of Kafka 4.4 sends consecutive resets in one epoch. Such a reset cannot be told
+    // from a retry, so it succeeds only if the state already is the requested one.
+    if state.start_offset != start_offset || !state.batches.is_empty() {
+        let text = "The offsets were already set in this group epoch. Delete them, and then set them again.";
+        return Err((ErrorCode::FENCED_STATE_EPOCH, Some(text)));
+    }
+    Ok(true)
 }
 
 fn summary(state: Option<&Arc<ShareState>>) -> StateSummary {

@@ -189,11 +189,29 @@ fn repeated_reset_keeps_later_acknowledgements() {
     let mut world = World::new(500);
     world.initialize(1, 5);
     assert_eq!(world.write((1, 0), 20, (20, 24, 2, 1)), ShareStateResponse::Done);
-    assert_eq!(world.initialize(1, 5), ShareStateResponse::Done);
+    assert_eq!(error_of(world.initialize(1, 5)), ErrorCode::FENCED_STATE_EPOCH);
     assert_eq!(world.read(0), state(1, 20, &[(20, 24, 2, 1)]));
 
     assert_eq!(world.initialize(2, 5), ShareStateResponse::Done);
     assert_eq!(world.read(0), state(2, 5, &[]));
+}
+
+#[test]
+fn second_reset_in_one_epoch_succeeds_only_if_state_is_as_requested() {
+    let mut world = World::new(500);
+    world.initialize(1, 5);
+    assert_eq!(world.initialize(1, 5), ShareStateResponse::Done);
+    for start_offset in [0, 9] {
+        assert_eq!(error_of(world.initialize(1, start_offset)), ErrorCode::FENCED_STATE_EPOCH);
+    }
+
+    world.write((1, 0), 5, (6, 7, 2, 1));
+    assert_eq!(error_of(world.initialize(1, 5)), ErrorCode::FENCED_STATE_EPOCH);
+    assert_eq!(world.read(0), state(1, 5, &[(6, 7, 2, 1)]));
+
+    world.send(0, Operation::Delete);
+    assert_eq!(world.initialize(1, 0), ShareStateResponse::Done);
+    assert_eq!(world.read(0), state(1, 0, &[]));
 }
 
 #[test]
