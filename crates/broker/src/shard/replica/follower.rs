@@ -220,11 +220,16 @@ impl ReplicaManager {
                 && let Some(throttle) = self.throttle(cx, id)
             {
                 throttle.quota.record(records.len() as u64, throttle.bytes_per_second, now.mono);
-                if !records.is_empty()
-                    && let Some(partition) = self.partitions.get_mut(&id)
-                {
-                    partition.throttle_wait.end();
-                }
+            }
+
+            // A wait also ends if its throttle is gone, or its age would let the partition skip a later
+            // delay. It continues only if the response had no room for the partition's backlog.
+            let has_new_records = data.records.as_ref().is_some_and(|records| !records.is_empty());
+            let is_caught_up = data.error_code == 0 && Offset(data.high_watermark) <= position.offset;
+            if (has_new_records || is_caught_up)
+                && let Some(partition) = self.partitions.get_mut(&id)
+            {
+                partition.throttle_wait.end();
             }
 
             let next = self.apply_fetched(cx, id, position, &data, now);
@@ -235,7 +240,6 @@ impl ReplicaManager {
                 // the fetcher uses short waits. New records start those waits over, from the shortest one.
                 let uncommitted =
                     self.partitions.get(&id).filter(|partition| partition.has_uncommitted_records());
-                let has_new_records = data.records.is_some_and(|records| !records.is_empty());
                 if uncommitted.is_none() || has_new_records {
                     fetcher.end_watermark_wait(id);
                 }

@@ -1,5 +1,7 @@
 //! Followers: reads, truncation, throttling and backoff.
 
+use ottla_metadata::image::ConfigResource;
+
 use super::*;
 
 #[test]
@@ -210,6 +212,48 @@ fn partitions_and_leaders_share_the_follower_throttle() {
 #[test]
 fn partitions_and_followers_share_the_leader_throttle() {
     share_throttle("leader", &[&[1, 2], &[1, 3], &[1, 2], &[1, 3], &[1, 2], &[1, 3]]);
+}
+
+#[test]
+fn wait_under_removed_throttle_does_not_shorten_a_later_one() {
+    // A response has room for one batch, which exhausts the quota for ten seconds.
+    let (rate_config, replicas_config) = throttle_configs("follower");
+    let configs = [(rate_config, "1000"), ("replica.fetch.response.max.bytes", "1000")];
+    let mut cluster = Cluster::new(3, 1, &configs);
+    cluster.controller().create_ok(assigned(TOPIC, &[&[1, 2], &[1, 2]]));
+    cluster.publish();
+    cluster.advance(seconds(1));
+
+    let set_throttle = |cluster: &mut Cluster, replicas: Option<&str>| {
+        cluster.controller().store_config(&ConfigResource::topic(TOPIC), replicas_config, replicas);
+        cluster.publish();
+    };
+    let copied = |cluster: &Cluster| (cluster.log(2, 0).len() + cluster.log(2, 1).len()) / 10_000;
+
+    for round in 0..2 {
+        set_throttle(&mut cluster, Some("*"));
+        cluster.partition(1, 2);
+        for index in [0, 0, 1, 1] {
+            produce_to(&mut cluster, 1, index, 1, &[&"x".repeat(10_000)]);
+        }
+        cluster.advance(seconds(50));
+        cluster.heal();
+
+        let before = 4 * round;
+        for _ in 0..60 {
+            if copied(&cluster) > before {
+                break;
+            }
+            cluster.advance(seconds(1));
+        }
+        cluster.advance(seconds(3));
+        assert_eq!(copied(&cluster), before + 1, "round {round}");
+
+        // Both partitions are waiting when the throttle is removed.
+        set_throttle(&mut cluster, None);
+        cluster.advance(seconds(100));
+        assert_eq!(copied(&cluster), before + 4, "round {round}");
+    }
 }
 
 #[test]
