@@ -272,8 +272,9 @@ impl Quorum {
         Ok(())
     }
 
-    /// Sends ApiVersions to a new or moved voter. From version 5 on, any other node rejects the request
-    /// (KIP-1242). For example, `localhost` may lead to this leader itself.
+    /// Sends ApiVersions to a new or moved voter. The address may lead to another node, as `localhost` may
+    /// to this leader itself. From version 5 on, an Ottla node then rejects the request (KIP-1242). A
+    /// controller of Apache Kafka does not check the ids.
     pub(super) fn send_probe(&mut self, to: Destination, correlation_id: CorrelationId) {
         let request = ApiVersionsRequest {
             client_software_name: "ottla".into(),

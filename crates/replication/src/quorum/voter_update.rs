@@ -61,9 +61,10 @@ impl Quorum {
             && key.directory_id.is_some()
             && voter.kraft_versions.0 >= 0
             && voter.supports(self.membership.kraft_version());
-        let (true, Some(address)) = (is_valid, self.config.destination(key.id, &voter.endpoints)) else {
+        if !is_valid {
             return Err(ErrorCode::INVALID_REQUEST);
-        };
+        }
+        let address = self.config.destination(key.id, &voter.endpoints).ok_or(ErrorCode::INVALID_REQUEST)?;
 
         let known = self.voter_to_update(key, now)?;
         if self.config.destination(key.id, &known.endpoints).as_ref() != Some(&address) {
