@@ -17,7 +17,9 @@ use ottla_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
 };
 use ottla_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
-use ottla_protocol::messages::read_share_group_state_response::PartitionResult;
+use ottla_protocol::messages::read_share_group_state_response::{
+    PartitionResult, ReadShareGroupStateResponse,
+};
 use ottla_protocol::messages::{
     read_share_group_state_request as read, write_share_group_state_request as write,
 };
@@ -33,6 +35,8 @@ const SHARE_KEY: i8 = 2;
 const PARTITIONS_MAX: usize = 500;
 /// Maximum number of state batches of one group.
 const BATCHES_MAX: usize = 500_000;
+/// Maximum number of leader epochs in which the state of one share partition is requested.
+const LEADER_EPOCH_STEPS_MAX: i32 = 100;
 
 /// The summary of a share partition that the group's coordinator reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,10 +128,9 @@ impl Cluster<'_> {
         .await
     }
 
-    /// Returns the state of the partition of each of `offsets`.
+    /// Returns the state of the partition of each of `offsets`, unless all of its reads were fenced.
     ///
-    /// Errors: `CLUSTER_AUTHORIZATION_FAILED` unless the user has ClusterAction; `FENCED_LEADER_EPOCH` if the
-    /// cluster requires a leader epoch, and a stored one is outdated.
+    /// Errors: `CLUSTER_AUTHORIZATION_FAILED` unless the user has ClusterAction.
     pub async fn share_states(
         self,
         group: &str,
@@ -145,44 +148,54 @@ impl Cluster<'_> {
         }
     }
 
-    /// Reads the state of each partition of `epochs` in its leader epoch.
+    /// Reads the state of each partition of `epochs` in its leader epoch, or in the first one after it that
+    /// is not fenced.
+    ///
+    /// A reset sets the stored epoch to 0, while the coordinator still fences by the highest one that it has
+    /// seen, and does not report that. The epochs are tried in ascending order, because a read in an even
+    /// higher one would fence the partition's leader.
     async fn read_share_states(
         self,
         group: &str,
         epochs: &BTreeMap<PartitionId, LeaderEpoch>,
     ) -> anyhow::Result<BTreeMap<PartitionId, PartitionState>> {
-        let entry =
-            |id: &PartitionId| read::PartitionData { partition: id.partition, leader_epoch: epochs[id].0 };
         let partitions: Vec<_> = epochs.keys().copied().collect();
 
         let mut states = BTreeMap::new();
         let mut batch_count = 0;
-        for (broker, ids) in self.share_coordinators(group, &partitions).await? {
-            let topics = ids.chunk_by(|a, b| a.topic_id == b.topic_id).map(|ids| read::ReadStateData {
-                topic_id: ids[0].topic_id.0,
-                partitions: ids.iter().map(entry).collect(),
-            });
-            let request =
-                read::ReadShareGroupStateRequest { group_id: group.to_owned(), topics: topics.collect() };
-            let reading = self.call(To::Broker(broker), request, |response| {
-                let mut found = BTreeMap::new();
-                for topic in response.results {
-                    for result in topic.partitions {
-                        let id =
-                            PartitionId { topic_id: TopicId(topic.topic_id), partition: result.partition };
-                        found.insert(id, state_of(result)?);
+        for (broker, mut unread) in self.share_coordinators(group, &partitions).await? {
+            for step in 0..LEADER_EPOCH_STEPS_MAX {
+                let entry = |id: &PartitionId| read::PartitionData {
+                    partition: id.partition,
+                    leader_epoch: epochs[id].0.saturating_add(step),
+                };
+                let topics =
+                    unread.chunk_by(|a, b| a.topic_id == b.topic_id).map(|ids| read::ReadStateData {
+                        topic_id: ids[0].topic_id.0,
+                        partitions: ids.iter().map(entry).collect(),
+                    });
+                let request =
+                    read::ReadShareGroupStateRequest { group_id: group.to_owned(), topics: topics.collect() };
+                let mut found = self.call(To::Broker(broker), request, states_of).await?;
+
+                for id in std::mem::take(&mut unread) {
+                    match found.remove(&id).context("the response lacks a share partition")? {
+                        Some(state) => {
+                            batch_count += state.batches.len();
+                            states.insert(id, state);
+                        }
+                        None => unread.push(id),
                     }
                 }
-                Ok(found)
-            });
+                ensure!(
+                    batch_count <= BATCHES_MAX,
+                    "its state has more than {BATCHES_MAX} ranges of records"
+                );
 
-            let mut found = reading.await?;
-            for id in ids {
-                let state = found.remove(&id).context("the response lacks a share partition")?;
-                batch_count += state.batches.len();
-                states.insert(id, state);
+                if unread.is_empty() {
+                    break;
+                }
             }
-            ensure!(batch_count <= BATCHES_MAX, "its state has more than {BATCHES_MAX} ranges of records");
         }
         Ok(states)
     }
@@ -249,6 +262,22 @@ impl Cluster<'_> {
     }
 }
 
+/// Returns the state of each partition in `response`, or `None` for one whose read was fenced.
+fn states_of(
+    response: ReadShareGroupStateResponse,
+) -> anyhow::Result<BTreeMap<PartitionId, Option<PartitionState>>> {
+    let mut states = BTreeMap::new();
+    for topic in response.results {
+        for result in topic.partitions {
+            let id = PartitionId { topic_id: TopicId(topic.topic_id), partition: result.partition };
+            let is_fenced = ErrorCode(result.error_code) == ErrorCode::FENCED_LEADER_EPOCH;
+            let state = if is_fenced { None } else { Some(state_of(result)?) };
+            states.insert(id, state);
+        }
+    }
+    Ok(states)
+}
+
 fn state_of(result: PartitionResult) -> anyhow::Result<PartitionState> {
     check(result.error_code, result.error_message)?;
 
@@ -282,3 +311,6 @@ fn write_entry(partition: i32, state: &StateWrite) -> write::PartitionData {
         state_batches: batches.collect(),
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -19,8 +19,7 @@ use crate::sync::host::code_of;
 use crate::sync::round::Round;
 
 /// The errors of a cluster that does not reveal the states.
-const HIDDEN: [ErrorCode; 3] =
-    [ErrorCode::CLUSTER_AUTHORIZATION_FAILED, ErrorCode::UNSUPPORTED_VERSION, ErrorCode::FENCED_LEADER_EPOCH];
+const HIDDEN: [ErrorCode; 2] = [ErrorCode::CLUSTER_AUTHORIZATION_FAILED, ErrorCode::UNSUPPORTED_VERSION];
 
 const ESTIMATED: &str = "may have finished jobs that would run again here: let its workers reach a lag of 0, or \
                          give the source's user the operation ClusterAction on the cluster";
