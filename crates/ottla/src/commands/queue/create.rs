@@ -28,6 +28,7 @@ use crate::commands::terminal;
 
 /// The level of `share.version` that has dead letters.
 const SHARE_LEVEL: i16 = 2;
+const DELIVERY_LIMIT: &str = "share.delivery.count.limit";
 const DELIVERY_LIMIT_MAX: &str = "group.share.max.delivery.count.limit";
 const OFFSET_RESET: &str = "share.auto.offset.reset";
 /// The configs that a group gets unless it has its own values.
@@ -72,7 +73,7 @@ pub(super) async fn run(client: &Client, options: &QueueCreateOptions, is_json: 
 
     topics::validate(&admin, &plans).await?;
     if let Err(error) = admin.validate_configs(&resource, &changes).await {
-        return Err(explain_retry_limit(client, error).await);
+        return Err(explain_retry_limit(client, options.retries, error).await);
     }
 
     let is_upgraded = maybe_upgrade(&admin, options.confirmation).await?;
@@ -136,15 +137,17 @@ pub(super) async fn run(client: &Client, options: &QueueCreateOptions, is_json: 
 }
 
 /// Adds the highest valid `--retries` to an error about that limit, if the user may describe the brokers.
-async fn explain_retry_limit(client: &Client, error: Error) -> anyhow::Error {
-    if !error.to_string().contains(DELIVERY_LIMIT_MAX) {
+async fn explain_retry_limit(client: &Client, retries: Option<u16>, error: Error) -> anyhow::Error {
+    if !error.to_string().contains(DELIVERY_LIMIT) {
         return error.into();
     }
 
     let config = broker_configs(client).await.into_iter().find(|config| config.name == DELIVERY_LIMIT_MAX);
     match config.and_then(|config| config.value?.parse::<u32>().ok()?.checked_sub(1)) {
-        Some(max) => anyhow!("{error}\n  Use --retries {max} or less, or raise that config of the brokers."),
-        None => error.into(),
+        Some(max) if retries.is_some_and(|retries| u32::from(retries) > max) => {
+            anyhow!("{error}\n  Use --retries {max} or less, or raise {DELIVERY_LIMIT_MAX} on the brokers.")
+        }
+        _ => error.into(),
     }
 }
 
@@ -310,7 +313,7 @@ fn group_configs(
 
     // The limit counts the first delivery too.
     if let Some(retries) = options.retries {
-        values.insert("share.delivery.count.limit", (u32::from(retries) + 1).to_string());
+        values.insert(DELIVERY_LIMIT, (u32::from(retries) + 1).to_string());
     }
     match options.backoff {
         Some(Span(0)) => {
