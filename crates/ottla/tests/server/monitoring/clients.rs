@@ -202,7 +202,11 @@ async fn throttled_client_is_diagnosed_until_its_quota_is_raised() {
 
         change(&http, "PUT", "/api/v1/quotas", quota(1e9), 200).await;
         wait_for(&http, listed, "/items/0/throttling", Value::Null).await;
-        assert_eq!((findings().await, metric(&http, "ottla_clients_throttled", "").await), (vec![], 0.0));
+        assert_eq!(findings().await, []);
+
+        // A delay that the old quota has imposed still runs out, and counts in the next samples.
+        let is_zero = async || (metric(&http, "ottla_clients_throttled", "").await == 0.0).then_some(());
+        eventually("no client is throttled", is_zero).await;
     };
     let [greedy, modest] = producers;
     tokio::select! {
