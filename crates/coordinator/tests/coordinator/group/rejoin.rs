@@ -128,7 +128,9 @@ fn group_changes_its_type_if_the_tombstones_of_the_old_type_are_missing() {
         restart                         =>
         list type=consumer              => list:
         list type=classic               => list: g PreparingRebalance consumer classic
-        beat b epoch=0 topics=u         => beat b: epoch 5 has nothing
+        # The restart has interrupted the downgrade's rebalance, which must end before an upgrade.
+        join c id=m1 v3                 => join c: m1 gen 4 range leader m1 leads m1
+        beat b epoch=0 topics=u         => beat b: epoch 6 has nothing
         log drops g gone                =>
         restart                         =>
         list type=classic               => list:
