@@ -55,11 +55,11 @@ impl Controller {
         }
     }
 
-    /// Checks that `replicas` add no cordoned broker to the `current` replicas of a partition, and that they do not
-    /// shrink it to cordoned brokers alone.
+    /// Checks that `replicas` add no cordoned broker to the `current` replicas of a partition, and that they
+    /// do not shrink it to cordoned brokers alone.
     ///
-    /// A cordoned broker may keep a replica beside one that is not cordoned. Apache Kafka refuses that too, so
-    /// that two cordoned brokers of one partition cannot be drained one after the other.
+    /// A cordoned broker may keep a replica beside one that is not cordoned. Apache Kafka refuses that too,
+    /// so that two cordoned brokers of one partition cannot be drained one after the other.
     ///
     /// Errors: `INVALID_REPLICA_ASSIGNMENT`.
     /// Source: KAFKA-20832.

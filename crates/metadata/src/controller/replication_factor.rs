@@ -14,9 +14,17 @@ use crate::image::TopicImage;
 use crate::node_topics::NODE_TOPICS;
 use crate::topic_name::{INTERNAL_TOPICS, REMOTE_LOG_METADATA, SCHEMAS};
 
+/// Returns the names of the topics that gain replicas when brokers join.
+fn growing_topics() -> impl Iterator<Item = &'static str> {
+    let node_owned = NODE_TOPICS.map(|topic| topic.name);
+    INTERNAL_TOPICS.into_iter().chain([REMOTE_LOG_METADATA, SCHEMAS]).chain(node_owned)
+}
+
 impl Controller {
-    /// Returns the automatic replication factor of `topic`, or `None` if Kafka's keys determine it. Offline
-    /// brokers are counted, so that a topic created during an outage does not get too few replicas.
+    /// Returns the automatic replication factor of `topic`, or `None` if Kafka's keys determine it.
+    ///
+    /// Offline brokers are counted, so that a topic created during an outage does not get too few replicas.
+    /// Cordoned brokers are counted for the same reason, except for a topic that grows after the cordon ends.
     pub(super) fn automatic_replication_factor(&self, topic: &str, layers: &ConfigLayers) -> Option<usize> {
         let max = layers.automatic_replication_factor_max(topic)?;
 
@@ -26,7 +34,12 @@ impl Controller {
             _ => 0,
         };
         let missing = expected.saturating_sub(self.latest.cluster.brokers.len());
-        Some((self.uncordoned_brokers().count() + missing).clamp(1, max))
+        let counted = if growing_topics().any(|name| name == topic) {
+            self.uncordoned_brokers().count()
+        } else {
+            self.latest.cluster.brokers.len()
+        };
+        Some((counted + missing).clamp(1, max))
     }
 
     /// Returns reassignments that add active brokers to partitions of internal topics with too few replicas.
@@ -34,8 +47,7 @@ impl Controller {
     pub(super) fn grow_internal_topics(&self) -> Vec<MetadataRecord> {
         let layers = self.layers();
         let mut records = Vec::new();
-        let node_owned = NODE_TOPICS.map(|topic| topic.name);
-        for name in INTERNAL_TOPICS.into_iter().chain([REMOTE_LOG_METADATA, SCHEMAS]).chain(node_owned) {
+        for name in growing_topics() {
             if let Some(topic) = self.latest.topics.by_name(name)
                 && let Some(factor) = self.automatic_replication_factor(name, &layers)
             {

@@ -165,6 +165,24 @@ fn join(scenario: &mut Scenario, id: i32) {
 }
 
 #[test]
+fn cordon_does_not_lower_the_default_replication_factor_of_a_user_topic() {
+    let mut scenario = Scenario::with_config(&[1, 2, 3], MetadataVersion::DEFAULT, AUTOMATIC);
+    let cluster = ottla_metadata::image::ConfigResource::cluster_default();
+    scenario.store_config(&cluster, "ottla.cordoned.brokers", Some("3"));
+
+    assert_eq!(scenario.create(vec![topic("orders", 1, -1)])[0].1, 38, "INVALID_REPLICATION_FACTOR");
+    scenario.create_ok(topic("orders", 1, 2));
+
+    // An internal topic gains its third replica when the cordon ends.
+    scenario.create_ok(topic(INTERNAL_TOPICS[0], 1, -1));
+    assert_eq!(replica_counts(&scenario, INTERNAL_TOPICS[0]), [2]);
+
+    join(&mut scenario, 4);
+    scenario.create_ok(topic("later", 1, -1));
+    assert_eq!(replica_counts(&scenario, "later"), [3]);
+}
+
+#[test]
 fn internal_topics_gain_replicas_as_brokers_join() {
     let mut scenario = Scenario::with_config(&[1], MetadataVersion::DEFAULT, AUTOMATIC);
     for name in INTERNAL_TOPICS.into_iter().chain(["orders"]) {
