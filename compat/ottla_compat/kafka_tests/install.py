@@ -84,6 +84,8 @@ def _java_command(adapter: pathlib.Path) -> list[str]:
         "-Xlog:disable",
         "-XX:-UsePerfData",
         f"-Dlog4j2.configurationFile={HERE}/log4j2.properties",
+        # Some tests ask for keys in their constructor, which runs even when the tests are only listed.
+        f"-Dottla.keys={paths.CACHE}/kafka-tests-keys",
         "-cp",
         f"{adapter}/patched:{adapter}/classes:{_jars()}/*",
     ]

@@ -104,7 +104,6 @@ class _Worker:
         properties = [
             f"-Djava.io.tmpdir={scratch}",
             f"-Dottla.binary={os.path.abspath(paths.ottla_binary())}",
-            f"-Dottla.keys={paths.CACHE}/kafka-tests-keys",
             f"-Dottla.shards={broker.MANY_SHARDS['ottla.shard.count']}",
         ]
         java = [*java_command, *properties, "adapter.Worker", str(self.directory)]
