@@ -249,6 +249,17 @@ impl Fetcher {
         }
     }
 
+    /// Returns the partitions that the leader has in the session.
+    pub fn in_session(&self) -> Vec<PartitionId> {
+        let sent = self.partitions.iter().filter(|(_, followed)| followed.sent_position.is_some());
+        sent.map(|(id, _)| *id).collect()
+    }
+
+    /// Makes the next request check the readiness of `ids`, although their logs have not changed.
+    pub fn recheck(&mut self, ids: Vec<PartitionId>) {
+        self.changed.extend(ids);
+    }
+
     /// Records that a consumer waits for a higher high watermark of the partition.
     pub fn await_high_watermark(&mut self, id: PartitionId, now: Monotonic) {
         if !self.partitions.contains_key(&id) || !self.awaited.insert(id) {

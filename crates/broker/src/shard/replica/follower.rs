@@ -215,11 +215,13 @@ impl ReplicaManager {
             fetcher.adapt_size(records_size.unwrap_or(0), &config.replication, now.mono);
         }
 
+        let mut has_exhausted_quota = false;
         for Fetched { id, position, data } in fetched {
             if let Some(records) = &data.records
                 && let Some(throttle) = self.throttle(cx, id)
             {
                 throttle.quota.record(records.len() as u64, throttle.bytes_per_second, now.mono);
+                has_exhausted_quota |= throttle.quota.exceeded_until(now.mono).is_some();
             }
 
             // A wait also ends if its throttle is gone, or its age would let the partition skip a later
@@ -256,6 +258,20 @@ impl ReplicaManager {
                 let follower = PausedFollower { partition: id, leader, leader_epoch, is_optional };
                 self.events.push_back(ReplicaEvent::FollowerPaused(follower));
             }
+        }
+
+        if has_exhausted_quota {
+            self.recheck_throttled(cx, leader);
+        }
+    }
+
+    /// Makes the next request to `leader` check the quota of each throttled partition. One that had no room
+    /// in the last response would otherwise stay in the session, and be fetched. O(its partitions).
+    fn recheck_throttled(&mut self, cx: &ShardContext, leader: BrokerId) {
+        let mut ids = self.fetchers.get_mut(leader).map(|fetcher| fetcher.in_session()).unwrap_or_default();
+        ids.retain(|id| self.throttle(cx, *id).is_some());
+        if let Some(fetcher) = self.fetchers.get_mut(leader) {
+            fetcher.recheck(ids);
         }
     }
 

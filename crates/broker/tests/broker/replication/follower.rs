@@ -214,45 +214,76 @@ fn partitions_and_followers_share_the_leader_throttle() {
     share_throttle("leader", &[&[1, 2], &[1, 3], &[1, 2], &[1, 3], &[1, 2], &[1, 3]]);
 }
 
-#[test]
-fn wait_under_removed_throttle_does_not_shorten_a_later_one() {
-    // A response has room for one batch, which exhausts the quota for ten seconds.
-    let (rate_config, replicas_config) = throttle_configs("follower");
-    let configs = [(rate_config, "1000"), ("replica.fetch.response.max.bytes", "1000")];
+/// Returns a cluster in which broker 2 follows `count` partitions of broker 1. A response has room for one
+/// batch of [`lag_behind`], which exhausts the follower's quota for ten seconds.
+fn cluster_with_small_responses(count: usize) -> Cluster {
+    let configs = [(throttle_configs("follower").0, "1000"), ("replica.fetch.response.max.bytes", "1000")];
     let mut cluster = Cluster::new(3, 1, &configs);
-    cluster.controller().create_ok(assigned(TOPIC, &[&[1, 2], &[1, 2]]));
+    cluster.controller().create_ok(assigned(TOPIC, &vec![&[1, 2][..]; count]));
     cluster.publish();
     cluster.advance(seconds(1));
+    cluster
+}
 
-    let set_throttle = |cluster: &mut Cluster, replicas: Option<&str>| {
-        cluster.controller().store_config(&ConfigResource::topic(TOPIC), replicas_config, replicas);
-        cluster.publish();
-    };
+fn set_throttled_followers(cluster: &mut Cluster, replicas: Option<&str>) {
+    cluster.controller().store_config(
+        &ConfigResource::topic(TOPIC),
+        throttle_configs("follower").1,
+        replicas,
+    );
+    cluster.publish();
+}
+
+/// Writes a batch to each of `indexes` while broker 2 is cut off. Returns when it has copied the first one.
+fn lag_behind(cluster: &mut Cluster, indexes: &[i32], copied: impl Fn(&Cluster) -> usize) {
+    // The fetch that the leader holds must end before there are records.
+    cluster.partition(1, 2);
+    cluster.advance(seconds(1));
+    for index in indexes {
+        produce_to(cluster, 1, *index, 1, &[&"x".repeat(10_000)]);
+    }
+    cluster.advance(seconds(50));
+
+    let before = copied(cluster);
+    cluster.heal();
+    for _ in 0..60 {
+        if copied(cluster) > before {
+            return;
+        }
+        cluster.advance(seconds(1));
+    }
+    panic!("nothing is copied");
+}
+
+#[test]
+fn partitions_without_room_in_a_response_wait_for_the_throttle_too() {
+    let mut cluster = cluster_with_small_responses(5);
+    let copied = |cluster: &Cluster| (0..5).map(|index| cluster.log(2, index).len() / 10_000).sum();
+    set_throttled_followers(&mut cluster, Some("*"));
+    lag_behind(&mut cluster, &[0, 1, 2, 3, 4], copied);
+
+    cluster.advance(seconds(3));
+    for count in 1..=5 {
+        assert_eq!(copied(&cluster), count);
+        cluster.advance(seconds(10));
+    }
+}
+
+#[test]
+fn wait_under_removed_throttle_does_not_shorten_a_later_one() {
+    let mut cluster = cluster_with_small_responses(2);
     let copied = |cluster: &Cluster| (cluster.log(2, 0).len() + cluster.log(2, 1).len()) / 10_000;
 
-    for round in 0..2 {
-        set_throttle(&mut cluster, Some("*"));
-        cluster.partition(1, 2);
-        for index in [0, 0, 1, 1] {
-            produce_to(&mut cluster, 1, index, 1, &[&"x".repeat(10_000)]);
-        }
-        cluster.advance(seconds(50));
-        cluster.heal();
-
-        let before = 4 * round;
-        for _ in 0..60 {
-            if copied(&cluster) > before {
-                break;
-            }
-            cluster.advance(seconds(1));
-        }
+    for before in [0, 4] {
+        set_throttled_followers(&mut cluster, Some("*"));
+        lag_behind(&mut cluster, &[0, 0, 1, 1], copied);
         cluster.advance(seconds(3));
-        assert_eq!(copied(&cluster), before + 1, "round {round}");
+        assert_eq!(copied(&cluster), before + 1);
 
         // Both partitions are waiting when the throttle is removed.
-        set_throttle(&mut cluster, None);
+        set_throttled_followers(&mut cluster, None);
         cluster.advance(seconds(100));
-        assert_eq!(copied(&cluster), before + 4, "round {round}");
+        assert_eq!(copied(&cluster), before + 4);
     }
 }
 
