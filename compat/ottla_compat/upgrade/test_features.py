@@ -1,7 +1,4 @@
-"""The state of Ottla's own features across an upgrade and a rollback.
-
-docs/reference/stability.md states what a rollback keeps and what it loses.
-"""
+"""The features of Ottla continue after all nodes have restarted with the new binary."""
 
 import contextlib
 import json
@@ -48,31 +45,24 @@ def register(site, subject, schema):
 
 
 @pytest.mark.parametrize("is_killed", [False, True], ids=["stopped", "killed"])
-def test_queues_continue_in_both_directions(start_old_site, old_binary, is_killed):
+def test_queues_continue(start_old_site, is_killed):
     site = start_old_site("main", node_count=3)
     application = Application(site)
 
     with application.unfinished():
         restart(site, NEW, is_killed)
-    with application.unfinished():
-        restart(site, old_binary)
-    with application.unfinished():
-        restart(site, NEW, is_killed)
 
 
-def test_schemas_keep_their_ids(start_old_site, old_binary):
+def test_schemas_keep_their_ids(start_old_site):
     site = start_old_site("main")
-    ids = {"long": register(site, "long", '"long"')}
+    old_id = register(site, "long", '"long"')
 
-    for binary, name in [(NEW, "int"), (old_binary, "string"), (NEW, "bytes")]:
-        restart(site, binary)
-        ids[name] = register(site, name, f'"{name}"')
-        assert {name: register(site, name, f'"{name}"') for name in ids} == ids
-
-    assert len(set(ids.values())) == len(ids)
+    restart(site, NEW)
+    assert register(site, "int", '"int"') != old_id
+    assert register(site, "long", '"long"') == old_id
 
 
-def test_mirror_continues_and_is_promoted(start_old_site, old_binary):
+def test_mirror_continues_and_is_promoted(start_old_site):
     source = start_old_site("source")
     standby = start_old_site("standby")
     source.run("topic create orders --partitions 1")
@@ -80,37 +70,11 @@ def test_mirror_continues_and_is_promoted(start_old_site, old_binary):
     standby.mirror(source)
     eventually(lambda: standby.records("orders"), [0])
 
-    for number, binary in enumerate([NEW, old_binary, NEW], start=1):
-        restart(standby, binary)
-        source.run("produce orders", [number])
-        eventually(lambda: standby.records("orders"), list(range(number + 1)))
-        standby.refuses("produce orders", "mirror", [9])
+    restart(standby, NEW)
+    source.run("produce orders", [1])
+    eventually(lambda: standby.records("orders"), [0, 1])
+    standby.refuses("produce orders", "mirror", [9])
 
     standby.promote(source)
-    standby.run("produce orders", [4])
-    assert standby.records("orders") == [0, 1, 2, 3, 4]
-
-
-def test_rollback_ignores_the_trash_and_protection(start_old_site, old_binary):
-    configs = {"ottla.audit.enable": "true", "ottla.trash.retention.ms": "3600000"}
-    site = start_old_site("main", configs=configs)
-    for topic in ("deleted", "protected"):
-        site.run(f"topic create {topic} --partitions 1")
-        site.run(f"produce {topic}", [1])
-
-    restart(site, NEW)
-    site.run("topic delete deleted --yes")
-    site.run("topic alter protected --set ottla.delete.protection=true --yes")
-    site.refuses("topic delete protected --yes", "protected")
-    eventually(lambda: "deleted" in site.run("audit"), True)
-
-    restart(site, old_binary)
-    assert site.records("protected") == [1]
-    site.run("topic delete protected --yes")
-
-    # The old build has kept the files in the trash, but its own deletion is final.
-    restart(site, NEW)
-    assert "protected" not in site.run("trash list")
-    site.run("trash restore deleted")
-    assert site.records("deleted") == [1]
-    eventually(lambda: "deleted" in site.run("audit"), True)
+    standby.run("produce orders", [2])
+    assert standby.records("orders") == [0, 1, 2]

@@ -1,10 +1,9 @@
 """A rolling upgrade of three nodes under load, from the old binary to the one under test.
 
-The nodes are replaced one at a time, as in docs/guide/operations.md. The last one is also rolled back once,
-and then the feature levels are raised. An idempotent Java producer writes throughout, and four more clients
-send, poll and commit offsets in groups, with and without transactions (`lib/workload.py`). Every
-acknowledged record must be present once and in order, the history must have no anomaly, and the replicas must
-be equal.
+The nodes are replaced one at a time, as in docs/guide/operations.md, and then the feature levels are raised.
+An idempotent Java producer writes throughout, and four more clients send, poll and commit offsets in groups,
+with and without transactions (`lib/workload.py`). Every acknowledged record must be present once and in
+order, the history must have no anomaly, and the replicas must be equal.
 """
 
 import contextlib
@@ -89,17 +88,17 @@ class Upgrade:
         assert self.checks.expect(f"{stage}: all replicas are in sync", cluster.wait(is_healthy, TIMEOUT_S))
         self.checks.expect(f"{stage}: every client makes progress", cluster.wait(has_progressed, TIMEOUT_S))
 
-    def replace(self, node_id, binary):
-        """Restarts a node with `binary`, and waits until the next one may be stopped."""
-        node, is_new = self.nodes[node_id], binary == paths.ottla_binary()
+    def replace(self, node_id):
+        """Restarts a node with the new binary, and waits until the next one may be stopped."""
+        node = self.nodes[node_id]
         process = node.process
         node.stop()
         self.checks.expect(f"node {node_id} stops cleanly", process.returncode == 0, node._log_tail())
-        node.binary = binary
+        node.binary = paths.ottla_binary()
         http_address = f"127.0.0.1:{broker.free_port()}"
         node.configs["ottla.http.listener"] = http_address
         node.start()
-        self.wait_for_load(f"node {node_id} {'is upgraded' if is_new else 'is rolled back'}")
+        self.wait_for_load(f"node {node_id} is upgraded")
         probe = ["health", "--safe-to-stop", "--wait", str(TIMEOUT_S), "--url", http_address]
         self.expect_success(f"node {node_id} is safe to stop", *probe)
         self.expect_success("`ottla group list` works", "group", "list", "-b", self.addresses)
@@ -134,12 +133,10 @@ def test_rolling_upgrade_loses_nothing(create_nodes, is_controller_first, old_bi
         began, leader = time.monotonic_ns(), quorum_leader(nodes)
         order = sorted(nodes, key=lambda node_id: node_id == leader, reverse=is_controller_first)
         for node_id in order:
-            upgrade.replace(node_id, paths.ottla_binary())
-        upgrade.replace(order[-1], old_binary)
-        upgrade.replace(order[-1], paths.ottla_binary())
+            upgrade.replace(node_id)
         if create_nodes is joined_nodes:
             members[0].seed = addresses
-            upgrade.replace(stored_id(members[0]), paths.ottla_binary())
+            upgrade.replace(stored_id(members[0]))
         raise_levels = ["cluster", "upgrade", "--release-version", "4.4", "-b", addresses]
         upgrade.expect_success("the feature levels are raised", *raise_levels)
         upgrade.wait_for_load("with the new feature levels")

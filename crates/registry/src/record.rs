@@ -373,8 +373,8 @@ impl Version {
             value[OWNER_FIELD] = json!(owner);
         }
 
-        // The GUID is stored if a replay could compute another: an earlier Ottla hashes the attributes
-        // differently, and a mirror may have moved the references to a retired subject.
+        // The GUID is stored if a replay could compute another: the registry that wrote the schema may have
+        // hashed its attributes differently, and a mirror may have moved the references to a retired subject.
         let has_moved =
             self.schema.references.iter().any(|reference| subject::is_retired(&reference.subject));
         if self.schema.has_attributes() || has_moved {

@@ -94,8 +94,8 @@ pub const COMPACTION_MARKER: &str = ".ottla_compacted";
 pub const STAGED_PATCH: &str = ".ottla_patch.tmp";
 /// Prefix of the name of a [`Seal`].
 pub const SEAL_PREFIX: &str = ".ottla_seal.";
-/// An empty file without which the seals of a replica are void. Apache Kafka and earlier releases of Ottla
-/// change segments but not seals. Both take this name for a leftover, and remove it when they open the log.
+/// An empty file without which the seals of a replica are void. Apache Kafka changes segments but not seals.
+/// It takes this name for a leftover, and removes the file when it opens the log.
 pub const SEAL_GUARD: &str = "09000000000000000000.txnindex.deleted";
 
 /// Suffix of a temporary file that will replace another.

@@ -53,13 +53,7 @@ impl Release {
 impl Program {
     /// Returns the program behind a broker listener or a controller listener. Ottla's version is not known.
     pub fn infer(versions: &ApiVersions) -> Self {
-        let has = |api| versions.range(api).is_some();
-
-        // Older versions do not serve OttlaQuery on controller listeners. There, Ottla is the only program
-        // that registers controllers (Kafka 3.7) but does not describe delegation tokens (Kafka 3.6).
-        let is_ottla_controller =
-            has(ApiKey::ControllerRegistration) && !has(ApiKey::DescribeDelegationToken);
-        if has(ApiKey::OttlaQuery) || is_ottla_controller {
+        if versions.range(ApiKey::OttlaQuery).is_some() {
             return Self::Ottla(None);
         }
 
@@ -140,11 +134,11 @@ mod tests {
     }
 
     #[test]
-    fn ottla_is_recognized_on_both_kinds_of_listener() {
+    fn ottla_is_recognized_by_its_own_api() {
         let registration = (ApiKey::ControllerRegistration, 0);
         let tokens = (ApiKey::DescribeDelegationToken, 3);
         assert_eq!(check(&[(ApiKey::OttlaQuery, 0), tokens], Some(33)), "Ottla");
-        assert_eq!(check(&[registration], Some(33)), "Ottla");
+        assert_eq!(check(&[(ApiKey::OttlaQuery, 0), registration], Some(33)), "Ottla");
         assert_eq!(check(&[registration, tokens], Some(33)), "Apache Kafka 4.4");
         assert_eq!(check(&[(ApiKey::Vote, 0)], Some(11)), "Apache Kafka 3.5");
     }

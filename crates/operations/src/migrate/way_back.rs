@@ -229,7 +229,7 @@ async fn trash_warning(surveyor: &Surveyor, broker: &Node) -> Option<String> {
 ///
 /// Errors: the broker does not respond, or rejects the query. An empty list would let a roll to Kafka
 /// proceed, so it must not stand in for a result that is unknown.
-async fn query_list<Q: Query<Result: Default>>(
+async fn query_list<Q: Query>(
     surveyor: &Surveyor,
     broker: &Node,
     query: Q,
@@ -240,8 +240,6 @@ async fn query_list<Q: Query<Result: Default>>(
 
     match ErrorCode(response.error_code) {
         ErrorCode::NONE => Ok(serde_json::from_slice(&response.result)?),
-        // An older Ottla does not know the query, and has none of the things that it lists.
-        ErrorCode::INVALID_REQUEST => Ok(Q::Result::default()),
         code @ ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
             bail!("{}\n  The user needs the operation describe on the cluster.", code.message())
         }
@@ -340,8 +338,7 @@ mod tests {
         for query in [AnyQuery::from(CorruptRangesQuery {}), AnyQuery::from(MirrorsQuery {})] {
             for (code, result, is_accepted) in [
                 (ErrorCode::NONE, "[]", true),
-                // An older Ottla does not know the query.
-                (ErrorCode::INVALID_REQUEST, "", true),
+                (ErrorCode::INVALID_REQUEST, "", false),
                 (ErrorCode::THROTTLING_QUOTA_EXCEEDED, "", false),
                 (ErrorCode::CLUSTER_AUTHORIZATION_FAILED, "", false),
                 (ErrorCode::NONE, "[7]", false),

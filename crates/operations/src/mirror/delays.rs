@@ -50,8 +50,7 @@ impl Control<'_> {
             return None;
         }
 
-        let text = "delay topics repeat the source's releases that the copy of their target lacks, or all recent \
-                    ones if they share a target and the source runs an earlier Ottla";
+        let text = "delay topics repeat the source's releases that the copy of their target lacks";
         Some(format!("{text}: {}", list_partitions(&names)))
     }
 

@@ -108,9 +108,7 @@ impl Call<'_> {
     }
 
     fn store_recoveries(&mut self, name: &str, count: i64) {
-        // Earlier versions of Ottla take every NOOP record for a highest id, so the value needs an id that
-        // has no effect.
-        let value = json!({ "id": 0, "count": count });
+        let value = json!({ "count": count });
         self.records.push(Key::Recoveries(name.into()).record(&value, &self.caller.user));
     }
 

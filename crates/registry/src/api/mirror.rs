@@ -272,11 +272,7 @@ impl Call<'_> {
     }
 
     fn store_import(&mut self, name: &str, import: Import) {
-        // Earlier versions of Ottla take every NOOP record for a highest id, so the value needs an id that
-        // has no effect.
-        let mut value = json!(import);
-        value["id"] = 0.into();
-        self.records.push(Key::Import(name.into()).record(&value, &self.caller.user));
+        self.records.push(Key::Import(name.into()).record(&json!(import), &self.caller.user));
     }
 }
 
