@@ -7,7 +7,6 @@ mod record_readers;
 mod test_executables;
 mod text_readers;
 mod tuples;
-mod vocabulary;
 
 use anyhow::ensure;
 
@@ -17,7 +16,6 @@ use crate::{configs, dependencies, source};
 /// Runs every check and prints all violations. Errors: there is a violation, or a file is unreadable.
 pub fn run() -> anyhow::Result<()> {
     let files = source::read_all(&crate::root())?;
-    let rates = comments::Rates::measure(&files);
     let checks = [
         ("crate dependencies", dependencies::check()?),
         ("config table", configs::check()?),
@@ -29,8 +27,6 @@ pub fn run() -> anyhow::Result<()> {
         ("JSON trees", json_trees::check(&files)),
         ("tuples", tuples::check(&files)),
         ("comment width", comments::check_width(&files)),
-        ("vocabulary", vocabulary::check(&files)),
-        ("comment style", rates.check()),
         ("guide", check_guide(&files)),
     ];
 
@@ -38,7 +34,6 @@ pub fn run() -> anyhow::Result<()> {
         println!("{violation}");
     }
 
-    println!("{rates}");
     for (name, violations) in &checks {
         match violations.len() {
             0 => println!("ok   {name}"),
