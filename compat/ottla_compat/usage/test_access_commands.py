@@ -102,7 +102,7 @@ def test_dry_runs_show_their_effects(node):
 
 def test_suggestion_has_only_the_right_that_was_used(node):
     commands = json.loads(node.run("acl suggest --json").stdout)["commands"]
-    assert commands == ["ottla acl add 'User:shop' --operation write --topic orders"]
+    assert commands == ["ottla acl add User:shop --operation write --topic orders"]
 
 
 def test_unused_acls_are_listed_only_for_a_counted_period(node):

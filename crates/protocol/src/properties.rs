@@ -1,4 +1,4 @@
-//! Parser for Java properties files, such as `server.properties` and `meta.properties`.
+//! The syntax of Java properties files, such as `server.properties` and `meta.properties`.
 //!
 //! Source: `java.util.Properties.load`. Comments start with `#` or `!`; the separator is `=`, `:` or
 //! whitespace; a trailing backslash continues the line; the escapes are `\t`, `\r`, `\f`, `\uXXXX` and
@@ -38,6 +38,22 @@ pub enum EncodingError {
          whole file in one encoding, with a byte order mark at most at its start"
     )]
     Mixed(usize),
+}
+
+/// Escapes a value, so that the parser returns it unchanged. The result has only printable ASCII.
+#[must_use]
+pub fn escape_value(value: &str) -> String {
+    let mut escaped = String::with_capacity(value.len());
+    for (index, unit) in value.encode_utf16().enumerate() {
+        match u8::try_from(unit) {
+            Ok(b' ') if index == 0 => escaped.push_str("\\ "),
+            Ok(b'\\') => escaped.push_str("\\\\"),
+            Ok(b'\n') => escaped.push_str("\\n"),
+            Ok(byte @ b' '..=b'~') => escaped.push(char::from(byte)),
+            _ => escaped += &format!("\\u{unit:04x}"),
+        }
+    }
+    escaped
 }
 
 /// Decodes the bytes of a properties file. Without a byte order mark they are ISO 8859-1, as in Kafka's

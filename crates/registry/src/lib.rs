@@ -27,7 +27,7 @@ mod row_decoder;
 pub mod schema;
 pub mod state;
 pub mod subject;
-mod time;
+pub mod time;
 mod topic_subjects;
 pub mod turns;
 pub mod validation;

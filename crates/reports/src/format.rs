@@ -175,6 +175,14 @@ pub fn ids(brokers: &[BrokerId]) -> String {
     brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
+/// Returns `text` as one word for sh, bash, zsh or fish. Control characters are kept, so the caller must
+/// escape them for a terminal.
+#[must_use]
+pub fn shell_quote(text: &str) -> String {
+    let quoter = shlex::Quoter::new().allow_nul(true);
+    quoter.quote(text).expect("only a NUL can be refused, and it is allowed").into_owned()
+}
+
 /// Returns `name` as one word of a shell, or `None` if it is not safe to paste. Clients choose their ids.
 #[must_use]
 pub fn shell_word(name: &str) -> Option<String> {
@@ -183,21 +191,23 @@ pub fn shell_word(name: &str) -> Option<String> {
         return None;
     }
 
-    let consists_of = |others: &str| {
-        name.chars().all(|character| character.is_ascii_alphanumeric() || others.contains(character))
-    };
-    if consists_of("._-@") {
-        Some(name.to_owned())
-    } else if consists_of("._-@ ,=:/#") {
-        Some(format!("'{name}'"))
-    } else {
-        None
-    }
+    let is_plain = |character: char| character.is_ascii_alphanumeric() || "._-@ ,=:/#".contains(character);
+    name.chars().all(is_plain).then(|| shell_quote(name))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn shell_reads_each_quoted_word_as_its_text() {
+        let texts =
+            ["a", "prüfung", "a|b+c", "$(id) `id`", "a'b", r"a\';id;'", "\\", "#x", "=x", "~", "a*", ""];
+        let script = format!("printf '%s\\n' {}", texts.map(shell_quote).join(" "));
+
+        let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
+        assert_eq!(String::from_utf8(output.stdout).unwrap().lines().collect::<Vec<_>>(), texts);
+    }
 
     #[test]
     fn long_partition_lists_are_truncated() {

@@ -16,6 +16,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use ottla_protocol::collect::CollectTree;
+use ottla_protocol::properties::escape_value;
 use ottla_protocol::text::{Encoding, decode_lossy};
 use ottla_protocol::types::{BrokerId, DirectoryId};
 
@@ -142,7 +143,7 @@ impl MetaProperties {
         let pairs = [("cluster.id", &self.cluster_id), (id_key, &node_id), ("directory.id", &directory_id)];
         for (key, value) in pairs {
             if let Some(value) = value {
-                writeln!(text, "{key}={}", escape(value)).expect("writing to a String cannot fail");
+                writeln!(text, "{key}={}", escape_value(value)).expect("writing to a String cannot fail");
             }
         }
         text
@@ -182,24 +183,6 @@ pub fn check_agreement<'a>(
 fn parse_properties(bytes: &[u8]) -> BTreeMap<String, String> {
     let text = decode_lossy(bytes, Encoding::Latin1);
     ottla_protocol::properties::parse_properties(&text).unwrap_or_default().into_iter().collect_map()
-}
-
-/// Escapes a value as `java.util.Properties` stores it, with `\uXXXX` for all but printable ASCII.
-fn escape(value: &str) -> String {
-    let mut escaped = String::with_capacity(value.len());
-    for (index, unit) in value.encode_utf16().enumerate() {
-        match u8::try_from(unit).map(char::from) {
-            Ok(' ') if index == 0 => escaped.push_str("\\ "),
-            Ok('\t') => escaped.push_str("\\t"),
-            Ok('\n') => escaped.push_str("\\n"),
-            Ok('\r') => escaped.push_str("\\r"),
-            Ok('\x0c') => escaped.push_str("\\f"),
-            Ok(c @ ('=' | ':' | '#' | '!' | '\\')) => escaped.extend(['\\', c]),
-            Ok(c @ ' '..='~') => escaped.push(c),
-            _ => write!(escaped, "\\u{unit:04X}").expect("writing to a String cannot fail"),
-        }
-    }
-    escaped
 }
 
 #[cfg(test)]

@@ -71,7 +71,7 @@ impl Authority {
 /// Returns the parameters of the CA's certificate. The name derives from the key, so that it differs among
 /// clusters, and so that every node computes the same issuer. It must therefore never change.
 fn ca_params(key: &KeyPair) -> CertificateParams {
-    let id: String = key.public_key_raw().iter().rev().take(6).map(|byte| format!("{byte:02x}")).collect();
+    let id = hex::encode(key.public_key_raw().iter().rev().take(6).copied().collect::<Vec<u8>>());
     let mut params = params(&format!("Ottla cluster CA {id}"), CA_LIFETIME_YEARS);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];

@@ -225,16 +225,10 @@ impl Encoding {
             Self::Null => Ok(None),
             Self::Text => Ok(Some(text.into())),
             Self::Schema => Err(invalid("text, hex or Base64")),
-            Self::Hex => from_hex(&digits()).map(Some).ok_or_else(|| invalid("pairs of hex digits")),
+            Self::Hex => hex::decode(digits()).map(Some).map_err(|_| invalid("pairs of hex digits")),
             Self::Base64 => STANDARD.decode(digits()).map(Some).map_err(|_| invalid("Base64 with padding")),
         }
     }
-}
-
-fn from_hex(digits: &str) -> Option<Vec<u8>> {
-    let (pairs, []) = digits.as_bytes().as_chunks::<2>() else { return None };
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    pairs.iter().map(|&[high, low]| u8::try_from(digit(high)? * 16 + digit(low)?).ok()).collect()
 }
 
 fn encode(key: Option<&[u8]>, value: Option<&[u8]>, record: &NewRecord) -> Result<Bytes, HttpError> {

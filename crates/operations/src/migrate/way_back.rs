@@ -229,11 +229,7 @@ async fn trash_warning(surveyor: &Surveyor, broker: &Node) -> Option<String> {
 ///
 /// Errors: the broker does not respond, or rejects the query. An empty list would let a roll to Kafka
 /// proceed, so it must not stand in for a result that is unknown.
-async fn query_list<Q: Query>(
-    surveyor: &Surveyor,
-    broker: &Node,
-    query: Q,
-) -> anyhow::Result<Q::Result> {
+async fn query_list<Q: Query>(surveyor: &Surveyor, broker: &Node, query: Q) -> anyhow::Result<Q::Result> {
     let query: AnyQuery = query.into();
     let request = OttlaQueryRequest { query: serde_json::to_vec(&query)?.into() };
     let response = surveyor.send(broker, &request).await?;

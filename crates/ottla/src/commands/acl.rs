@@ -3,7 +3,6 @@
 mod apply;
 mod explain;
 mod observed;
-mod quoting;
 mod suggest;
 mod unused;
 

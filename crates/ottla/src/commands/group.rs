@@ -3,6 +3,7 @@
 mod describe;
 mod lag;
 mod list;
+pub mod offset_file;
 pub mod reset;
 
 use std::io::Write;

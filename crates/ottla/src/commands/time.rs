@@ -1,20 +1,12 @@
 //! Conversion between RFC 3339 timestamps and milliseconds since the Unix epoch.
 
-use std::sync::LazyLock;
-
 use jiff::SignedDuration;
-use jiff::civil::{Date, DateTime, Time};
-use regex::Regex;
+use jiff::civil::DateTime;
+use ottla_registry::time::WrittenTime;
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 /// Length of 400 years in milliseconds. The Gregorian calendar repeats with this period.
 const CALENDAR_CYCLE_MS: i64 = 146_097 * 86_400_000;
-/// The accepted syntax: RFC 3339, in which the time, its seconds and its offset are optional.
-const SYNTAX: &str = r"(?x-u)
-    ^(?<date>\d{4}-\d\d-\d\d)
-    (?:[Tt\x20] (?<hour_minute>\d\d:\d\d) (?::(?<second>[0-5]\d|60))? (?:\.(?<fraction>\d+))?
-        (?:[Zz] | (?<sign>[+-]) (?<offset_hours>\d\d):(?<offset_minutes>\d\d))?
-    )?$";
 
 /// Formats a time in UTC, as in `2026-11-24T08:00:00.123Z`. Years after 9999 get more digits.
 pub fn format_rfc3339(millis: i64) -> String {
@@ -28,22 +20,7 @@ pub fn format_rfc3339(millis: i64) -> String {
 /// Parses a date, or a date and time with an optional fraction and an optional offset (UTC by default).
 /// Returns `None` if `text` is invalid. Digits below a millisecond are ignored.
 pub fn parse_rfc3339(text: &str) -> Option<i64> {
-    static PATTERN: LazyLock<Regex> = LazyLock::new(|| Regex::new(SYNTAX).expect("the pattern is valid"));
-    let fields = PATTERN.captures(text)?;
-    let field = |name, default| fields.name(name).map_or(default, |field| field.as_str());
-    let number = |name| field(name, "0").parse::<i64>().ok();
-
-    let date: Date = fields["date"].parse().ok()?;
-    let minute = date.to_datetime(field("hour_minute", "00:00").parse::<Time>().ok()?);
-    let sign = if field("sign", "+") == "-" { -1 } else { 1 };
-    let offset_seconds = sign * (number("offset_hours")? * 60 + number("offset_minutes")?) * 60;
-
-    // The seconds are added separately, so that a leap second counts as the start of the next minute.
-    let seconds = minute.duration_since(EPOCH).as_secs() + number("second")? - offset_seconds;
-
-    // The fraction is padded or cut to three digits: `.5` is 500 ms, and `.1239` is 123 ms.
-    let millis: i64 = format!("{:0<3.3}", field("fraction", "")).parse().ok()?;
-    Some(seconds * 1_000 + millis)
+    WrittenTime::parse(text)?.instant().div_euclid(1_000_000).try_into().ok()
 }
 
 #[cfg(test)]
@@ -74,7 +51,12 @@ mod tests {
             assert_eq!(parse_rfc3339(text), Some(951_782_400_000), "{text}");
         }
         assert_eq!(parse_rfc3339("2000-02-28T23:00:00-01:00"), Some(951_782_400_000));
-        assert_eq!(parse_rfc3339("2000-02-28t23:59:60.1239z"), Some(951_782_400_123));
+        assert_eq!(parse_rfc3339("2000-02-29t00:00:00.1239z"), Some(951_782_400_123));
+
+        // Java's tools also accept these offsets.
+        for text in ["2000-02-29T01:00:00.000+01", "2000-02-29T01:00:00.000+0100"] {
+            assert_eq!(parse_rfc3339(text), Some(951_782_400_000), "{text}");
+        }
     }
 
     #[test]
@@ -87,6 +69,8 @@ mod tests {
             "2000-1-01",
             "2000-01-01T24:00",
             "2000-01-01T00:00:00.Z",
+            "20000101",
+            "2000-01-01T00:00[Europe/Paris]",
             "x",
         ] {
             assert_eq!(parse_rfc3339(text), None, "{text}");

@@ -80,10 +80,7 @@ fn format_attribute(attribute: &Element<'_>) -> Option<String> {
     let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| *keyword);
     Some(match keyword.zip(decode_string(&value)) {
         Some((keyword, text)) => format!("{keyword}={}", escape(&text)),
-        None => {
-            let digits: Vec<_> = value.encoded.iter().map(|byte| format!("{byte:02x}")).collect();
-            format!("{}=#{}", keyword.unwrap_or(&oid), digits.concat())
-        }
+        None => format!("{}=#{}", keyword.unwrap_or(&oid), hex::encode(value.encoded)),
     })
 }
 

@@ -31,7 +31,7 @@ pub(super) fn visible(text: &str) -> String {
 
 /// Returns the bytes as pairs of hex digits, separated by spaces.
 pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(" ")
+    bytes.chunks(1).map(hex::encode).collect::<Vec<_>>().join(" ")
 }
 
 /// Returns lines with a position, 16 bytes in hex, and those bytes as ASCII.

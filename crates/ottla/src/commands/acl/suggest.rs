@@ -15,6 +15,7 @@ use ottla_metadata::authorizer::{self, AclOperation, ResourceType};
 use ottla_metadata::config::AuthorizerConfig;
 use ottla_protocol::collect::CollectTree;
 use ottla_reports::format::millis;
+use ottla_reports::format::shell_quote;
 use ottla_reports::report::{NeededRight, UsageQuery};
 use ottla_reports::{Cluster, json, usage};
 use regex::Regex;
@@ -22,7 +23,6 @@ use serde_json::json;
 
 use super::Acls;
 use super::observed::{Observed, Rights};
-use super::quoting::quote;
 use crate::cli::SuggestOptions;
 use crate::commands::output::print_json;
 use crate::commands::terminal;
@@ -438,6 +438,11 @@ impl<'a> Grant<'a> {
     }
 }
 
+/// Returns text that a client has chosen as one word of the script, on one line.
+fn quote(text: &str) -> String {
+    shell_quote(&terminal::printable(text))
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::observed::test_rows;
@@ -538,12 +543,12 @@ mod tests {
         assert_eq!(
             lines[1..],
             [
-                "# ottla acl add 'User:a' --operation alter --cluster",
-                "ottla acl add 'User:a' --operation describe --cluster"
+                "# ottla acl add User:a --operation alter --cluster",
+                "ottla acl add User:a --operation describe --cluster"
             ]
         );
 
-        assert_eq!(script(&uses, Some("User:a")), ["ottla acl add 'User:a' --operation alter --cluster"]);
+        assert_eq!(script(&uses, Some("User:a")), ["ottla acl add User:a --operation alter --cluster"]);
     }
 
     #[test]
@@ -551,8 +556,8 @@ mod tests {
         assert_eq!(
             script(&["o'ü+ read group --cluster", "o'ü+ read group a|b"], None),
             [
-                r"ottla acl add 'User:o'\''ü+' --operation read --group=--cluster",
-                r"ottla acl add 'User:o'\''ü+' --operation read --group 'a|b'"
+                r#"ottla acl add "User:o'ü+" --operation read --group=--cluster"#,
+                r#"ottla acl add "User:o'ü+" --operation read --group 'a|b'"#
             ]
         );
     }

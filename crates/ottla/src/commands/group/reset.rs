@@ -1,19 +1,17 @@
 //! `ottla group reset`: resets the committed offsets of a group.
 
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{bail, ensure};
 use ottla_client::{Client, EachResult, GroupReset, PlannedOffset, ResetTo, Timestamp, TopicPartition};
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::Offset;
-use ottla_security::text_file;
 use serde_json::json;
 
-use super::Groups;
+use super::{Groups, offset_file};
 use crate::cli::{ResetOptions, ResetTarget, TopicPartitions};
 use crate::commands::explain::print_error;
 use crate::commands::output::{Table, align_right, error_json, print_json, print_table, table};
@@ -42,10 +40,10 @@ impl Groups {
         check_range(&plan, options)?;
 
         if options.export {
-            let mut out = terminal::stdout();
-            for PlannedOffset { partition, new, .. } in &plan {
-                writeln!(out, "{},{},{new}", csv(&partition.topic), partition.partition)?;
-            }
+            let rows = plan.iter().map(|PlannedOffset { partition, new, .. }| {
+                [partition.topic.to_string(), partition.partition.to_string(), new.to_string()]
+            });
+            offset_file::print(rows, csv::QuoteStyle::NonNumeric)?;
             return Ok(ExitCode::SUCCESS);
         }
 
@@ -211,45 +209,12 @@ pub fn position(target: &ResetTarget) -> anyhow::Result<ResetTo> {
 
 /// Reads lines of `topic,partition,offset`, as written by `--export` and by `kafka-consumer-groups.sh`.
 fn read_file(file: &Path) -> anyhow::Result<BTreeMap<TopicPartition, Offset>> {
-    let text = text_file::read(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let mut offsets = BTreeMap::new();
-    for (index, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
-        let parsed = parse_line(line);
-        let (partition, offset) = parsed.with_context(|| {
-            format!("line {} of {} is not topic,partition,offset: {line}", index + 1, file.display())
-        })?;
-        offsets.insert(partition, offset);
-    }
-    ensure!(!offsets.is_empty(), "{} is empty", file.display());
-    Ok(offsets)
-}
-
-/// Parses `topic,partition,offset`.
-pub fn parse_line(line: &str) -> Option<(TopicPartition, Offset)> {
-    let mut parts = line.split(',').map(|part| part.trim().trim_matches('"'));
-    let topic = parts.next()?;
-    let partition = parts.next()?.parse().ok()?;
-    let offset = parts.next()?.parse().ok()?;
-    let is_valid = parts.next().is_none() && !topic.is_empty() && partition >= 0 && offset >= 0;
-    is_valid.then(|| (TopicPartition::new(topic, partition), Offset(offset)))
-}
-
-/// Quotes a topic name for CSV. Topic names contain no characters that need escaping.
-fn csv(topic: &str) -> String {
-    format!("\"{topic}\"")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn csv_lines_are_parsed_with_and_without_quotes() {
-        let expected = Some((TopicPartition::new("orders", 3), Offset(42)));
-        assert_eq!(parse_line("orders,3,42"), expected);
-        assert_eq!(parse_line("\"orders\",3,42"), expected);
-        for line in ["orders,3", "orders,x,1", "orders,1,-2", "group,orders,3,42", ""] {
-            assert_eq!(parse_line(line), None, "{line}");
-        }
-    }
+    let rows = offset_file::read(file)?;
+    ensure!(!rows.is_empty(), "{} is empty", file.display());
+    ensure!(
+        rows.iter().all(|row| row.group.is_none()),
+        "{} names groups, but its lines must be topic,partition,offset",
+        file.display()
+    );
+    Ok(rows.into_iter().map(|row| (row.partition, row.offset)).collect_map())
 }

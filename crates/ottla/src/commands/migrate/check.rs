@@ -26,6 +26,7 @@ use ottla_metadata::config::broker_def;
 use ottla_operations::migrate::survey::{Survey, Surveyor};
 use ottla_protocol::passwords::hide_passwords;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::format::shell_quote;
 use ottla_server::preflight::{self, LocalNode, Progress};
 
 use self::assessment::{Facts, LiveCluster};
@@ -187,7 +188,7 @@ fn node_options(options: &ServeOptions) -> NodeOptions {
         ))
     });
 
-    let format = |(flag, value): (&str, Option<String>)| Some(format!(" {flag} {}", quoted(&value?)));
+    let format = |(flag, value): (&str, Option<String>)| Some(format!(" {flag} {}", shell_quote(&value?)));
     let rollback: String = identity.into_iter().chain(set).filter_map(format).collect();
     let others: String = others.into_iter().filter_map(format).collect();
     NodeOptions { serve: format!("{rollback}{others}"), rollback }
@@ -208,21 +209,15 @@ fn connection_options(
         connection.is_some_and(|connection| connection.tls.is_some() || connection.sasl.is_some())
     };
     let credentials = match (&options.settings.command_config, &options.profile) {
-        (Some(path), _) => format!(" --command-config {}", quoted(&path.to_string_lossy())),
-        (None, Some(name)) => format!(" --profile {}", quoted(name)),
+        (Some(path), _) => format!(" --command-config {}", shell_quote(&path.to_string_lossy())),
+        (None, Some(name)) => format!(" --profile {}", shell_quote(name)),
         _ if live.map_or_else(is_node_secured, |live| live.is_secured) => {
             " --command-config admin.properties".into()
         }
         _ => String::new(),
     };
-    bootstrap.map(|list| format!(" --bootstrap-server {}", quoted(&list))).unwrap_or_default() + &credentials
-}
-
-/// Quotes a word for a POSIX shell, if it needs that.
-fn quoted(word: &str) -> String {
-    let is_plain =
-        !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "/._-=,:@".contains(c));
-    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+    bootstrap.map(|list| format!(" --bootstrap-server {}", shell_quote(&list))).unwrap_or_default()
+        + &credentials
 }
 
 /// Lists the first [`LISTED_MAX`] of `names`, and counts the others.

@@ -7,6 +7,7 @@ use std::io::Write;
 
 use anyhow::ensure;
 use ottla_client::ScramMechanism;
+use ottla_protocol::properties::escape_value;
 use serde_json::Value;
 
 use super::Users;
@@ -65,7 +66,7 @@ impl Users {
             return Ok(print_json(&Value::Object(fields.collect()))?);
         }
         for (key, value) in configs {
-            let text = if options.library == ClientLibrary::Java { escape_property(&value) } else { value };
+            let text = if options.library == ClientLibrary::Java { escape_value(&value) } else { value };
             writeln!(terminal::stdout(), "{key}={text}")?;
         }
         Ok(())
@@ -151,18 +152,4 @@ fn trust_store(library: ClientLibrary, own: &Properties) -> anyhow::Result<Confi
             vec![("ssl.ca.location", CA_PLACEHOLDER.to_owned())]
         }
     })
-}
-
-/// Escapes a value for a file that Java's `Properties.load` reads as ISO 8859-1.
-fn escape_property(value: &str) -> String {
-    let mut escaped = String::new();
-    for unit in value.encode_utf16() {
-        match u8::try_from(unit) {
-            Ok(b'\\') => escaped.push_str("\\\\"),
-            Ok(b'\n') => escaped.push_str("\\n"),
-            Ok(byte @ b' '..=b'~') => escaped.push(char::from(byte)),
-            _ => escaped += &format!("\\u{unit:04x}"),
-        }
-    }
-    escaped
 }

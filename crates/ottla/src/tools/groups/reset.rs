@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use clap::{ArgGroup, Args};
 use ottla_client::{Admin, Offset, PlannedOffset, ResetError, ResetTo, TopicPartition};
 use ottla_protocol::collect::CollectTree;
-use ottla_security::text_file;
 
 use super::{Failure, print_table};
 use crate::cli::{Instant, ResetTarget, Span, TopicPartitions};
-use crate::commands::group::reset::{parse_line, position};
+use crate::commands::group::offset_file;
+use crate::commands::group::reset::position;
 use crate::tools::all_succeeded;
 
 #[derive(Args)]
@@ -38,7 +38,7 @@ pub struct Options {
     #[arg(long, group = "target", value_name = "N")]
     shift_by: Option<i64>,
     /// To a time, such as 2030-01-01T00:00:00.000, by default in UTC
-    #[arg(long, group = "target", value_name = "TIME", value_parser = parse_time)]
+    #[arg(long, group = "target", value_name = "TIME")]
     to_datetime: Option<Instant>,
     /// To the time this long ago, such as PT1H30M
     #[arg(long, group = "target", value_name = "DURATION")]
@@ -57,43 +57,15 @@ pub struct Options {
     export: bool,
 }
 
-/// Parses a time in RFC 3339. Java also accepts the offset from UTC as `+01` or `+0100`, which become
-/// `+01:00`.
-fn parse_time(text: &str) -> Result<Instant, String> {
-    if !text.is_ascii() {
-        return text.parse();
-    }
-
-    // A sign before the `T` is a hyphen of the date.
-    let sign_index = text.rfind(['+', '-']).filter(|index| text[..*index].contains('T'));
-    match sign_index.map(|index| text.len() - index) {
-        Some(3) => format!("{text}:00").parse(),
-        Some(5) => format!("{}:{}", &text[..text.len() - 2], &text[text.len() - 2..]).parse(),
-        _ => text.parse(),
-    }
-}
-
 /// Returns the offsets of `group` in a file. Lines without a group apply only if it is the only one.
 fn read_file(
     path: &Path,
     group: &str,
     is_only_group: bool,
 ) -> anyhow::Result<BTreeMap<TopicPartition, ResetTo>> {
-    let text = text_file::read(path).with_context(|| format!("cannot read {}", path.display()))?;
-    let mut offsets = BTreeMap::new();
-    for line in text.lines().filter(|line| !line.trim().is_empty()) {
-        // The fields are counted from the end, because the name of a group may contain commas.
-        let (owner, rest) = match line.rmatch_indices(',').nth(2) {
-            Some((index, _)) => (Some(line[..index].trim_matches('"')), &line[index + 1..]),
-            None => (None, line),
-        };
-        let parsed =
-            parse_line(rest).with_context(|| format!("`{line}` is not [group,]topic,partition,offset"))?;
-        if owner.map_or(is_only_group, |owner| owner == group) {
-            offsets.insert(parsed.0, ResetTo::Offset(parsed.1));
-        }
-    }
-    Ok(offsets)
+    let mut rows = offset_file::read(path)?;
+    rows.retain(|row| row.group.as_ref().map_or(is_only_group, |owner| owner == group));
+    Ok(rows.into_iter().map(|row| (row.partition, ResetTo::Offset(row.offset))).collect_map())
 }
 
 /// Resets the offsets of `groups`, and prints the new ones. A group with members is reported and skipped,
@@ -145,8 +117,9 @@ pub async fn run(admin: &Admin, groups: &[&str], all: &super::Options) -> anyhow
 
     if options.export {
         // With a single `--group`, the lines omit the group's name.
-        let lines = rows.iter().map(|row| row[usize::from(all.group.len() == 1)..].join(",") + "\n");
-        outln!("{}", lines.collect::<String>());
+        let lines = rows.iter().map(|row| &row[usize::from(all.group.len() == 1)..]);
+        offset_file::print(lines, csv::QuoteStyle::Necessary)?;
+        outln!("");
         return Ok(exit);
     }
 
