@@ -123,6 +123,12 @@ const SUITES: &[Suite] = &[
         "the codec against Kafka's message classes",
         &["cargo xtask oracle --samples 10"],
     ),
+    Suite::new(
+        "stored",
+        15,
+        "the data directories and buckets of earlier commits",
+        &["pytest compat/ottla_compat/stored -m compat"],
+    ),
     Suite::new("examples", 25, "the messaging example", &["cargo xtask example messaging"]),
     Suite::new(
         "metadata",

@@ -1,0 +1,1 @@
+"""Data directories and buckets that earlier commits have written, opened by the binary under test."""
