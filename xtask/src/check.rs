@@ -15,6 +15,7 @@ const SUITES: &[Suite] = &[
     ),
     Suite::new("site", 10, "the website, and the links of all documents", &["cargo xtask site"]),
     Suite::new("workflows", 10, "actionlint and ShellCheck", &["cargo xtask workflows"]),
+    Suite::new("scripts", 10, "ruff, mypy, ESLint and tsc on the new files", &["cargo xtask scripts"]),
     Suite::new(
         "lints",
         20,

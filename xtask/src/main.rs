@@ -20,6 +20,7 @@ mod lines;
 mod optimized;
 mod oracle;
 mod python;
+mod scripts;
 mod sim;
 mod site;
 mod source;
@@ -51,7 +52,7 @@ enum Task {
     Instructions(bench::instructions::Options),
     /// Compile the Rust tests, the simulator and the broker of `compat`, and run nothing.
     Build,
-    /// Clippy, the optimized simulator, the Rust tests that need an S3 server, the website and the workflows.
+    /// The linters, the optimized simulator, the Rust tests that need an S3 server, and the website.
     Check(suite::Selection),
     /// Test the group coordinator with 100,000 seeds of changing members, topics and failovers.
     Churn(churn::Options),
@@ -77,13 +78,15 @@ enum Task {
     Lines(lines::Options),
     /// Compare Ottla's codec with Kafka's own classes, byte for byte.
     Oracle(oracle::Options),
+    /// Lint the new Python and JavaScript files, and check their types.
+    Scripts,
     /// Run seeds of the simulated cluster.
     Sim(sim::Options),
     /// Build the guide and the reference as a website in target/site, and check all links.
     Site(site::Options),
     /// Test tier 1: format, tidy, and the Rust tests. It needs only Rust and a C compiler.
     Test(suite::Selection),
-    /// Check crate dependencies, the config table, the module rules, tuples, comments and vocabulary.
+    /// Check crate dependencies, the config table, the module rules, tuples and the width of comments.
     Tidy,
     /// Lint GitHub's workflows, and the scripts in .ci/.
     Workflows,
@@ -117,6 +120,7 @@ fn run(task: &Task) -> anyhow::Result<()> {
         Task::Licenses => dist::licenses::collect().map(|text| print!("{text}")),
         Task::Lines(options) => lines::run(options),
         Task::Oracle(options) => oracle::run(options),
+        Task::Scripts => scripts::run(),
         Task::Sim(options) => sim::run(options),
         Task::Site(options) => site::run(options),
         Task::Test(selection) => test::run(selection),

@@ -27,13 +27,23 @@ impl SourceFile {
 
 /// Reads all hand-written files below `root`, sorted by path. Errors: a directory or file is unreadable.
 pub fn read_all(root: &Path) -> anyhow::Result<Vec<SourceFile>> {
+    read_ending_with(root, &[".rs", ".py", ".java", ".md"])
+}
+
+/// Like [`read_all`], for the files with one of `extensions`.
+pub fn read_ending_with(root: &Path, extensions: &[&str]) -> anyhow::Result<Vec<SourceFile>> {
     let mut files = Vec::new();
-    read_dir(root, "", &mut files)?;
+    read_dir(root, "", extensions, &mut files)?;
     files.sort_by(|a, b| a.path.cmp(&b.path));
     Ok(files)
 }
 
-fn read_dir(dir: &Path, prefix: &str, files: &mut Vec<SourceFile>) -> anyhow::Result<()> {
+fn read_dir(
+    dir: &Path,
+    prefix: &str,
+    extensions: &[&str],
+    files: &mut Vec<SourceFile>,
+) -> anyhow::Result<()> {
     for entry in fs::read_dir(dir).with_context(|| format!("cannot list {}", dir.display()))? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
@@ -43,8 +53,8 @@ fn read_dir(dir: &Path, prefix: &str, files: &mut Vec<SourceFile>) -> anyhow::Re
         }
 
         if entry.file_type()?.is_dir() {
-            read_dir(&entry.path(), &format!("{path}/"), files)?;
-        } else if [".rs", ".py", ".java", ".md"].iter().any(|extension| name.ends_with(extension)) {
+            read_dir(&entry.path(), &format!("{path}/"), extensions, files)?;
+        } else if extensions.iter().any(|extension| name.ends_with(extension)) {
             let text = fs::read_to_string(entry.path()).with_context(|| format!("cannot read {path}"))?;
             if !is_generated(&text) {
                 files.push(SourceFile::new(path, text));

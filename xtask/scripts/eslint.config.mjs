@@ -1,0 +1,11 @@
+import js from "@eslint/js";
+import globals from "globals";
+
+const CONSOLE = "crates/console/assets/**";
+
+/** @type {import("eslint").Linter.Config[]} */
+export default [
+  js.configs.recommended,
+  { files: [`${CONSOLE}/*.js`], languageOptions: { globals: globals.browser } },
+  { ignores: [CONSOLE], languageOptions: { globals: globals.node } },
+];
