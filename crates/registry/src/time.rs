@@ -22,17 +22,21 @@ pub struct WrittenTime {
 impl WrittenTime {
     /// Parses `2026-01-31T08:00:00.5+01:00`, in which the time, its seconds and its offset are optional.
     pub fn parse(text: &str) -> Option<Self> {
-        // The parser also reads the forms of ISO 8601 without hyphens, which look like numbers.
-        if text.as_bytes().get(4) != Some(&b'-')
-            || text.get("2026-01-31T".len()..).is_some_and(is_leap_second)
-        {
+        // The parser also reads forms of ISO 8601 that RFC 3339 lacks: those without hyphens or colons, with
+        // a decimal comma, or with an annotation such as `[Europe/Paris]`.
+        let clock = text.get("2026-01-31T".len()..).unwrap_or("00:00");
+        let is_extended = text.as_bytes().get(4) == Some(&b'-') && clock.as_bytes().get(2) == Some(&b':');
+        if !is_extended || text.contains([',', '[']) || is_leap_second(clock) {
             return None;
         }
 
-        // A named zone, as in `[Europe/Paris]`, is not looked up. Without an offset, the time is unknown.
-        let pieces = Pieces::parse(text).ok().filter(|pieces| pieces.time_zone_annotation().is_none())?;
+        let pieces = Pieces::parse(text).ok()?;
         let local = pieces.date().to_datetime(pieces.time().unwrap_or(Time::midnight()));
         let offset = pieces.to_numeric_offset().map(|offset| i128::from(offset.seconds()) * SECOND);
+        if offset.is_some_and(|offset| offset.abs() >= DAY || offset % (60 * SECOND) != 0) {
+            return None;
+        }
+
         Some(Self { local: local.duration_since(EPOCH).as_nanos(), offset })
     }
 
@@ -95,4 +99,21 @@ pub(crate) fn format_fraction(time: i128, digit_count: u32) -> String {
 /// Returns the time that the last of `digit_count` digits after the point stands for. There are at most 9.
 pub(crate) const fn unit(digit_count: u32) -> i128 {
     10_i128.pow(9 - digit_count)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn forms_outside_rfc_3339_are_rejected() {
+        let rests = ["T235960Z", "T23:59:60Z", "T08:00+24:00", "T08:00+01:00:30", " 2030", "T08", "T", "Z"];
+        for rest in rests.into_iter().chain(["T08:00:00,5", "T08:00Z[u-ca=hebrew]", "[UTC]"]) {
+            assert!(WrittenTime::parse(&format!("2016-12-31{rest}")).is_none(), "{rest}");
+        }
+        for text in ["0800", "08", "T08:00", "08:00+01:00", "23:59:60", "2016-12-31T08:00"] {
+            assert_eq!(parse_time_of_day(text), None, "{text}");
+        }
+        assert_eq!(parse_date("2016-12-31T08:00"), None);
+    }
 }

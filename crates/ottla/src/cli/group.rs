@@ -109,9 +109,9 @@ Send rejected records, with their keys and values, to a topic whose name starts 
     },
     /// Reset the offsets of a group.
     ///
-    /// The group must have no members. Offsets outside the log are clamped to its start or end. Unlike
-    /// kafka-consumer-groups.sh, the command acts without --execute; on a terminal, it shows the offsets and
-    /// requests a confirmation first. The output includes the old offsets.
+    /// The group must have no members. An offset before the log's start is moved there, and one beyond its
+    /// end is refused. Unlike kafka-consumer-groups.sh, the command acts without --execute; on a terminal, it
+    /// shows the offsets and requests a confirmation first. The output includes the old offsets.
     #[command(after_help = "\
 Examples:
   ottla group reset billing --all-topics --to-earliest --dry-run
@@ -269,7 +269,9 @@ impl FromStr for Instant {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let millis = text.parse().ok().or_else(|| crate::commands::time::parse_rfc3339(text));
+        // `ottla consume` needs the `@`, because a number is an offset there.
+        let time = text.strip_prefix('@').unwrap_or(text);
+        let millis = time.parse().ok().or_else(|| crate::commands::time::parse_rfc3339(time));
         millis.filter(|&millis| millis >= 0).map(Self).ok_or_else(|| {
             format!("`{text}` is neither a time such as 2026-11-24T08:00:00Z nor milliseconds since 1970")
         })

@@ -20,7 +20,22 @@ pub fn format_rfc3339(millis: i64) -> String {
 /// Parses a date, or a date and time with an optional fraction and an optional offset (UTC by default).
 /// Returns `None` if `text` is invalid. Digits below a millisecond are ignored.
 pub fn parse_rfc3339(text: &str) -> Option<i64> {
-    WrittenTime::parse(text)?.instant().div_euclid(1_000_000).try_into().ok()
+    // The parser is for the fields of records, so it refuses what it would have to round. Here the digits
+    // below a millisecond are cut off first, and a leap second counts as the start of the next minute.
+    let mut text = text.to_owned();
+    if let Some(start) = text.find('.').map(|point| point + 1) {
+        let digit_count = text[start..].bytes().take_while(u8::is_ascii_digit).count();
+        text.drain(start + digit_count.min(3)..start + digit_count);
+    }
+
+    let second = "2026-11-24T08:00".len().."2026-11-24T08:00:00".len();
+    let is_leap_second = text.get(second.clone()) == Some(":60");
+    if is_leap_second {
+        text.replace_range(second, ":59");
+    }
+
+    let millis = i64::try_from(WrittenTime::parse(&text)?.instant() / 1_000_000).ok()?;
+    Some(millis + 1_000 * i64::from(is_leap_second))
 }
 
 #[cfg(test)]
@@ -51,7 +66,7 @@ mod tests {
             assert_eq!(parse_rfc3339(text), Some(951_782_400_000), "{text}");
         }
         assert_eq!(parse_rfc3339("2000-02-28T23:00:00-01:00"), Some(951_782_400_000));
-        assert_eq!(parse_rfc3339("2000-02-29t00:00:00.1239z"), Some(951_782_400_123));
+        assert_eq!(parse_rfc3339("2000-02-28t23:59:60.1239999999z"), Some(951_782_400_123));
 
         // Java's tools also accept these offsets.
         for text in ["2000-02-29T01:00:00.000+01", "2000-02-29T01:00:00.000+0100"] {

@@ -43,9 +43,10 @@ pub fn print(
 
 fn parse(text: &str) -> anyhow::Result<Vec<Row>> {
     let mut rows = Vec::new();
-    for (index, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
+    let lines = text.lines().flat_map(|line| line.split('\r'));
+    for (index, line) in lines.enumerate().filter(|(_, line)| !line.trim().is_empty()) {
         // Each line is read alone, so that a stray quote cannot swallow the lines after it.
-        let mut reader = ReaderBuilder::new().has_headers(false).from_reader(line.trim_start().as_bytes());
+        let mut reader = ReaderBuilder::new().has_headers(false).from_reader(line.as_bytes());
         let row = reader.records().next().and_then(|record| parse_row(&record.ok()?));
         rows.push(
             row.with_context(|| format!("line {} is not [group,]topic,partition,offset: {line}", index + 1))?,
@@ -56,20 +57,19 @@ fn parse(text: &str) -> anyhow::Result<Vec<Row>> {
 
 fn parse_row(record: &StringRecord) -> Option<Row> {
     let fields: Vec<&str> = record.iter().collect();
-    let (group, topic, partition, offset) = match fields[..] {
-        [topic, partition, offset] => (None, topic, partition, offset),
-        [group, topic, partition, offset] => (Some(group), topic, partition, offset),
-        _ => return None,
-    };
+    let (group, last) = fields.split_last_chunk()?;
 
-    let topic = Some(topic.trim()).filter(|topic| !topic.is_empty())?;
-    let partition = partition.trim().parse().ok().filter(|partition| *partition >= 0)?;
-    let offset = offset.trim().parse().ok().filter(|offset| *offset >= 0)?;
-    Some(Row {
-        group: group.map(str::to_owned),
-        partition: TopicPartition::new(topic, partition),
-        offset: Offset(offset),
-    })
+    // CSV takes a quote after a space for text, but these three fields cannot contain one.
+    let [topic, partition, offset] = last.map(|field: &str| field.trim().trim_matches('"'));
+    let partition = partition.parse().ok().filter(|partition| *partition >= 0)?;
+    let offset = offset.parse().ok().filter(|offset| *offset >= 0)?;
+    if topic.is_empty() {
+        return None;
+    }
+
+    // A group whose name has commas and no quotes takes several fields.
+    let group = (!group.is_empty()).then(|| group.join(","));
+    Some(Row { group, partition: TopicPartition::new(topic, partition), offset: Offset(offset) })
 }
 
 #[cfg(test)]
@@ -93,8 +93,20 @@ mod tests {
     }
 
     #[test]
+    fn group_keeps_its_spaces_and_commas() {
+        assert_eq!(parse(" a,b, \"orders\", \"3\", 42").unwrap(), [row(Some(" a,b"))]);
+    }
+
+    #[test]
+    fn every_kind_of_line_break_ends_a_row() {
+        for ending in ["\n", "\r\n", "\r"] {
+            assert_eq!(parse(&format!("orders,3,42{ending}").repeat(3)).unwrap().len(), 3, "{ending:?}");
+        }
+    }
+
+    #[test]
     fn error_names_the_line() {
-        for line in ["orders,3", "orders,x,1", "orders,1,-2", "a,b,orders,3,42", ",3,42", "\"orders,3,42"] {
+        for line in ["orders,3", "orders,x,1", "orders,1,-2", ",3,42", "\"orders,3,42"] {
             let error = parse(&format!("orders,0,0\n\n{line}\n\"orders\",1,1")).unwrap_err().to_string();
             assert!(error.starts_with("line 3 ") && error.ends_with(line), "{error}");
         }
