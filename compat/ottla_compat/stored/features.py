@@ -5,6 +5,7 @@ from typing import Any
 
 from ottla_compat.combinations.sites import eventually
 from ottla_compat.stored.kind import Kind, same
+from ottla_compat.stored.node import Node
 
 RECORD = {"type": "record", "name": "Sale", "fields": [{"name": "id", "type": "long"}]}
 # Subject, type and text. The first two are versions of one subject, which only its level `none` allows.
@@ -14,6 +15,9 @@ SCHEMAS = [
     ("sales-value", "avro", json.dumps(RECORD)),
     ("notes-value", "json", '{"type": "object", "properties": {"size": {"maximum": 1.5}}}'),
     ("money-value", "protobuf", 'syntax = "proto3"; message Money { int64 cents = 1; }'),
+    # Numbers that a 64-bit float would round.
+    ("exact-value", "json", '{"type": "number", "maximum": 0.10000000000000000000001}'),
+    ("rate-value", "avro", '{"type": "double", "ceiling": 123456789012345678901234567890.50}'),
     ("deleted-value", "avro", '"bytes"'),
 ]
 
@@ -42,6 +46,28 @@ class Schemas(Kind):
         return int(
             json.loads(self.node.run(f"schema register {subject} - --type {kind} --json", [text]))["id"]
         )
+
+
+class SchemaMirror(Kind):
+    """The registry of the second cluster, which imports the schemas of the first."""
+
+    since = "7538d4ff"
+
+    def write(self) -> None:
+        self.source.run("mirror start main --topic _schemas --group=")
+        eventually(lambda: self.subjects(self.source), self.subjects(self.node))
+
+    def check(self, facts: None) -> None:
+        subjects = self.subjects(self.node)
+        eventually(lambda: self.subjects(self.source), subjects)
+
+        self.source.run("mirror promote main --yes --quiet-time 1s --wait 60s")
+        added = json.loads(self.source.run("schema register new-value - --type avro --json", ['"int"']))
+        assert added["id"] > max(schema_id for _, schema_id in subjects)
+
+    @staticmethod
+    def subjects(node: Node) -> list[tuple[str, int]]:
+        return sorted((row["subject"], row["id"]) for row in json.loads(node.run("schema list --json")))
 
 
 class Delays(Kind):
@@ -126,7 +152,8 @@ class Mirrors(Kind):
         self.source.run("produce copied", [2])
         eventually(lambda: self.node.values("copied"), ["0", "1", "2"])
 
-        self.node.run("mirror promote source --yes --quiet-time 1s --wait 60s")
+        # The source has the schemas of `SchemaMirror`, which this topic does not use.
+        self.node.run("mirror promote source --yes --quiet-time 1s --wait 60s --accept schemas")
         self.node.run("produce copied", [3])
         same(self.node.run("consume copied --group readers --count 3"), "1\n2\n3\n")
 

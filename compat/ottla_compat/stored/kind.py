@@ -8,7 +8,7 @@ from ottla_compat.stored.node import BUCKET, Node, knows
 
 
 class Nodes:
-    """Two clusters of one node. `main` has all kinds of state, and mirrors `source`."""
+    """Two clusters of one node. `main` has the state. `source` is the other end of its mirrors."""
 
     def __init__(self, binary: str, commit: str | None, clock: dict[str, str], logs: str) -> None:
         self.main = Node("main", binary, commit, clock, logs)
@@ -19,8 +19,9 @@ class Nodes:
     def start(self) -> None:
         for name in ("bucket", "mirrors"):
             (PLACE / name).mkdir(parents=True, exist_ok=True)
-        settings = f"bootstrap.servers={self.source.address}\nmirror.refresh.interval.ms=300\n"
-        (PLACE / "mirrors/source.properties").write_text(settings)
+        for node in (self.main, self.source):
+            settings = f"bootstrap.servers={node.address}\nmirror.refresh.interval.ms=300\n"
+            (PLACE / f"mirrors/{node.name}.properties").write_text(settings)
 
         self.source.start()
         self.main.start()

@@ -18,6 +18,7 @@ KINDS: list[type[Kind]] = [
     groups.GroupOffsets,
     groups.ShareState,
     features.Schemas,
+    features.SchemaMirror,
     features.DeadLetters,
     features.ConditionalAppend,
     features.Mirrors,
