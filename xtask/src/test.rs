@@ -17,7 +17,7 @@ const SUITES: &[Suite] = &[
     Suite::new(
         "tidy",
         5,
-        "dependencies, config table, module rules, tuples, comments, vocabulary",
+        "dependencies, config table, module rules, tuples, the width of comments",
         &["cargo xtask tidy"],
     ),
     Suite::new(

@@ -79,7 +79,7 @@ fn transaction_cannot_commit_after_a_restore_whose_abort_was_rejected() {
     );
 }
 
-/// Reliability.md, fault 18: timeouts use the monotonic clock.
+/// Timeouts use the monotonic clock.
 #[test]
 fn wall_clock_jump_does_not_affect_timeout() {
     for jump in ["clock -3h", "clock 3h"] {

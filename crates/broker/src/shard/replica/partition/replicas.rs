@@ -339,8 +339,9 @@ fn lag_max(config: &BrokerConfig) -> Duration {
 
 /// Returns the adding replicas that do not count toward the required ISR.
 ///
-/// A controller that runs Kafka may count them. It would then keep a replica in the ELR, and could elect it,
-/// while this leader commits records without it. So they count as long as such a controller is registered.
+/// A controller that runs Kafka may count them, and so may one that a rolling upgrade has not reached yet. It
+/// would then keep a replica in the ELR, and could elect it, while this leader commits records without it. So
+/// they count as long as such a controller is registered.
 fn uncounted_replicas(registration: &PartitionRegistration, image: &MetadataImage) -> Vec<BrokerId> {
     let mut controllers = image.cluster.controllers.values();
     let are_all_current = controllers.all(|controller| {
