@@ -27,6 +27,11 @@ pub const SUITES: &[Suite] = &[
         ],
     ),
     long(
+        "sim-small",
+        "simulator: 5,000 seeds of the small profile, whose faults are aimed at marks",
+        &["cargo xtask sim --nodes 3 --small --think-time-factor 5 --seeds 0..5000"],
+    ),
+    long(
         "sim-tiering",
         "simulator: 3,000 seeds of three nodes with tiered storage",
         &["cargo xtask sim --nodes 3 --plain --tiering --think-time-factor 50 --seeds 0..3000"],
@@ -80,6 +85,7 @@ pub const SUITES: &[Suite] = &[
         &[
             "cargo xtask sim --plant all --seeds 0..200",
             "cargo xtask sim --plant all --nodes 3 --seeds 0..200",
+            "cargo xtask sim --plant all --nodes 3 --small --seeds 0..200",
             "cargo xtask sim --plant all --nodes 3 --tiering --seeds 0..200",
             "cargo xtask sim --plant all --nodes 3 --operator --tiering-percent 50 --seeds 0..200",
             "cargo xtask sim --plant all --nodes 3 --mirror --think-time-factor 10 --seeds 0..400",

@@ -15,6 +15,7 @@ PAGE = "docs/guide/troubleshooting.md"
 TESTED_IN_RUST = {
     "delay_checkpoint_unreadable": "queues.rs",
     "delay_stranded": "queues.rs",
+    "election_waiting": "elections.rs",
     "corrupt_log": "explanations.rs",
     "hung_transaction": "monitoring/partitions.rs",
     "mirror_cleanup_held": "mirrors.rs",

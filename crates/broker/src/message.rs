@@ -275,6 +275,11 @@ pub enum NodeMessage {
         /// Each replica's partition, with the directory that it is in.
         replicas: Vec<(PartitionId, DirectoryId)>,
     },
+    /// The logs for which an election by comparison waits.
+    LogsReported {
+        /// Their reports.
+        logs: Vec<ReportedLog>,
+    },
     /// Leaders from an unclean election have recovered their logs, and serve requests.
     LeadersRecovered {
         /// Their partitions.
@@ -304,4 +309,19 @@ pub enum StopOutcome {
     Unrecovered,
     /// A log has failed to close, or its job hangs. Written records may be lost.
     Failed,
+}
+
+/// The report of a candidate's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReportedLog {
+    /// Its partition.
+    pub partition: PartitionId,
+    /// Its log directory.
+    pub directory: DirectoryId,
+    /// The partition's leader epoch, in which it has no leader.
+    pub leader_epoch: ottla_protocol::types::LeaderEpoch,
+    /// The state in which its files were found.
+    pub condition: ottla_metadata::image::LogCondition,
+    /// Its extent.
+    pub report: ottla_metadata::image::LogReport,
 }

@@ -46,6 +46,7 @@ use controller::{Committed, QuorumController, with_context};
 use event_log::EventLog;
 use job::{Work, WorkDone};
 use lifecycle::controller_channel::{self, ControllerChannel, RegistrationInfo};
+use lifecycle::log_reports::LogReports;
 use metadata_log::{QuorumEvent, QuorumJobDone};
 use ottla_metadata::audit::{Operation, Origin};
 use ottla_metadata::config::{BrokerConfig, QuotaWindows, check_startup};
@@ -172,6 +173,7 @@ pub struct Node {
     metadata_dir: PathBuf,
     log_dirs: Vec<LogDirHandle>,
     checkpoints: CheckpointWriter,
+    log_reports: LogReports,
     published: Arc<MetadataImage>,
     /// The authorizer. It gets the ACLs of `published` once that image has reached the high watermark.
     authorizer: Authorizer,
@@ -248,6 +250,7 @@ impl Node {
 
         Self {
             clock: NodeClock::open(trust, identity.node_id, &*disk, &metadata_dir, now),
+            log_reports: LogReports::default(),
             checkpoints: CheckpointWriter::new(Vec::new(), &config.log_manager, 0, now.mono),
             silence_detector: SilenceDetector::new(identity.node_id, boot::lifecycle_config(&config)),
             identity,
@@ -443,6 +446,10 @@ impl Node {
                 self.assign_replicas(&replicas);
                 Ok(())
             }
+            NodeInput::FromShard(NodeMessage::LogsReported { logs }) => {
+                self.log_reports.add(logs);
+                Ok(())
+            }
             NodeInput::FromShard(NodeMessage::LeadersRecovered { partitions }) => {
                 self.leaders_recovered(&partitions);
                 Ok(())
@@ -525,7 +532,8 @@ impl Node {
             Phase::Starting => delayed().min(self.checkpoints.deadline()).min(quorum()),
             Phase::ControlledShutdown(until) => delayed().min(quorum()).min(until),
             Phase::Running => {
-                delayed().min(quorum()).min(self.checkpoints.deadline()).min(self.snapshot_deadline())
+                let own = self.checkpoints.deadline().min(self.snapshot_deadline());
+                delayed().min(quorum()).min(own).min(self.log_reports.deadline())
             }
             // Periodic checkpoints and snapshots end when the shutdown begins.
             Phase::StoppingShards => delayed().min(quorum()),
@@ -1039,6 +1047,9 @@ impl Node {
         ) {
             self.probe_brokers();
             self.run_periodic_tasks();
+            if self.phase == Phase::Running {
+                self.send_log_reports();
+            }
             if self.snapshots.clean_at <= now {
                 self.clean()?;
             }

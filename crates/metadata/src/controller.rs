@@ -54,7 +54,7 @@ use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::metadata_record::MetadataRecord;
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::{BrokerId, Offset, TopicId};
+use ottla_protocol::types::{BrokerId, Offset, PartitionId, TopicId};
 pub use periodic_tasks::ELECTIONS_PER_ROUND_MAX;
 use periodic_tasks::PeriodicTasks;
 pub use producer_ids::PRODUCER_ID_BLOCK_SIZE;
@@ -158,6 +158,8 @@ pub struct Controller {
     /// The brokers that lead only if no other replica can.
     maintenance: NumberSet,
     tasks: PeriodicTasks,
+    /// The partitions whose wait for reports ends with the next round of `tasks`, by an unclean election.
+    overdue_comparisons: Vec<PartitionId>,
     tokens: DelegationTokens,
     /// The time of the next check for entries that must leave the trash.
     next_trash_sweep: Monotonic,
@@ -190,6 +192,7 @@ impl Controller {
             catch_up_offsets,
             maintenance: NumberSet::default(),
             tasks: PeriodicTasks::NONE,
+            overdue_comparisons: Vec::new(),
             tokens: DelegationTokens::new(token_config, &image.delegation_tokens, now.mono),
             next_trash_sweep: if image.trash == TrashImage::default() {
                 Monotonic::NEVER

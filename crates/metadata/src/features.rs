@@ -387,14 +387,19 @@ pub fn feature_by_name(name: &str) -> Option<&'static Feature> {
 /// it.
 pub const OTTLA_VERSION: &str = "ottla.version";
 /// The level of [`OTTLA_VERSION`] from which a controller does not count adding replicas toward the required
-/// ISR. It is the latest level.
+/// ISR.
 pub const OTTLA_VERSION_UNCOUNTED_ADDING: i16 = 2;
+/// The level of [`OTTLA_VERSION`] from which a broker reports its logs for an election by comparison. It is
+/// the latest level.
+pub const OTTLA_VERSION_LOG_REPORTS: i16 = 3;
 /// The feature whose maximum level is a broker's `ottla.failure.detection.ms`. A broker without it is fenced
 /// only when its session expires.
 pub const FAILURE_DETECTION: &str = "ottla.failure.detection.ms";
 /// The feature of a broker that, as a leader, raises the default of `min.insync.replicas` to 2 for three or
 /// more replicas.
 pub const TWO_COPIES: &str = "ottla.two.copies";
+/// The feature of a broker whose static config makes it sync the records of three or more replicas.
+pub const SYNCED_COPIES: &str = "ottla.synced.copies";
 
 /// The inclusive range of levels that a node supports for a feature.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -3,6 +3,7 @@
 //! All parts are persistent maps or `Arc`s, so a clone only increments a few reference counts, and two images
 //! share their unchanged parts. Images only store state; [`crate::controller`] makes the decisions.
 
+mod candidates;
 mod cluster;
 mod configs;
 mod features;
@@ -11,6 +12,7 @@ mod replay;
 mod security;
 mod topics;
 
+pub use candidates::{Candidate, Candidates, LogCondition, LogReport};
 pub use cluster::{
     BrokerEpoch, BrokerRegistration, ClusterImage, ControllerRegistration, Endpoint, SecurityProtocol,
 };

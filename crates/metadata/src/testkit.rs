@@ -24,6 +24,7 @@ use crate::record::MetadataRecord;
 pub const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 
 /// An active controller, and the context of its next request.
+#[derive(Clone)]
 pub struct Scenario {
     /// The controller.
     pub controller: Controller,
@@ -44,12 +45,8 @@ impl Scenario {
 
     /// Like [`Self::new`], with a metadata version and static configs.
     pub fn with_config(brokers: &[i32], metadata_version: MetadataVersion, properties: &str) -> Self {
-        let config = ControllerConfig {
-            node_id: BrokerId(1),
-            cluster_id: CLUSTER_ID.into(),
-            static_config: StaticConfig::from_properties(properties).unwrap().into(),
-            quorum_node_ids: vec![BrokerId(1)],
-        };
+        let static_config = StaticConfig::from_properties(properties).unwrap().into();
+        let config = ControllerConfig { static_config, ..Self::config() };
         let now = Now { wall: Timestamp(1), mono: Monotonic(1) };
         let controller = Controller::new(config, &MetadataImage::default(), now);
         let mut scenario = Self { controller, now, seed: 1, api_version: 7, next_offset: Offset::ZERO };
@@ -82,6 +79,16 @@ impl Scenario {
     /// Returns the image after all replayed records.
     pub fn image(&self) -> &MetadataImage {
         self.controller.image()
+    }
+
+    /// Returns the config of a controller without static configs, such as one that takes over.
+    pub fn config() -> ControllerConfig {
+        ControllerConfig {
+            node_id: BrokerId(1),
+            cluster_id: CLUSTER_ID.into(),
+            static_config: Default::default(),
+            quorum_node_ids: vec![BrokerId(1)],
+        }
     }
 
     /// Replays records at the next offsets, as if they had been appended to the log.

@@ -17,6 +17,7 @@ use std::time::Duration;
 use ottla_metadata::config::mirrors::MirrorState;
 use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::marks::reach;
 use ottla_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
 use ottla_protocol::mirror::MirrorPosition;
 use ottla_protocol::record::BatchHeader;
@@ -314,6 +315,7 @@ impl Partition {
     }
 
     pub fn on_store_failed(&mut self, reason: &str, now: Now) {
+        reach("a mirror's checkpoint fails");
         self.storing = None;
         self.back_off(&format!("cannot use the mirror's state in __consumer_offsets: {reason}"), now);
     }
@@ -406,6 +408,7 @@ impl Partition {
 
     /// Starts a new pass. The chunks that were fetched are still appended.
     pub fn start_over(&mut self) {
+        reach("a mirrored partition starts over");
         self.pass_count = self.pass_count.wrapping_add(1) % (1 << 24);
         self.step = Step::Idle;
         self.source_start = Offset::ZERO;

@@ -15,6 +15,7 @@ pub mod frame;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 pub mod key_hash;
+pub mod marks;
 pub mod message;
 #[expect(clippy::too_many_lines, reason = "generated code, with one line per field or API")]
 pub mod messages;

@@ -179,6 +179,7 @@ pub mod offset_fetch_request;
 pub mod offset_fetch_response;
 pub mod offset_for_leader_epoch_request;
 pub mod offset_for_leader_epoch_response;
+pub mod ottla_candidates;
 pub mod ottla_impersonate_request;
 pub mod ottla_impersonate_response;
 pub mod ottla_query_request;

@@ -1,8 +1,9 @@
 //! Planted bugs that the cluster simulation must detect. Each one violates a guarantee to clients.
 //!
 //! They are active only with the feature `planted-bugs`; without it, [`has_bug`] is `false` at compile time.
-//! A bug applies to the thread that planted it, which is the thread that runs the simulated cluster. This is
-//! the only global state of its kind in the core. It is in the lowest crate so that every crate can use it.
+//! A bug applies to the thread that planted it, which is the thread that runs the simulated cluster. Besides
+//! the marks, this is the only global state in the core. It is in the lowest crate so that every crate can
+//! use it.
 
 /// A planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +57,8 @@ pub enum Bug {
     FetchBeforeSync,
     /// A replica whose log was removed while its broker was down stays eligible to lead.
     TrustMissingLog,
+    /// The last known leader is elected without a comparison of the logs.
+    ElectLastLeader,
     /// Disabling eligible leader replicas also stops updates to the existing ELR sets.
     AbandonElr,
     /// A broker relies on its whole session, although the controller has granted a shorter lease.
@@ -174,6 +177,9 @@ impl Bug {
         Self::UnblockKeyEarly,
         Self::ForgetMissedMove,
     ];
+
+    /// The bugs that need the small profile.
+    pub const SMALL: [Self; 1] = [Self::ElectLastLeader];
 
     /// The bugs that need tiered storage.
     pub const TIERED: [Self; 5] = [

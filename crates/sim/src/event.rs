@@ -94,6 +94,15 @@ pub enum Event {
     Start(usize),
     /// The fault with this number is injected.
     Fault(u32),
+    /// A fault hits a node that has just reached a mark.
+    AimedFault {
+        /// Index of the node.
+        machine: usize,
+        /// The number of the fault.
+        number: u32,
+        /// The generator of its draws.
+        random: crate::random::Random,
+    },
     /// A temporary fault ends.
     FaultEnd(FaultEnd),
     /// The next step of a node replacement is due.

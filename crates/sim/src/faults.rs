@@ -12,7 +12,7 @@ use crate::kernel::{MS, Phase, SECOND};
 use crate::machine::PlannedCrash;
 use crate::network::{CLIENTS, NetworkConditions};
 use crate::parts::Part;
-use crate::workload::TOPICS;
+use crate::workload::standard_topics;
 use crate::world::World;
 
 /// Maximum downtime of a node in an outage, in nanoseconds: long enough for the controller to fence it.
@@ -198,7 +198,11 @@ impl World {
             return;
         }
 
-        sim.after(self.fault_random.range(500 * MS, 12 * SECOND), Event::Fault(number + 1));
+        let interval = match sim.is_small {
+            true => self.fault_random.range(100 * MS, 2 * SECOND),
+            false => self.fault_random.range(500 * MS, 12 * SECOND),
+        };
+        sim.after(interval, Event::Fault(number + 1));
 
         // The generator is split even for a disabled fault, so that the later faults keep their draws.
         let part = Part::Fault(number);
@@ -208,9 +212,48 @@ impl World {
         }
     }
 
-    fn inject_fault(&mut self, part: Part) {
+    /// Injects a fault that is aimed at the node `index`: a kill, a power loss or a slow flush.
+    pub(crate) fn aimed_fault(&mut self, index: usize, number: u32) {
         let sim = Rc::clone(&self.sim);
+        if sim.phase() != Phase::Faults
+            || self.fault_kinds.is_empty()
+            || self.machines[index].process.is_none()
+        {
+            return;
+        }
+        self.forget_repaired_losses();
 
+        let other = (index + 1 + sim.index(self.machines.len().max(2) - 1)) % self.machines.len();
+        let down = || sim.fault_duration(10 * MS, OUTAGE_MAX);
+        let name = match sim.index(4) {
+            0 if self.may_lose_power(index) => {
+                self.crash(index, self.choose_survival(), down());
+                "aimed power loss"
+            }
+            // The node has every record, and the election must prefer it.
+            1 | 2 if other != index && self.may_lose_power(other) => {
+                self.crash(index, CrashMode::ProcessKill, down());
+                self.crash(other, self.choose_survival(), down());
+                self.take_down_others(other);
+                "aimed kill beside a power loss"
+            }
+            3 => {
+                self.machines[index].disk_delay = SECOND;
+                sim.after(sim.range(MS, 2 * SECOND), Event::FaultEnd(FaultEnd::SlowDisk(index)));
+                "aimed slow flush"
+            }
+            _ => {
+                self.crash(index, CrashMode::ProcessKill, down());
+                "aimed kill"
+            }
+        };
+
+        let part = Part::Fault(number);
+        sim.record_part(part, &format!("fault {part} on node {}: {name}", index + 1));
+        *self.faults.entry(name).or_default() += 1;
+    }
+
+    fn forget_repaired_losses(&mut self) {
         // Once the cluster is healthy, every node has recovered the data that it lost, so another node may
         // lose data (see `may_lose_data`).
         if self.unhealthy_reason().is_none() {
@@ -219,6 +262,11 @@ impl World {
                 self.machines[index].has_lost_data = self.has_corruption(index);
             }
         }
+    }
+
+    fn inject_fault(&mut self, part: Part) {
+        let sim = Rc::clone(&self.sim);
+        self.forget_repaired_losses();
 
         let present: Vec<usize> = self.present().map(|(index, _)| index).collect();
         let index = present[sim.index(present.len())];
@@ -237,7 +285,7 @@ impl World {
             }
             ClusterFault::PowerLoss => self.plan_crash(index, self.choose_survival()),
             ClusterFault::Outage => {
-                self.crash(index, self.choose_survival(), sim.range(10 * MS, OUTAGE_MAX));
+                self.crash(index, self.choose_survival(), sim.fault_duration(10 * MS, OUTAGE_MAX));
                 self.take_down_others(index);
             }
             ClusterFault::RemovedReplica => self.plan_replica_removal(index),
@@ -247,18 +295,24 @@ impl World {
             ClusterFault::Pause => {
                 // Short pauses end around the time at which the broker is fenced early.
                 let longest = [3 * SECOND, 20 * SECOND][sim.index(2)];
-                self.machines[index].paused_until = sim.now() + sim.range(50 * MS, longest);
+                self.machines[index].paused_until = sim.now() + sim.fault_duration(50 * MS, longest);
             }
             ClusterFault::FullDisk => {
                 let machine = &mut self.machines[index];
                 machine.disk.set_capacity(machine.disk.space_used() + sim.range(0, 20_000));
                 machine.has_disk_fault = true;
-                sim.after(sim.range(SECOND, 15 * SECOND), Event::FaultEnd(FaultEnd::DiskFull(index)));
+                sim.after(
+                    sim.fault_duration(SECOND, 15 * SECOND),
+                    Event::FaultEnd(FaultEnd::DiskFull(index)),
+                );
             }
             ClusterFault::DiskError => self.fail_disk(index),
             ClusterFault::SlowDisk => {
                 self.machines[index].disk_delay = [50 * MS, SECOND, 20 * SECOND][sim.index(3)];
-                sim.after(sim.range(SECOND, 15 * SECOND), Event::FaultEnd(FaultEnd::SlowDisk(index)));
+                sim.after(
+                    sim.fault_duration(SECOND, 15 * SECOND),
+                    Event::FaultEnd(FaultEnd::SlowDisk(index)),
+                );
             }
             ClusterFault::ColdCache => self.machines[index].disk.evict(),
             ClusterFault::ClockJump => self.jump_clock(index),
@@ -294,7 +348,9 @@ impl World {
             cluster_fault = ClusterFault::Replacement;
         }
 
-        if cluster_fault.may_lose_data() && !self.may_lose_data(index) {
+        let is_power_loss = matches!(cluster_fault, ClusterFault::PowerLoss | ClusterFault::Outage);
+        let is_allowed = if is_power_loss { self.may_lose_power(index) } else { self.may_lose_data(index) };
+        if cluster_fault.may_lose_data() && !is_allowed {
             cluster_fault = ClusterFault::Kill;
         }
         if cluster_fault == ClusterFault::Mistake && !self.may_make_mistake(index) {
@@ -317,6 +373,16 @@ impl World {
         let mut others = self.present().filter(|(other, _)| *other != index);
         !self.is_disabling_elr()
             && others.all(|(_, machine)| !machine.has_lost_data && !machine.may_lose_data_soon())
+    }
+
+    /// Like [`Self::may_lose_data`], for a power loss. Synced records survive one on all nodes at once,
+    /// unless another fault destroys their copies.
+    fn may_lose_power(&self, index: usize) -> bool {
+        let destroys_copies = |kind: &ClusterFault| {
+            kind.may_lose_data() && !matches!(kind, ClusterFault::PowerLoss | ClusterFault::Outage)
+        };
+        let is_all_synced = self.sim.is_small && self.sim.scenario.has_two_copies && !self.is_disabling_elr();
+        self.may_lose_data(index) || (is_all_synced && !self.fault_kinds.iter().any(destroys_copies))
     }
 
     fn choose_survival(&self) -> CrashMode {
@@ -342,7 +408,7 @@ impl World {
             if sim.chance(250) {
                 self.machines[other].stop(&sim);
             } else {
-                self.crash(other, CrashMode::ProcessKill, sim.range(10 * MS, OUTAGE_MAX));
+                self.crash(other, CrashMode::ProcessKill, sim.fault_duration(10 * MS, OUTAGE_MAX));
             }
         }
     }
@@ -350,7 +416,8 @@ impl World {
     /// Takes a node down and schedules the removal of one of its replicas before it restarts.
     fn plan_replica_removal(&mut self, index: usize) {
         let sim = Rc::clone(&self.sim);
-        let (topic, partitions) = TOPICS[sim.index(TOPICS.len())];
+        let topics = standard_topics(&sim);
+        let (topic, partitions) = topics[sim.index(topics.len())];
         let directory = self.machines[index].replica_dir(topic, sim.index(partitions as usize) as i32);
         let trash_dir = self.choose_trash_dir(index);
         let removes_from_trash = trash_dir.is_some() && sim.chance(400);
@@ -359,7 +426,7 @@ impl World {
         if sim.chance(400) {
             self.machines[index].stop(&sim);
         } else {
-            self.crash(index, CrashMode::ProcessKill, sim.range(10 * MS, 3 * SECOND));
+            self.crash(index, CrashMode::ProcessKill, sim.fault_duration(10 * MS, 3 * SECOND));
         }
         self.take_down_others(index);
     }
@@ -398,7 +465,8 @@ impl World {
     /// Isolates a node from all or some of the others, in one or both directions.
     fn partition_network(&self, index: usize) {
         let sim = &self.sim;
-        let until = sim.now() + [SECOND, 5 * SECOND, 25 * SECOND][sim.index(3)] + sim.range(0, SECOND);
+        let duration = [SECOND, 5 * SECOND, 25 * SECOND][sim.index(3)] + sim.range(0, SECOND);
+        let until = sim.now() + sim.shortened(duration);
 
         // The node loses the other nodes and the clients, or only the other nodes, or a single one of all
         // those.
@@ -430,7 +498,7 @@ impl World {
 
     fn degrade_network(&self, conditions: NetworkConditions) {
         self.sim.network.borrow_mut().conditions = conditions;
-        self.sim.after(self.sim.range(SECOND, 20 * SECOND), Event::FaultEnd(FaultEnd::Network));
+        self.sim.after(self.sim.fault_duration(SECOND, 20 * SECOND), Event::FaultEnd(FaultEnd::Network));
     }
 
     /// Schedules a crash for one of the node's next disk operations, so that it can interrupt a write.
@@ -441,7 +509,7 @@ impl World {
         let operation = machine.disk.operations() + 1 + sim.range(0, ahead);
         machine.disk.lose_power_at(operation, sim.index(400));
         machine.planned_crash =
-            Some(PlannedCrash { operation, survival, down: sim.range(10 * MS, 8 * SECOND) });
+            Some(PlannedCrash { operation, survival, down: sim.fault_duration(10 * MS, 8 * SECOND) });
     }
 
     fn fail_disk(&mut self, index: usize) {

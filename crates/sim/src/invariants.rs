@@ -277,8 +277,11 @@ fn log_partition_changes(sim: &Sim, before: Option<&MetadataImage>, image: &Meta
                 let ids =
                     |ids: &[BrokerId]| ids.iter().map(BrokerId::to_string).collect::<Vec<_>>().join(",");
                 sim.log(|| {
+                    let members = &partition.candidates.members;
+                    let candidates =
+                        if members.is_empty() { String::new() } else { format!(", {:?}", partition.candidates) };
                     format!(
-                        "at {} {}-{index} has leader {leader} in epoch {epoch}, in sync {}, eligible {}, of {}",
+                        "at {} {}-{index} has leader {leader} in epoch {epoch}, in sync {}, eligible {}, of {}{candidates}",
                         image.provenance.last_contained_offset,
                         topic.name,
                         ids(isr),

@@ -105,6 +105,8 @@ pub struct Kernel {
     pub has_mirror: bool,
     /// Whether the seed has drawn its features, so that it runs all of their clients that are enabled.
     pub has_combination: bool,
+    /// Whether the run has the small profile.
+    pub is_small: bool,
     /// The optional features of the run.
     pub scenario: Scenario,
     /// The brokers that are being drained. Only the balancer avoids them: with a cordon in the metadata, a
@@ -154,6 +156,7 @@ impl Kernel {
             has_operator: options.has_operator,
             has_mirror: options.has_mirror,
             has_combination: options.draws_combination,
+            is_small: options.is_small,
             scenario: Scenario::choose(seed, options),
             cordoned: RefCell::default(),
             parts: RefCell::default(),
@@ -260,6 +263,19 @@ impl Kernel {
     #[must_use]
     pub fn range(&self, low: u64, high: u64) -> u64 {
         self.random(|random| random.range(low, high))
+    }
+
+    /// Returns the duration of a fault, which is in `low..high`. In the small profile it is a quarter of
+    /// that.
+    #[must_use]
+    pub fn fault_duration(&self, low: u64, high: u64) -> u64 {
+        self.shortened(self.range(low, high))
+    }
+
+    /// Returns `duration`, or a quarter of it in the small profile, whose timeouts are shorter too.
+    #[must_use]
+    pub const fn shortened(&self, duration: u64) -> u64 {
+        if self.is_small { duration / 4 } else { duration }
     }
 
     /// Returns a random index below `count`.

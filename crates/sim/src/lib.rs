@@ -22,6 +22,7 @@ pub mod history;
 pub mod invariants;
 pub mod kernel;
 pub mod machine;
+pub mod marks;
 mod metadata_flip;
 mod minimize;
 mod moves;

@@ -40,6 +40,17 @@ const FILES_MAX: usize = 24;
 /// The log directories. Only some runs have the second.
 pub const LOG_DIRS: [&str; 2] = ["/data", "/data2"];
 
+/// The short timeouts and intervals of the small profile.
+const SMALL_CONFIGS: [(&str, &str); 7] = [
+    ("broker.heartbeat.interval.ms", "500"),
+    ("broker.session.timeout.ms", "2500"),
+    ("replica.fetch.wait.max.ms", "500"),
+    ("replica.lag.time.max.ms", "3000"),
+    ("log.initial.task.delay.ms", "0"),
+    ("log.retention.check.interval.ms", "500"),
+    ("log.segment.delete.delay.ms", "500"),
+];
+
 /// Number of controllers in a cluster.
 pub const VOTERS_MAX: usize = 3;
 
@@ -253,6 +264,9 @@ impl Machine {
         // (docs/design/recovery.md#clocks).
         self.wall_error = self.wall_error.max(-COMMON_ERROR_MAX);
         self.mount_volumes();
+        if sim.scenario.has_new_mounts {
+            self.disk.remount();
+        }
         self.disk.set_time(self.wall(sim));
         let now = Now { wall: self.wall(sim), mono: Monotonic(0) };
 
@@ -434,6 +448,13 @@ impl Machine {
         if let Some(tiered) = sim.tiering.as_ref().map(|tiering| tiering.config.broker_configs()) {
             configs.retain(|(key, _)| tiered.iter().all(|(replaced, _)| replaced != key));
             configs.extend(tiered);
+        }
+        if sim.scenario.has_two_copies {
+            configs.push(("ottla.two.copies.enable", text("true")));
+        }
+        if sim.is_small {
+            configs.retain(|(key, _)| SMALL_CONFIGS.iter().all(|(replaced, _)| replaced != key));
+            configs.extend(SMALL_CONFIGS.map(|(key, value)| (key, text(value))));
         }
         if sim.has_mirror {
             // A late lookup of a deleted copy would create a topic that is in the way of the next copy.

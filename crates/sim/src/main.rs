@@ -58,6 +58,10 @@ struct Arguments {
     /// `--operator`, `--mirror` and `--force` draw none either.
     #[arg(long)]
     plain: bool,
+    /// Run the small profile: only producers, few partitions, tiny segments, short timeouts, a fault every
+    /// second, and faults that are aimed at marks.
+    #[arg(long, conflicts_with_all = ["operator", "mirror", "tiering", "table", "force", "regressions"])]
+    small: bool,
     /// Run one seed and print its trace.
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
@@ -82,8 +86,8 @@ struct Arguments {
     #[arg(long, num_args = 0..=1, default_missing_value = "info")]
     logs: Option<String>,
     /// Plant a bug, or `all` bugs one at a time, and print the first seed that finds it. Fails if no seed
-    /// does. `--operator`, `--tiering`, `--table` and `--mirror` select the bugs that need them; the others
-    /// run without.
+    /// does. `--small`, `--operator`, `--tiering`, `--table` and `--mirror` select the bugs that need them;
+    /// the others run without.
     #[cfg(feature = "planted-bugs")]
     #[arg(long)]
     plant: Option<String>,
@@ -108,6 +112,7 @@ impl Arguments {
             has_mirror: self.mirror,
             forced_fault: self.force,
             only: self.only,
+            is_small: self.small,
             draws_combination: false,
         };
         RunOptions { draws_combination: options.may_draw_combination() && !self.plain, ..options }
@@ -147,6 +152,7 @@ fn plant(name: &str, options: RunOptions, seeds: (u64, u64)) -> bool {
     let table_percent = if options.table_percent == 100 { 100 } else { 0 };
     let options = RunOptions { draws_combination: false, table_percent, ..options };
     let (bugs, options) = match options {
+        RunOptions { is_small: true, .. } => (&Bug::SMALL[..], options),
         RunOptions { table_percent: 100, .. } => (&Bug::TABLES[..], options),
         RunOptions { has_mirror: true, .. } => (&Bug::MIRRORED[..], options),
         RunOptions { has_operator: true, .. } => (&Bug::OPERATED[..], options),
@@ -228,6 +234,7 @@ struct Totals {
     deterministic: u64,
     faults: BTreeMap<&'static str, u64>,
     operations: BTreeMap<&'static str, u64>,
+    marks: BTreeMap<&'static str, u64>,
 }
 
 impl Totals {
@@ -235,9 +242,11 @@ impl Totals {
         self.seeds += 1;
         self.virtual_time += outcome.virtual_time;
         self.events += outcome.events;
-        for (sums, counts) in
-            [(&mut self.faults, &outcome.faults), (&mut self.operations, &outcome.operations)]
-        {
+        for (sums, counts) in [
+            (&mut self.faults, &outcome.faults),
+            (&mut self.operations, &outcome.operations),
+            (&mut self.marks, &outcome.marks),
+        ] {
             for (name, count) in counts {
                 *sums.entry(name).or_default() += count;
             }
@@ -258,6 +267,18 @@ impl Totals {
         self.faults.iter().for_each(|(name, count)| println!("  {count:>9} {name}"));
         println!("operations:");
         self.operations.iter().for_each(|(name, count)| println!("  {count:>9} {name}"));
+        println!("marks:");
+        self.marks.iter().for_each(|(name, count)| println!("  {count:>9} {name}"));
+
+        let all = ottla_sim::marks::in_source().expect("the simulator runs in its checkout");
+        println!("marks that were never reached:");
+        all.iter()
+            .filter(|name| !self.marks.contains_key(name.as_str()))
+            .for_each(|name| println!("  {name}"));
+
+        let cpu_time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+        let cpu_minutes = (cpu_time.tv_sec as f64 + cpu_time.tv_nsec as f64 / 1e9) / 60.0;
+        println!("{cpu_minutes:.1} CPU-minutes, {:.0} seeds per CPU-minute", self.seeds as f64 / cpu_minutes);
     }
 }
 

@@ -14,6 +14,7 @@ use std::rc::Rc;
 use copies::Copies;
 use disaster::Disaster;
 use mistakes::Mistake;
+use ottla_metadata::image::LogCondition;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
 use ottla_protocol::collect::CollectTree;
@@ -188,7 +189,10 @@ impl World {
 
         for topic in image.topics.iter() {
             let stranded = topic.partitions.iter().filter(|(_, state)| {
-                state.isr.is_empty() && state.elr.is_empty() && state.last_known_elr.is_empty()
+                let is_lost =
+                    |id| state.candidates.get(id).is_some_and(|it| it.condition == LogCondition::Lost);
+                let has_no_heir = state.last_known_elr.iter().copied().all(is_lost);
+                state.isr.is_empty() && state.elr.is_empty() && has_no_heir
             });
             let partitions: Vec<_> = stranded.map(|(index, _)| *index).collect();
             if !partitions.is_empty() {

@@ -22,6 +22,10 @@ pub struct Scenario {
     pub has_second_log_dir: bool,
     /// Whether a follower's fetch waits for seconds, so that its silence does not reveal a short pause.
     pub has_long_fetch_wait: bool,
+    /// Whether each start of a broker mounts its disk again, as a container and the systemd unit do.
+    pub has_new_mounts: bool,
+    /// Whether `ottla.two.copies.enable` is on, as it is without a Kafka configuration.
+    pub has_two_copies: bool,
 }
 
 impl Scenario {
@@ -39,7 +43,22 @@ impl Scenario {
         let has_moves = (random.chance(250) && !options.has_mirror) || is_forced(&MOVE_FAULTS);
         let has_second_log_dir = random.chance(500) && has_moves;
         let has_long_fetch_wait = random.chance(400);
-        Self { has_corruption, has_moves, has_second_log_dir, has_long_fetch_wait }
+        let has_new_mounts = random.chance(400);
+        let has_two_copies = random.chance(300);
+
+        let drawn = Self {
+            has_corruption,
+            has_moves,
+            has_second_log_dir,
+            has_long_fetch_wait,
+            has_new_mounts,
+            has_two_copies,
+        };
+        if options.is_small {
+            // Corruption waits for a healthy cluster, and moves take long.
+            return Self { has_new_mounts, has_two_copies, ..Self::default() };
+        }
+        drawn
     }
 
     /// Adds the scenario's faults to `kinds`, so often that most of its runs get each of them.

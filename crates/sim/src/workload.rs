@@ -24,6 +24,7 @@ mod archive;
 pub mod audit_log;
 mod auditor;
 mod balancer;
+mod briefs;
 mod churn;
 mod classic_member;
 mod compacted;
@@ -84,6 +85,11 @@ pub const PIPELINE_GROUP: &str = "pipeline";
 pub const TOPICS: [(&str, i32); 4] =
     [(EVENTS, EVENTS_PARTITIONS), (TRANSFERS, 3), (ORDERS, 2), (INVOICES, 2)];
 
+/// Returns [`TOPICS`], or in the small profile only [`EVENTS`].
+pub fn standard_topics(sim: &Kernel) -> &'static [(&'static str, i32)] {
+    if sim.is_small { &TOPICS[..1] } else { &TOPICS }
+}
+
 /// Returns the name and partition count of the audited topics that must keep all their records. The target of
 /// a mirror has none: its topics are compared with their sources instead.
 pub fn permanent_topics(sim: &Kernel) -> Vec<(&'static str, i32)> {
@@ -91,7 +97,7 @@ pub fn permanent_topics(sim: &Kernel) -> Vec<(&'static str, i32)> {
         return Vec::new();
     }
 
-    let mut topics = TOPICS.to_vec();
+    let mut topics = standard_topics(sim).to_vec();
     if sim.scenario.has_moves {
         topics.push((PARCELS, PARCELS_PARTITIONS));
     }
@@ -217,7 +223,8 @@ async fn create_topics(context: &ClientContext) {
     // A hole, which a lost segment leaves, needs a log of at least three segments. So they roll sooner in a
     // run with corruption.
     let roll_max = if context.sim.scenario.has_corruption { 10_000 } else { 40_000 };
-    let roll = context.sim.range(4_000, roll_max).to_string();
+    let roll = context.sim.range(4_000, roll_max);
+    let roll = if context.sim.is_small { roll / 20 } else { roll }.to_string();
     for (name, partitions) in permanent_topics(&context.sim) {
         create_topic(&mut client, name, partitions, &[("segment.ms", &roll)]).await;
     }
@@ -358,6 +365,9 @@ fn start_producers(context: &ClientContext) {
         }
     }
 
+    if sim.is_small {
+        sim.spawn("briefs", briefs::run(context.clone()));
+    }
     if sim.scenario.has_moves {
         for partition in 0..PARCELS_PARTITIONS {
             let run = producer::run(context.clone(), Guarantee::ExactlyOnce, PARCELS, partition);

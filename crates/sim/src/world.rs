@@ -16,11 +16,12 @@ use crate::history::{ClientContext, History, Violation};
 use crate::invariants::InvariantChecker;
 use crate::kernel::{Kernel, MICRO, MS, Phase, SECOND, Sim};
 use crate::machine::{ClusterConfig, DesiredState, Machine, Quorum, VOTERS_MAX, log_dirs};
+use crate::marks::Marks;
 use crate::metadata_flip::MetadataFlip;
 use crate::moves::check_reassignments;
 use crate::network::{Caller, Frame, LinkId, NetworkConditions, RequestError};
 use crate::operator::Operator;
-use crate::parts::{Part, Parts};
+use crate::parts::{Clients, Part, Parts};
 use crate::pause::StaleLeader;
 use crate::process::{Exit, Message, Process};
 use crate::random::Random;
@@ -49,6 +50,8 @@ pub struct Outcome {
     pub parts: Vec<(Part, String)>,
     /// Number of completed workload operations, by kind.
     pub operations: BTreeMap<&'static str, u64>,
+    /// Number of times that each mark was reached.
+    pub marks: BTreeMap<&'static str, u64>,
     /// Hash of the trace. The same seed gives the same hash.
     pub hash: u64,
     /// The first violated invariant, if any.
@@ -78,6 +81,7 @@ pub struct World {
     pub(crate) tiering: Option<TieringState>,
     pub(crate) trash: TrashChecker,
     pub(crate) operator: Operator,
+    pub(crate) marks: Marks,
     /// Number of events handled.
     events: u64,
     /// The time from which the timeout of the current phase counts, or 0.
@@ -106,6 +110,9 @@ pub struct RunOptions {
     /// Whether the seed draws its own combination of features, including `has_operator` and `has_mirror`.
     /// That needs three nodes.
     pub draws_combination: bool,
+    /// Whether the run has the small profile: only producers, few partitions, tiny segments, short timeouts,
+    /// a fault every second, and faults that are aimed at marks.
+    pub is_small: bool,
     /// The kind of half of the faults, in a cluster of at least three nodes.
     pub forced_fault: Option<ClusterFault>,
     /// The enabled faults and client kinds.
@@ -124,6 +131,7 @@ impl RunOptions {
         has_operator: false,
         has_mirror: false,
         draws_combination: false,
+        is_small: false,
         forced_fault: None,
         only: Parts::ALL,
     };
@@ -134,7 +142,8 @@ impl RunOptions {
     /// then draws combinations by default.
     #[must_use]
     pub const fn may_draw_combination(self) -> bool {
-        self.nodes == VOTERS_MAX && !self.has_operator && !self.has_mirror && self.forced_fault.is_none()
+        let has_kind = self.has_operator || self.has_mirror || self.is_small || self.forced_fault.is_some();
+        self.nodes == VOTERS_MAX && !has_kind
     }
 
     /// Returns the command line that runs `seed` with these options.
@@ -150,6 +159,7 @@ impl RunOptions {
             has_operator,
             has_mirror,
             draws_combination,
+            is_small,
             forced_fault,
             only,
         } = self;
@@ -181,7 +191,8 @@ impl RunOptions {
             percent => format!(" --table-percent {percent}"),
         };
 
-        let features = format!("{acls}{tiering}{table}{operator}{mirror}{plain}");
+        let small = if is_small { " --small" } else { "" };
+        let features = format!("{acls}{tiering}{table}{operator}{mirror}{plain}{small}");
         format!("cargo xtask sim --nodes {nodes} {factor}{faults}{features} --seed {seed}{only}")
     }
 }
@@ -193,16 +204,23 @@ pub fn run(options: RunOptions, seed: u64, is_verbose: bool) -> Outcome {
     reports::clear();
 
     let options = if options.draws_combination { combination::draw(options, seed) } else { options };
+    let options = if options.is_small { small_profile(options) } else { options };
     if options.has_mirror {
         return crate::two_clusters::run(options, seed, is_verbose);
     }
 
     let mut world = World::new(options, seed, is_verbose);
     let result = std::panic::catch_unwind(AssertUnwindSafe(|| {
-        world.begin(|sim| sim.range(40 * SECOND, 100 * SECOND));
+        world.begin(|sim| sim.fault_duration(40 * SECOND, 100 * SECOND));
         while world.settle() && world.step() {}
     }));
     world.finish(seed, result)
+}
+
+/// Returns `options` without the clients and features that the small profile leaves out.
+fn small_profile(options: RunOptions) -> RunOptions {
+    let only = options.only.with_clients(&[Clients::Producers]);
+    RunOptions { only, authorizer_percent: 0, tiering_percent: 0, table_percent: 0, ..options }
 }
 
 impl World {
@@ -242,6 +260,7 @@ impl World {
             faults,
             parts: sim.parts.take(),
             operations: std::mem::take(&mut history.operations),
+            marks: std::mem::take(&mut self.marks.counts),
             hash: sim.hash(),
             violation: history.violation.take(),
         }
@@ -273,7 +292,8 @@ impl World {
         };
 
         // In a quarter of the suitable seeds, one of the first five faults is the replacement of a node.
-        let replaces_node = sim.nodes() >= VOTERS_MAX && !sim.has_operator && sim.chance(250);
+        let replaces_node =
+            sim.nodes() >= VOTERS_MAX && !sim.has_operator && !sim.is_small && sim.chance(250);
         let replacing_fault = if replaces_node { Some(sim.index(5) as u32) } else { None };
         if replacing_fault.is_some() {
             cluster_config.quorum = [Quorum::Static, Quorum::Dynamic, Quorum::AutoJoin][sim.index(3)];
@@ -328,6 +348,7 @@ impl World {
         Self {
             trash: TrashChecker::default(),
             operator: Operator::default(),
+            marks: Marks::new(seed),
             events: 0,
             entered: 0,
             tiering: sim.tiering.as_ref().map(|_| TieringState::new(sim.random(Random::split))),
@@ -362,7 +383,7 @@ impl World {
         }
 
         let fault_duration = fault_duration(&sim);
-        sim.after(sim.range(4 * SECOND, 10 * SECOND), Event::Fault(0));
+        sim.after(sim.range(4 * SECOND, if sim.is_small { 5 } else { 10 } * SECOND), Event::Fault(0));
         sim.after(fault_duration, Event::NextPhase);
     }
 
@@ -380,11 +401,13 @@ impl World {
             self.entered = self.entered.max(self.context.history().drained_at);
 
             match sim.phase() {
-                // A late request would change the logs during the audit.
+                // A late request would change the logs during the audit. The small profile heals only
+                // briefly, so a deposed leader could still serve the auditor an old high watermark.
                 Phase::Finishing
                     if !sim.has_unfinished()
                         && sim.now() > sim.network.borrow().all_arrived_at
-                        && self.unfinished_operation().is_none() =>
+                        && self.unfinished_operation().is_none()
+                        && (!sim.is_small || self.is_healthy()) =>
                 {
                     sim.enter(Phase::Audit);
                     self.entered = sim.now();
@@ -520,6 +543,9 @@ impl World {
             }
             Event::Start(machine) => self.start(machine),
             Event::Fault(number) => self.fault(number),
+            Event::AimedFault { machine, number, random } => {
+                sim.with_random(random, || self.aimed_fault(machine, number));
+            }
             Event::FaultEnd(fault_end) => self.end_fault(fault_end),
             Event::Replace => self.replace(),
             Event::Repair => self.check_repair(),
@@ -530,7 +556,7 @@ impl World {
                 Phase::Faults => {
                     sim.enter(Phase::Healed);
                     self.heal();
-                    sim.after(15 * SECOND, Event::NextPhase);
+                    sim.after(sim.shortened(15 * SECOND), Event::NextPhase);
                 }
                 _ => sim.enter(Phase::Finishing),
             },
@@ -781,8 +807,9 @@ impl World {
         self.after_disk_work(index);
     }
 
-    /// Checks the trash, and handles a planned crash or a process exit that the preceding work has triggered.
+    /// Checks the trash, and handles the marks, the planned crash or the exit of the preceding work.
     fn after_disk_work(&mut self, index: usize) {
+        self.collect_marks(index);
         self.check_trash(index);
 
         let machine = &mut self.machines[index];
@@ -800,7 +827,7 @@ impl World {
                 self.crash(index, CrashMode::ProcessKill, 200 * MS);
             }
             Some(Exit::PowerLoss) => {
-                let down = self.sim.range(10 * MS, 8 * SECOND);
+                let down = self.sim.fault_duration(10 * MS, 8 * SECOND);
                 self.crash(index, CrashMode::LoseUnsynced, down);
             }
             Some(Exit::Failed(reason)) => {

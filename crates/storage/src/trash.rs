@@ -7,6 +7,7 @@
 
 use std::path::{Path, PathBuf};
 
+use ottla_protocol::marks::reach;
 use ottla_protocol::types::{Offset, TopicId, TopicPartition, Uuid};
 
 use crate::error::StorageError;
@@ -140,6 +141,7 @@ pub fn erase(
     _: CommittedDeletion,
     unique_id: Uuid,
 ) -> Result<Unlink, StorageError> {
+    reach("a directory in the trash is erased");
     let name =
         ReplicaDirName::suffixed(TopicPartition::new(ERASED_TOPIC, 0), ReplicaDirKind::Delete, unique_id);
     let erased = dir.with_file_name(name.as_str());

@@ -9,7 +9,7 @@ use super::SUITES;
 
 /// The suites of the simulator, without those that only add seeds.
 const SIMULATIONS: &str =
-    "sim sim-tiering sim-operator sim-mirror sim-tables sim-combinations sim-load planted-bugs";
+    "sim sim-small sim-tiering sim-operator sim-mirror sim-tables sim-combinations sim-load planted-bugs";
 
 /// The suites that run Apache Kafka's own tests.
 const KAFKA_TESTS: &str =

@@ -9,6 +9,7 @@
 
 pub(super) mod controller_channel;
 mod directories;
+pub(super) mod log_reports;
 pub(super) mod registration;
 mod replacement;
 mod shutdown;

@@ -260,7 +260,7 @@ fn registered_endpoints(image: &MetadataImage, node_id: BrokerId) -> Option<Vec<
 }
 
 /// Returns the names of the partitions whose electable replicas are all in `lost`. Those are the ISR and the
-/// ELR, or the last known ELR if both are empty.
+/// ELR, or the last known ELR and the candidates if both are empty.
 fn stranded_partitions(image: &MetadataImage, lost: &[BrokerId]) -> Vec<String> {
     let mut names = Vec::new();
     for topic in image.topics.iter() {
@@ -268,6 +268,7 @@ fn stranded_partitions(image: &MetadataImage, lost: &[BrokerId]) -> Vec<String> 
             let mut electable: Vec<_> = partition.isr.iter().chain(&partition.elr).collect();
             if electable.is_empty() {
                 electable.extend(partition.last_known_elr.iter());
+                electable.extend(partition.candidates.members.iter().map(|candidate| &candidate.id));
             }
 
             if electable.into_iter().all(|id| lost.contains(id)) {

@@ -35,7 +35,7 @@ use super::{Controller, Outcome, RequestContext};
 use crate::api_error::ApiError;
 use crate::config::{ConfigValue, broker_def};
 use crate::features::{METADATA_VERSION, VersionRange};
-use crate::image::{BrokerEpoch, BrokerRegistration};
+use crate::image::{BrokerEpoch, BrokerRegistration, PartitionRegistration};
 
 /// The state of a broker as the controller sees it (Kafka `BrokerControlState`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -228,15 +228,22 @@ impl Controller {
         if has_bug(Bug::TrustUncleanReplicas) {
             return Vec::new();
         }
+        let has_reported = |partition: &PartitionRegistration| {
+            partition.candidates.get(id).is_some_and(|candidate| candidate.report.is_some())
+        };
+        let restart = BrokerTransition { restarted: Some(id), ..Default::default() };
+
         // This applies even if ELR is disabled, because an ELR from before that can still elect a leader.
         if !is_clean && (self.latest.features.is_elr_enabled() || !has_bug(Bug::AbandonElr)) {
-            let transition = BrokerTransition { unclean_shutdown: Some(id), ..Default::default() };
+            let transition = BrokerTransition { unclean_shutdown: Some(id), ..restart };
             return self.leader_and_isr_updates(transition, |_, partition| {
-                partition.isr.contains(&id) || partition.elr.contains(&id)
+                partition.isr.contains(&id) || partition.elr.contains(&id) || has_reported(partition)
             });
         }
-        let transition = BrokerTransition { removed: Some(id), ..Default::default() };
-        self.leader_and_isr_updates(transition, |_, partition| partition.isr.contains(&id))
+        let transition = BrokerTransition { removed: Some(id), ..restart };
+        self.leader_and_isr_updates(transition, |_, partition| {
+            partition.isr.contains(&id) || has_reported(partition)
+        })
     }
 
     /// Returns the records for the first registration of a broker whose ISRs were imported from ZooKeeper.
@@ -484,9 +491,12 @@ impl Controller {
         };
 
         // Any later broker may register with this id, so it must not stay eligible to lead.
-        let transition = BrokerTransition { unclean_shutdown: Some(id), ..Default::default() };
+        let transition =
+            BrokerTransition { unclean_shutdown: Some(id), unregistered: Some(id), ..Default::default() };
         let mut records = self.leader_and_isr_updates(transition, |_, partition| {
-            partition.isr.contains(&id) || partition.elr.contains(&id)
+            partition.isr.contains(&id)
+                || partition.elr.contains(&id)
+                || partition.candidates.get(id).is_some()
         });
 
         records.extend(self.forget_broker(broker));

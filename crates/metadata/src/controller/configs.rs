@@ -342,6 +342,7 @@ impl Controller {
                     partition_id: *index,
                     topic_id: topic.id.0,
                     leader: partition.leader.0,
+                    ottla_candidates: partition.candidates.to_field(),
                     ..Default::default()
                 };
                 records.push(record.into());
@@ -596,6 +597,7 @@ impl Controller {
                     topic_id: topic.id.0,
                     eligible_leader_replicas: ids(&partition.elr),
                     last_known_elr: ids(&partition.last_known_elr),
+                    ottla_candidates: partition.candidates.to_field(),
                     ..Default::default()
                 })
             })

@@ -5,15 +5,16 @@
 use std::collections::BTreeSet;
 
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
+use ottla_protocol::messages::assign_replicas_to_dirs_request::{self, AssignReplicasToDirsRequest};
 use ottla_protocol::messages::assign_replicas_to_dirs_response::{
     AssignReplicasToDirsResponse, DirectoryData, PartitionData, TopicData,
 };
 use ottla_protocol::messages::metadata_record::MetadataRecord;
-use ottla_protocol::types::{BrokerId, DirectoryId, PartitionId, TopicId};
+use ottla_protocol::types::{BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionId, TopicId};
 
 use super::leadership::BrokerTransition;
 use super::{Controller, Outcome};
+use crate::image::{LogCondition, LogReport};
 
 impl Controller {
     /// Handles an AssignReplicasToDirs request. A replica that is assigned to an offline directory leaves the
@@ -53,16 +54,19 @@ impl Controller {
                         PartitionId { topic_id: TopicId(topic.topic_id), partition: partition_index };
 
                     // A second record would be based on a state that the first one has replaced.
-                    let assigned = if seen.insert(partition) {
-                        self.assign_replica(id, directory, partition)
-                    } else {
+                    let is_report = listed.ottla_end_offset >= 0;
+                    let assigned = if !seen.insert(partition) {
                         Err(ErrorCode::INVALID_REQUEST)
+                    } else if is_report {
+                        Ok(self.report_log(id, partition, listed))
+                    } else {
+                        self.assign_replica(id, directory, partition)
                     };
 
                     let error_code = assigned.as_ref().err().map_or(0, |code| code.0);
                     if let Ok(record) = assigned {
                         records.extend(record);
-                        if !is_online {
+                        if !is_online && !is_report {
                             offline.insert(partition);
                         }
                     }
@@ -85,6 +89,38 @@ impl Controller {
         Outcome::in_order(records, AssignReplicasToDirsResponse { directories, ..Default::default() })
     }
 
+    /// Returns the record that stores the report of a log, and elects a leader if the reports allow that.
+    /// Returns `None` if the partition does not wait for this report.
+    fn report_log(
+        &self,
+        id: BrokerId,
+        partition_id: PartitionId,
+        entry: &assign_replicas_to_dirs_request::PartitionData,
+    ) -> Option<MetadataRecord> {
+        let topic = self.latest.topics.by_id(partition_id.topic_id)?;
+        let partition = topic.partition(partition_id.partition)?;
+
+        // The log may have changed under a leader that came and went after the report was sent.
+        if !partition.awaits_report_of(id) || partition.leader_epoch.0 != entry.ottla_leader_epoch {
+            return None;
+        }
+
+        let report = LogReport {
+            last_epoch: LeaderEpoch(entry.ottla_last_epoch),
+            end_offset: Offset(entry.ottla_end_offset),
+            high_watermark: Offset(entry.ottla_high_watermark),
+            has_holes: entry.ottla_has_holes,
+        };
+        let min_isr = self.configured_min_isr(topic, &self.layers());
+        let can_lead =
+            |id: BrokerId| self.latest.cluster.is_active(id) && self.has_online_replica(partition, id);
+
+        let mut change =
+            self.partition_change(topic.id, partition_id.partition, partition, min_isr, &can_lead);
+        change.set_report(id, LogCondition::from_value(entry.ottla_condition), report);
+        change.build().map(MetadataRecord::from)
+    }
+
     /// Returns the record that assigns the replica to `directory`, or `None` if nothing changes.
     fn assign_replica(
         &self,
@@ -105,9 +141,9 @@ impl Controller {
 
         // A broker withdraws a replica's assignment if its log may be incomplete
         // (docs/design/durability.md#process-crashes). The replica then leaves the ISR and ELR if another
-        // replica is electable. The last electable replica stays, so that the partition can get a leader.
+        // replica is electable or a candidate. The last one stays, so that the partition can get a leader.
         let is_withdrawn = directory == DirectoryId::UNASSIGNED && partition.directory(id) != Some(directory);
-        let successor = if is_withdrawn { partition.other_electable_replica(id) } else { None };
+        let successor = if is_withdrawn { partition.successor_of(id) } else { None };
 
         // The image has the replica's old directory, so the new one must be considered here.
         let has_replica = |candidate: BrokerId| {
@@ -136,12 +172,12 @@ impl Controller {
         if is_lost {
             // The broker has reported the log as lost, so the replica restarts empty and is no longer
             // electable. A sole replica is exempt, because no other copy exists.
-            change.set_unclean_shutdown(id);
+            change.set_unclean_shutdown(id, LogCondition::Lost);
         }
 
         if successor.is_some() {
             change.set_isr(partition.isr.iter().copied().filter(|member| *member != id).collect());
-            change.set_unclean_shutdown(id);
+            change.set_unclean_shutdown(id, if is_lost { LogCondition::Lost } else { LogCondition::Unknown });
         }
 
         let Some(mut record) = change.build() else { return Ok(None) };

@@ -2,6 +2,8 @@
 //!
 //! Source: Kafka `PartitionChangeBuilder`, `ReplicationControlManager.generateLeaderAndIsrUpdates`, KIP-966.
 
+mod comparison;
+
 use std::sync::Arc;
 
 use ottla_protocol::messages::metadata_record::MetadataRecord;
@@ -14,7 +16,7 @@ use crate::config::min_isr::MinIsr;
 use crate::config::{ConfigLayers, ConfigValue, NumberSet};
 use crate::features::MetadataVersion;
 use crate::features::TWO_COPIES;
-use crate::image::{LeaderRecoveryState, PartitionRegistration, TopicImage};
+use crate::image::{Candidates, LeaderRecoveryState, LogCondition, PartitionRegistration, TopicImage};
 
 /// The `leader` value of a `PartitionChangeRecord` that leaves the leader unchanged.
 pub(super) const NO_LEADER_CHANGE: i32 = -2;
@@ -28,6 +30,8 @@ pub(super) enum Election {
     Online,
     /// Elect any online replica if there is no valid leader. Committed records may be lost.
     Unclean,
+    /// Like `Unclean`, unless a candidate is online. The comparison then gets some time.
+    UncleanAfterComparison,
 }
 
 /// A change of broker state that the cluster image does not reflect yet.
@@ -40,6 +44,10 @@ pub(super) struct BrokerTransition {
     /// A broker that restarted after an unclean shutdown, or is being unregistered. It leaves the ISRs and
     /// ELRs and cannot lead.
     pub(super) unclean_shutdown: Option<BrokerId>,
+    /// A broker that is being unregistered. No election waits for its logs.
+    pub(super) unregistered: Option<BrokerId>,
+    /// A broker whose new process registers. Its logs may have changed since it has reported them.
+    pub(super) restarted: Option<BrokerId>,
 }
 
 /// Builder for the `PartitionChangeRecord` of one partition.
@@ -60,6 +68,13 @@ pub(super) struct PartitionChange<'a> {
     maintenance: &'a NumberSet,
     /// A broker whose replica may have lost data, and so is excluded from the ELR.
     unclean_shutdown: Option<BrokerId>,
+    /// The condition with which that broker's replica becomes a candidate, or `None` if it becomes none.
+    unclean_condition: Option<LogCondition>,
+    /// Whether the brokers of all replicas can report their logs. Kafka's rule applies otherwise.
+    can_compare: bool,
+    /// Returns `true` if the present configs make every in-sync replica sync a record before it is committed.
+    is_synced: Box<dyn Fn() -> bool + 'a>,
+    candidates: Candidates,
     isr: Vec<BrokerId>,
     replicas: Vec<BrokerId>,
     removing: Vec<BrokerId>,
@@ -85,8 +100,9 @@ impl PartitionChange<'_> {
     }
 
     /// Marks the replica on broker `id` as having lost data, which excludes it from the ELR.
-    pub(super) fn set_unclean_shutdown(&mut self, id: BrokerId) {
+    pub(super) fn set_unclean_shutdown(&mut self, id: BrokerId, condition: LogCondition) {
         self.unclean_shutdown = Some(id);
+        self.unclean_condition = Some(condition);
     }
 
     /// Sets the target ISR.
@@ -137,6 +153,7 @@ impl PartitionChange<'_> {
 
         self.complete_reassignment();
         self.update_elr();
+        self.update_candidates();
         self.elect(&mut record);
         self.bump_epoch_for_reassignment(&mut record);
 
@@ -163,7 +180,10 @@ impl PartitionChange<'_> {
             topic_id: record.topic_id,
             ..Default::default()
         };
-        if record == unchanged { None } else { Some(record) }
+        if record == unchanged && self.candidates == self.partition.candidates {
+            return None;
+        }
+        Some(PartitionChangeRecord { ottla_candidates: self.candidates.to_field(), ..record })
     }
 
     /// Completes the reassignment if all adding replicas are in the ISR and the ISR would not become empty.
@@ -210,9 +230,7 @@ impl PartitionChange<'_> {
             return;
         }
 
-        // As on the leader, which commits records with an ISR of this size, adding replicas do not count.
-        let replication_factor = self.replicas.len().saturating_sub(self.adding.len()).max(1);
-        if self.isr.len() >= self.min_isr.min(replication_factor) {
+        if self.isr.len() >= self.required_isr_size() {
             self.elr.clear();
             return;
         }
@@ -227,6 +245,12 @@ impl PartitionChange<'_> {
         elr.sort_unstable();
         elr.dedup();
         self.elr = elr;
+    }
+
+    /// Returns the size of the ISR from which the leader commits records. As on the leader, adding replicas
+    /// do not count.
+    fn required_isr_size(&self) -> usize {
+        self.min_isr.min(self.replicas.len().saturating_sub(self.adding.len()).max(1))
     }
 
     fn is_valid_leader(&self, id: BrokerId) -> bool {
@@ -250,8 +274,14 @@ impl PartitionChange<'_> {
             return clean(leader);
         }
 
+        // The election counts as unclean, because no candidate is known to have every committed record.
+        if let Some(leader) = self.elected_by_comparison() {
+            return Elected { leader, is_unclean: true };
+        }
+
         // The last known leader has more data than any other replica, but may still lack committed records.
         if let [last_known] = *self.partition.last_known_elr
+            && !self.compares_logs()
             && self.elr_enabled
             && self.elr.is_empty()
             && self.isr.is_empty()
@@ -261,8 +291,10 @@ impl PartitionChange<'_> {
             return Elected { leader: last_known, is_unclean: true };
         }
 
-        if self.election == Election::Unclean
-            && let Some(leader) = self.replicas.iter().copied().find(|id| (self.is_acceptable_leader)(*id))
+        let first_online = || self.replicas.iter().copied().find(|id| (self.is_acceptable_leader)(*id));
+        if self.accepts_loss()
+            && let Some(leader) =
+                self.candidates.best_reported(self.is_acceptable_leader).or_else(first_online)
         {
             return Elected { leader, is_unclean: true };
         }
@@ -276,6 +308,8 @@ impl PartitionChange<'_> {
         if leader == self.partition.leader {
             return;
         }
+
+        self.end_comparison(leader, is_unclean);
 
         // A leader from the ELR becomes the only member of the ISR.
         if self.elr.contains(&leader) {
@@ -403,13 +437,22 @@ impl Controller {
             }
 
             let min_isr = self.configured_min_isr(topic, &layers);
-            let election = self.automatic_election(topic, &layers);
+            let election = match self.automatic_election(topic, &layers) {
+                Election::Unclean => Election::UncleanAfterComparison,
+                other => other,
+            };
             for (index, partition) in affected {
                 let is_acceptable = |id: BrokerId| is_up(id) && self.has_online_replica(partition, id);
                 let mut change = self.partition_change(topic.id, *index, partition, min_isr, &is_acceptable);
                 change.election = election;
                 change.unclean_shutdown = transition.unclean_shutdown;
                 change.isr.retain(|id| !is_lost(*id));
+                if let Some(id) = transition.unregistered {
+                    change.forget_candidate(id);
+                }
+                if let Some(id) = transition.restarted {
+                    change.forget_report(id);
+                }
                 records.extend(change.build().map(MetadataRecord::from));
             }
         }
@@ -463,6 +506,15 @@ impl Controller {
             is_acceptable_leader,
             maintenance: &self.maintenance,
             unclean_shutdown: None,
+            unclean_condition: Some(LogCondition::Intact),
+            can_compare: self.can_compare_logs(partition),
+            is_synced: Box::new(move || {
+                let topic = self.latest.topics.by_id(topic_id);
+                topic.is_some_and(|topic| {
+                    self.commits_only_synced(&self.topic_overrides(&topic.name), partition)
+                })
+            }),
+            candidates: partition.candidates.clone(),
             isr: partition.isr.clone(),
             replicas: partition.replicas.clone(),
             removing: partition.removing_replicas.clone(),

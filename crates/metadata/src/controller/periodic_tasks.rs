@@ -4,10 +4,12 @@
 //! Source: Kafka `ReplicationControlManager.maybeFenceOneStaleBroker`, `maybeBalancePartitionLeaders`,
 //! `maybeElectUncleanLeaders`; `QuorumController.registerElectPreferred`, `registerElectUnclean`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_protocol::messages::metadata_record::MetadataRecord;
 use ottla_protocol::time::Monotonic;
+use ottla_protocol::types::{BrokerId, PartitionId};
 
 use super::leadership::Election;
 use super::{Controller, Outcome};
@@ -27,6 +29,9 @@ const GROWTH_DELAY: Duration = Duration::from_secs(1);
 
 /// Minimum time between two rounds of elections for brokers in maintenance.
 const MAINTENANCE_DELAY: Duration = Duration::from_millis(100);
+
+/// Time that an election by comparison gets before `unclean.leader.election.enable` accepts a loss.
+const COMPARISON_WAIT: Duration = Duration::from_secs(5);
 
 /// The schedule of one periodic task. The task runs only while it has work to do.
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +55,8 @@ pub(super) struct PeriodicTasks {
     preferred: Schedule,
     /// Unclean leader election, for partitions without a leader.
     unclean: Schedule,
+    /// Unclean leader election, for partitions that have waited [`COMPARISON_WAIT`] for reports.
+    comparison: Schedule,
     /// Adding replicas to partitions of internal topics that have too few.
     growth: Schedule,
     /// Elections for the partitions that a broker in maintenance leads.
@@ -61,6 +68,7 @@ impl PeriodicTasks {
     pub(super) const NONE: Self = Self {
         preferred: Schedule::NONE,
         unclean: Schedule::NONE,
+        comparison: Schedule::NONE,
         growth: Schedule::NONE,
         maintenance: Schedule::NONE,
     };
@@ -69,6 +77,7 @@ impl PeriodicTasks {
     pub(super) fn partition_changed(&mut self, partition: &PartitionRegistration) {
         self.preferred.is_needed |= partition.leader != partition.preferred_leader();
         self.unclean.is_needed |= !partition.has_leader();
+        self.comparison.is_needed |= partition.compares_logs();
     }
 
     /// Schedules a check of the internal topics, after a broker or an internal topic has changed.
@@ -116,14 +125,19 @@ impl Controller {
             let layers = self.layers();
             let records = self.elections(|topic, partition| {
                 let is_allowed = || self.automatic_election(topic, &layers) == Election::Unclean;
-                (!partition.has_leader() && is_allowed()).then_some(Election::Unclean)
+                (!partition.has_leader() && is_allowed()).then_some(Election::UncleanAfterComparison)
             });
 
             if records.len() < ELECTIONS_PER_ROUND_MAX {
                 self.tasks.unclean.not_before = self.next_unclean_round(now);
                 self.tasks.unclean.is_needed = self.has_partition(|partition| !partition.has_leader());
+                self.tasks.comparison.is_needed |= self.tasks.unclean.is_needed;
             }
             return Outcome::in_order(records, true);
+        }
+
+        if self.tasks.comparison.due() <= now {
+            return Outcome::in_order(self.end_overdue_comparisons(now), true);
         }
 
         if self.tasks.maintenance.due() <= now {
@@ -145,6 +159,48 @@ impl Controller {
         Outcome::unchanged(false)
     }
 
+    /// Returns unclean elections for the partitions whose [`COMPARISON_WAIT`] has passed. Once there are
+    /// none, it starts the wait of all others that allow such an election. O(partitions).
+    fn end_overdue_comparisons(&mut self, now: Monotonic) -> Vec<MetadataRecord> {
+        let layers = self.layers();
+        let allows_loss =
+            |topic: &&Arc<TopicImage>| self.automatic_election(topic, &layers) == Election::Unclean;
+
+        if !self.overdue_comparisons.is_empty() {
+            let rest = self.overdue_comparisons.len().saturating_sub(ELECTIONS_PER_ROUND_MAX);
+            let elect = |id: &PartitionId| {
+                let topic = self.latest.topics.by_id(id.topic_id).filter(allows_loss)?;
+                topic.partition(id.partition).filter(|partition| partition.compares_logs())?;
+                self.elect_leader(topic, id.partition, Election::Unclean)
+            };
+            let records = self.overdue_comparisons[rest..].iter().filter_map(elect).collect();
+            self.overdue_comparisons.truncate(rest);
+            return records;
+        }
+
+        // Without an online replica there is nothing to elect. The return of one starts a new wait.
+        let is_waiting = |partition: &PartitionRegistration| {
+            let is_online =
+                |id: &BrokerId| self.latest.cluster.is_active(*id) && self.has_online_replica(partition, *id);
+            partition.compares_logs() && partition.replicas.iter().any(is_online)
+        };
+        let mut waiting = Vec::new();
+        for topic in self.latest.topics.iter() {
+            let mut partitions =
+                topic.partitions.iter().filter(|(_, partition)| is_waiting(partition)).peekable();
+            if partitions.peek().is_some() && allows_loss(&topic) {
+                waiting.extend(
+                    partitions.map(|(index, _)| PartitionId { topic_id: topic.id, partition: *index }),
+                );
+            }
+        }
+
+        self.tasks.comparison =
+            Schedule { is_needed: !waiting.is_empty(), not_before: now + COMPARISON_WAIT };
+        self.overdue_comparisons = waiting;
+        Vec::new()
+    }
+
     /// Returns the earliest time at which [`Self::run_periodic_tasks`] may have work to do.
     #[must_use]
     pub fn periodic_tasks_deadline(&self) -> Monotonic {
@@ -155,8 +211,8 @@ impl Controller {
     /// [`Self::periodic_tasks_deadline`], this ignores broker sessions.
     #[must_use]
     pub fn partition_tasks_deadline(&self) -> Monotonic {
-        let PeriodicTasks { preferred, unclean, growth, maintenance } = self.tasks;
-        preferred.due().min(unclean.due()).min(growth.due()).min(maintenance.due())
+        let PeriodicTasks { preferred, unclean, comparison, growth, maintenance } = self.tasks;
+        preferred.due().min(unclean.due()).min(comparison.due()).min(growth.due()).min(maintenance.due())
     }
 
     /// Schedules the first round of each task, for a controller that becomes active at `now`. O(partitions).
@@ -164,6 +220,7 @@ impl Controller {
         self.tasks = PeriodicTasks {
             preferred: Schedule { is_needed: false, not_before: self.next_preferred_round(now) },
             unclean: Schedule { is_needed: false, not_before: self.next_unclean_round(now) },
+            comparison: Schedule { is_needed: false, not_before: now },
             growth: Schedule { is_needed: self.has_growing_topics(), not_before: now + GROWTH_DELAY },
             maintenance: Schedule { is_needed: false, not_before: now + MAINTENANCE_DELAY },
         };

@@ -18,7 +18,10 @@ use crate::api_error::ApiError;
 use crate::authorizer::{AclOperation, CLUSTER_NAME, ResourceType};
 use crate::config::TrashConfig;
 use crate::config::min_isr::MinIsr;
-use crate::image::{ConfigResourceType, PartitionRegistration, TopicImage, UnbrokenSince, merge_partition};
+use crate::image::{
+    Candidate, Candidates, ConfigResourceType, LogCondition, PartitionRegistration, TopicImage,
+    UnbrokenSince, merge_partition,
+};
 use crate::snapshot::partition_record;
 use crate::topic_name;
 use crate::trash::{self, Occupant, REPLACE_KEY, RESTORE_KEY, TrashEntry, select_evictions};
@@ -267,9 +270,10 @@ impl Controller {
     /// Applies to a partition of the trash what has happened to its brokers since the deletion.
     ///
     /// No record is committed in the trash, so each member of the ISR and the ELR stays eligible to lead
-    /// until its broker has an unclean shutdown, as in a live partition. If every member has had one, the
-    /// members on unfenced brokers stay eligible. Such a broker has checked its directories in the trash, and
-    /// gives up the leadership if they may lack records.
+    /// until its broker has an unclean shutdown, as in a live partition. It then becomes a candidate, unless
+    /// its records are synced or the logs cannot be compared. In those cases, if every member has had one,
+    /// the members on unfenced brokers stay eligible. Such a broker has checked its directories in the trash,
+    /// and gives up the leadership if they may lack records.
     fn thaw(
         &self,
         entry: &TrashEntry,
@@ -282,9 +286,20 @@ impl Controller {
             |id: &BrokerId| cluster.broker(*id).is_some() && !self.latest.trash.was_unclean_since(*id, entry);
         let has_checked = |id: &BrokerId| cluster.broker(*id).is_some_and(|broker| !broker.fenced);
         let has_intact = frozen.isr.iter().chain(&frozen.elr).any(is_intact);
-        let is_eligible = |id: &BrokerId| if has_intact { is_intact(id) } else { has_checked(id) };
+        let compares = self.latest.features.is_elr_enabled()
+            && self.can_compare_logs(frozen)
+            && !self.commits_only_synced(&entry.configs, frozen);
+        let is_eligible =
+            |id: &BrokerId| if has_intact || compares { is_intact(id) } else { has_checked(id) };
 
         let mut before = frozen.clone();
+        let was_member = |id: &BrokerId| frozen.isr.contains(id) || frozen.elr.contains(id);
+        let candidates = frozen.replicas.iter().filter(|id| compares && cluster.broker(**id).is_some());
+        let candidates = candidates.filter(|id| {
+            if was_member(id) { !is_eligible(id) } else { frozen.candidates.get(**id).is_some() }
+        });
+        let members = candidates.map(|&id| Candidate { id, condition: LogCondition::Intact, report: None });
+        before.candidates = Candidates { members: members.collect(), was_synced: false };
         before.isr.retain(is_eligible);
         before.elr.retain(is_eligible);
         if !before.isr.contains(&before.leader) {

@@ -20,6 +20,7 @@ use ottla_protocol::messages::register_controller_record::RegisterControllerReco
 use ottla_protocol::messages::topic_record::TopicRecord;
 use ottla_protocol::types::{BrokerId, DirectoryId, LeaderEpoch, ProducerId, TopicId, Uuid};
 
+use super::candidates::Candidates;
 use super::{
     BrokerEpoch, BrokerRegistration, ClientQuotaEntity, ConfigResource, ConfigResourceType,
     ControllerRegistration, Endpoint, LeaderRecoveryState, MetadataImage, PartitionRegistration,
@@ -293,7 +294,7 @@ impl MetadataImage {
         Ok(())
     }
 
-    /// Empties the ELR and the last known ELR of the topic's partitions. An empty name means all topics.
+    /// Empties the ELR, the last known ELR and the candidates of a topic. An empty name means all topics.
     fn clear_elr(&mut self, topic_name: &str, changes: &mut MetadataChanges) -> Result<(), ReplayError> {
         let ids: Vec<TopicId> = if topic_name.is_empty() {
             self.topics.iter().map(|topic| topic.id).collect()
@@ -306,13 +307,19 @@ impl MetadataImage {
             let topic = self.topics.by_id(topic_id).ok_or(ReplayError::UnknownTopic(topic_id))?;
             let mut cleared = Vec::new();
             for (index, partition) in &topic.partitions {
-                if partition.elr.is_empty() && partition.last_known_elr.is_empty() {
+                let has_candidates = partition.candidates != Candidates::default();
+                if partition.elr.is_empty() && partition.last_known_elr.is_empty() && !has_candidates {
                     continue;
                 }
+
+                // The partition epoch must be the same as on Kafka's nodes, which know no candidates.
                 let mut partition = PartitionRegistration::clone(partition);
+                if !partition.elr.is_empty() || !partition.last_known_elr.is_empty() {
+                    partition.partition_epoch = partition.partition_epoch.wrapping_add(1);
+                }
                 partition.elr.clear();
                 partition.last_known_elr.clear();
-                partition.partition_epoch = partition.partition_epoch.wrapping_add(1);
+                partition.candidates = Candidates::default();
                 cleared.push((*index, partition));
             }
             if cleared.is_empty() {
@@ -415,6 +422,7 @@ pub(crate) fn partition_of_record(record: &PartitionRecord) -> Result<PartitionR
         adding_replicas: brokers(&record.adding_replicas),
         elr: brokers(record.eligible_leader_replicas.as_deref().unwrap_or_default()),
         last_known_elr: brokers(record.last_known_elr.as_deref().unwrap_or_default()),
+        candidates: Candidates::from_field(&record.ottla_candidates),
         leader: BrokerId(record.leader),
         leader_recovery_state: LeaderRecoveryState::from_value(recovery)
             .ok_or_else(|| invalid_recovery_state("PartitionRecord", recovery))?,
@@ -471,6 +479,8 @@ pub(crate) fn merge_partition(
         adding_replicas: merged(&record.adding_replicas, &before.adding_replicas),
         elr: merged(&record.eligible_leader_replicas, &before.elr),
         last_known_elr: merged(&record.last_known_elr, &before.last_known_elr),
+        // Every record of Ottla repeats them. A controller that does not maintain them thereby removes them.
+        candidates: Candidates::from_field(&record.ottla_candidates),
         leader,
         leader_recovery_state,
         leader_epoch,

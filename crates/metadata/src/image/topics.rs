@@ -6,6 +6,8 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use ottla_protocol::types::{BrokerId, DirectoryId, LeaderEpoch, PartitionId, TopicId};
 
+use super::candidates::{Candidates, LogCondition};
+
 /// Whether a partition's leader has finished recovery after an unclean election (KIP-704).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LeaderRecoveryState {
@@ -57,6 +59,8 @@ pub struct PartitionRegistration {
     pub elr: Vec<BrokerId>,
     /// The last known leader, which is the fallback candidate if both the ISR and the ELR are empty.
     pub last_known_elr: Vec<BrokerId>,
+    /// The replicas that have left the ISR or the ELR only because they may have lost records.
+    pub candidates: Candidates,
     /// The leader, or [`BrokerId::NONE`].
     pub leader: BrokerId,
     /// Whether the leader is still recovering from an unclean election.
@@ -89,6 +93,29 @@ impl PartitionRegistration {
     pub fn other_electable_replica(&self, id: BrokerId) -> Option<BrokerId> {
         let mut electable = self.isr.iter().chain(&self.elr).copied();
         electable.find(|other| *other != id && self.directory(*other) != Some(DirectoryId::LOST))
+    }
+
+    /// Returns a replica to which the replica `id` can leave the partition if it may lack records: another
+    /// electable one, or for an electable `id` a candidate that has not reported a loss.
+    #[must_use]
+    pub fn successor_of(&self, id: BrokerId) -> Option<BrokerId> {
+        let is_electable = self.isr.contains(&id) || self.elr.contains(&id);
+        let mut candidates = self.candidates.members.iter().filter(|_| is_electable);
+        let candidate = candidates.find(|candidate| candidate.condition != LogCondition::Lost);
+        self.other_electable_replica(id).or(candidate.map(|candidate| candidate.id))
+    }
+
+    /// Returns `true` if the partition waits for an election by comparison, unless a member of the ELR
+    /// returns first.
+    #[must_use]
+    pub fn compares_logs(&self) -> bool {
+        self.isr.is_empty() && self.candidates.need_comparison(&self.elr, &self.last_known_elr)
+    }
+
+    /// Returns `true` if the election waits for the broker `id` to report its log.
+    #[must_use]
+    pub fn awaits_report_of(&self, id: BrokerId) -> bool {
+        self.compares_logs() && self.candidates.get(id).is_some_and(|candidate| candidate.report.is_none())
     }
 
     /// Returns `true` if the replica `id` may have the only copy of committed records.

@@ -152,6 +152,7 @@ pub(crate) fn partition_record(
         directories: uuids(&partition.directories),
         eligible_leader_replicas: tagged(&partition.elr),
         last_known_elr: tagged(&partition.last_known_elr),
+        ottla_candidates: partition.candidates.to_field(),
     }
 }
 

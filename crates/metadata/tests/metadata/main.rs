@@ -2,6 +2,8 @@
 
 mod acls;
 mod brokers;
+mod comparison;
+mod comparison_model;
 mod configs;
 mod features;
 mod images;

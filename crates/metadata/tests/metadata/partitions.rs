@@ -342,7 +342,7 @@ fn broker_assigns_replicas_to_directories() {
     // The broker has several directories, so the replica starts as `UNASSIGNED`.
     assert_eq!(directory(&scenario), 1);
     let mut assign = |broker_id: i32, id: Uuid, topic_id: Uuid, partition_index: i32| {
-        let partitions = vec![assign::PartitionData { partition_index }];
+        let partitions = vec![assign::PartitionData { partition_index, ..Default::default() }];
         let topics = vec![assign::TopicData { topic_id, partitions }];
         let broker_epoch = epoch_of(&scenario, broker_id);
         let directories = vec![assign::DirectoryData { id, topics }];
@@ -378,7 +378,7 @@ fn restart_with_other_directory(scenario: &mut Scenario, id: i32, reported: &[Di
     assert_eq!(scenario.register_with(&registration), 0);
     let topic_id = scenario.image().topics.by_name("a").unwrap().id.0;
     for directory in reported {
-        let partitions = vec![assign::PartitionData { partition_index: 0 }];
+        let partitions = vec![assign::PartitionData { partition_index: 0, ..Default::default() }];
         let topics = vec![assign::TopicData { topic_id, partitions }];
         let request = AssignReplicasToDirsRequest {
             broker_id: id,

@@ -1,6 +1,7 @@
 //! The findings about partitions: those of the health rules, and the rules for uploads and transactions,
 //! which need this node's samples. Each returns a bounded number of findings.
 
+mod elections;
 mod lost_directories;
 mod tiering;
 mod transactions;
@@ -61,6 +62,7 @@ impl Partitions {
 
         if may_describe_cluster {
             findings.extend(lost_directories::finding(config.node.id, viewer));
+            findings.extend(elections::finding(config.node.id, viewer));
         }
 
         findings.extend(self.corruption_finding(config.node.id, viewer));

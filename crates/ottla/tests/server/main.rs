@@ -27,6 +27,7 @@ mod corruption;
 mod cost;
 mod doctor;
 mod dynamic_listeners;
+mod elections;
 mod ephemeral;
 mod explanations;
 mod formation;

@@ -495,7 +495,15 @@ impl Arbitrary for messages::assign_replicas_to_dirs_request::TopicData {
 
 impl Arbitrary for messages::assign_replicas_to_dirs_request::PartitionData {
     fn arbitrary(random: &mut Random, _version: i16) -> Self {
-        Self { partition_index: random.i32() }
+        Self {
+            partition_index: random.i32(),
+            ottla_leader_epoch: if random.bool() { random.i32() } else { -1 },
+            ottla_condition: if random.bool() { random.i8() } else { 0 },
+            ottla_last_epoch: if random.bool() { random.i32() } else { -1 },
+            ottla_end_offset: if random.bool() { random.i64() } else { -1 },
+            ottla_high_watermark: if random.bool() { random.i64() } else { -1 },
+            ottla_has_holes: if random.bool() { random.bool() } else { false },
+        }
     }
 }
 
@@ -600,6 +608,7 @@ impl Arbitrary for messages::describe_topic_partitions_response::DescribeTopicPa
             eligible_leader_replicas: random.bool().then(|| random.list(Random::i32)),
             last_known_elr: random.bool().then(|| random.list(Random::i32)),
             offline_replicas: random.list(Random::i32),
+            ottla_best_candidate: if random.bool() { random.i32() } else { -1 },
         }
     }
 }
@@ -3014,6 +3023,11 @@ impl Arbitrary for messages::partition_record::PartitionRecord {
                 None
             },
             last_known_elr: if version >= 2 { random.bool().then(|| random.list(Random::i32)) } else { None },
+            ottla_candidates: if version >= 2 {
+                if random.bool() { random.bytes() } else { Bytes::new() }
+            } else {
+                Bytes::new()
+            },
         }
     }
 }
@@ -3047,6 +3061,11 @@ impl Arbitrary for messages::partition_change_record::PartitionChangeRecord {
                 None
             },
             last_known_elr: if version >= 2 { random.bool().then(|| random.list(Random::i32)) } else { None },
+            ottla_candidates: if version >= 2 {
+                if random.bool() { random.bytes() } else { Bytes::new() }
+            } else {
+                Bytes::new()
+            },
         }
     }
 }
@@ -3281,6 +3300,28 @@ impl Arbitrary for messages::ottla_impersonate_request::OttlaImpersonateRequest 
 impl Arbitrary for messages::ottla_impersonate_response::OttlaImpersonateResponse {
     fn arbitrary(random: &mut Random, _version: i16) -> Self {
         Self { throttle_time_ms: random.i32(), error_code: random.i16() }
+    }
+}
+
+impl Arbitrary for messages::ottla_candidates::OttlaCandidates {
+    fn arbitrary(random: &mut Random, version: i16) -> Self {
+        Self {
+            was_synced: random.bool(),
+            members: random.array(version, messages::ottla_candidates::OttlaCandidate::arbitrary),
+        }
+    }
+}
+
+impl Arbitrary for messages::ottla_candidates::OttlaCandidate {
+    fn arbitrary(random: &mut Random, _version: i16) -> Self {
+        Self {
+            broker_id: random.i32(),
+            condition: random.i8(),
+            last_epoch: random.i32(),
+            end_offset: random.i64(),
+            high_watermark: random.i64(),
+            has_holes: random.bool(),
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use super::Entry;
 use crate::messages;
 
 /// Every message and stored record, in the order of the schema files.
-pub static CATALOG: [Entry; 282] = [
+pub static CATALOG: [Entry; 283] = [
 Entry::of::<messages::consumer_protocol_assignment::ConsumerProtocolAssignment>(),
 Entry::of::<messages::consumer_protocol_subscription::ConsumerProtocolSubscription>(),
 Entry::of::<messages::default_principal_data::DefaultPrincipalData>(),
@@ -176,6 +176,7 @@ Entry::of::<messages::ottla_query_request::OttlaQueryRequest>(),
 Entry::of::<messages::ottla_query_response::OttlaQueryResponse>(),
 Entry::of::<messages::ottla_impersonate_request::OttlaImpersonateRequest>(),
 Entry::of::<messages::ottla_impersonate_response::OttlaImpersonateResponse>(),
+Entry::of::<messages::ottla_candidates::OttlaCandidates>(),
 Entry::of::<messages::quorum_state_data::QuorumStateData>(),
 Entry::of::<messages::vote_request::VoteRequest>(),
 Entry::of::<messages::vote_response::VoteResponse>(),

@@ -106,21 +106,110 @@ impl TopicData {
 }
 
 /// `PartitionData` in `AssignReplicasToDirsRequest`.
-#[derive(Clone, Debug, PartialEq, Default)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct PartitionData {
     /// `PartitionIndex`.
     pub partition_index: i32,
+    /// `OttlaLeaderEpoch`, tag 10000, default -1.
+    pub ottla_leader_epoch: i32,
+    /// `OttlaCondition`, tag 10001.
+    pub ottla_condition: i8,
+    /// `OttlaLastEpoch`, tag 10002, default -1.
+    pub ottla_last_epoch: i32,
+    /// `OttlaEndOffset`, tag 10003, default -1.
+    pub ottla_end_offset: i64,
+    /// `OttlaHighWatermark`, tag 10004, default -1.
+    pub ottla_high_watermark: i64,
+    /// `OttlaHasHoles`, tag 10005.
+    pub ottla_has_holes: bool,
+}
+
+impl Default for PartitionData {
+    fn default() -> Self {
+        Self {
+            partition_index: 0,
+            ottla_leader_epoch: -1,
+            ottla_condition: 0,
+            ottla_last_epoch: -1,
+            ottla_end_offset: -1,
+            ottla_high_watermark: -1,
+            ottla_has_holes: false,
+        }
+    }
 }
 
 impl PartitionData {
     pub(crate) fn decode(reader: &mut Reader<'_>, _version: i16) -> Result<Self, DecodeError> {
-        let this = Self { partition_index: reader.i32()? };
-        reader.skip_tagged_fields()?;
+        let mut this = Self {
+            partition_index: reader.i32()?,
+            ottla_leader_epoch: -1,
+            ottla_condition: 0,
+            ottla_last_epoch: -1,
+            ottla_end_offset: -1,
+            ottla_high_watermark: -1,
+            ottla_has_holes: false,
+        };
+        for _ in 0..reader.tagged_field_count()? {
+            let field = reader.tagged_field()?;
+            match field.tag {
+                10000 => this.ottla_leader_epoch = reader.i32()?,
+                10001 => this.ottla_condition = reader.i8()?,
+                10002 => this.ottla_last_epoch = reader.i32()?,
+                10003 => this.ottla_end_offset = reader.i64()?,
+                10004 => this.ottla_high_watermark = reader.i64()?,
+                10005 => this.ottla_has_holes = reader.bool()?,
+                _ => reader.skip_tagged_field(&field),
+            }
+            reader.end_tagged_field(&field)?;
+        }
         Ok(this)
     }
 
     pub(crate) fn encode(&self, writer: &mut Writer, _version: i16) {
         writer.i32(self.partition_index);
-        writer.no_tagged_fields();
+        let has_ottla_leader_epoch = self.ottla_leader_epoch != -1;
+        let has_ottla_condition = self.ottla_condition != 0;
+        let has_ottla_last_epoch = self.ottla_last_epoch != -1;
+        let has_ottla_end_offset = self.ottla_end_offset != -1;
+        let has_ottla_high_watermark = self.ottla_high_watermark != -1;
+        let has_ottla_has_holes = self.ottla_has_holes;
+        writer.unsigned_varint(
+            u32::from(has_ottla_leader_epoch)
+                + u32::from(has_ottla_condition)
+                + u32::from(has_ottla_last_epoch)
+                + u32::from(has_ottla_end_offset)
+                + u32::from(has_ottla_high_watermark)
+                + u32::from(has_ottla_has_holes),
+        );
+        if has_ottla_leader_epoch {
+            let start = writer.begin_tagged_field(10000);
+            writer.i32(self.ottla_leader_epoch);
+            writer.end_tagged_field(start);
+        }
+        if has_ottla_condition {
+            let start = writer.begin_tagged_field(10001);
+            writer.i8(self.ottla_condition);
+            writer.end_tagged_field(start);
+        }
+        if has_ottla_last_epoch {
+            let start = writer.begin_tagged_field(10002);
+            writer.i32(self.ottla_last_epoch);
+            writer.end_tagged_field(start);
+        }
+        if has_ottla_end_offset {
+            let start = writer.begin_tagged_field(10003);
+            writer.i64(self.ottla_end_offset);
+            writer.end_tagged_field(start);
+        }
+        if has_ottla_high_watermark {
+            let start = writer.begin_tagged_field(10004);
+            writer.i64(self.ottla_high_watermark);
+            writer.end_tagged_field(start);
+        }
+        if has_ottla_has_holes {
+            let start = writer.begin_tagged_field(10005);
+            writer.bool(self.ottla_has_holes);
+            writer.end_tagged_field(start);
+        }
     }
 }

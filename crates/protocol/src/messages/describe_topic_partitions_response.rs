@@ -132,6 +132,8 @@ pub struct DescribeTopicPartitionsResponsePartition {
     pub last_known_elr: Option<Vec<i32>>,
     /// `OfflineReplicas`.
     pub offline_replicas: Vec<i32>,
+    /// `OttlaBestCandidate`, tag 10000, default -1.
+    pub ottla_best_candidate: i32,
 }
 
 impl Default for DescribeTopicPartitionsResponsePartition {
@@ -146,13 +148,14 @@ impl Default for DescribeTopicPartitionsResponsePartition {
             eligible_leader_replicas: None,
             last_known_elr: None,
             offline_replicas: Vec::new(),
+            ottla_best_candidate: -1,
         }
     }
 }
 
 impl DescribeTopicPartitionsResponsePartition {
     pub(crate) fn decode(reader: &mut Reader<'_>, _version: i16) -> Result<Self, DecodeError> {
-        let this = Self {
+        let mut this = Self {
             error_code: reader.i16()?,
             partition_index: reader.i32()?,
             leader_id: reader.i32()?,
@@ -162,8 +165,16 @@ impl DescribeTopicPartitionsResponsePartition {
             eligible_leader_replicas: reader.nullable_i32_array()?,
             last_known_elr: reader.nullable_i32_array()?,
             offline_replicas: reader.i32_array()?,
+            ottla_best_candidate: -1,
         };
-        reader.skip_tagged_fields()?;
+        for _ in 0..reader.tagged_field_count()? {
+            let field = reader.tagged_field()?;
+            match field.tag {
+                10000 => this.ottla_best_candidate = reader.i32()?,
+                _ => reader.skip_tagged_field(&field),
+            }
+            reader.end_tagged_field(&field)?;
+        }
         Ok(this)
     }
 
@@ -177,7 +188,13 @@ impl DescribeTopicPartitionsResponsePartition {
         writer.nullable_i32_array(self.eligible_leader_replicas.as_deref());
         writer.nullable_i32_array(self.last_known_elr.as_deref());
         writer.i32_array(&self.offline_replicas);
-        writer.no_tagged_fields();
+        let has_ottla_best_candidate = self.ottla_best_candidate != -1;
+        writer.unsigned_varint(u32::from(has_ottla_best_candidate));
+        if has_ottla_best_candidate {
+            let start = writer.begin_tagged_field(10000);
+            writer.i32(self.ottla_best_candidate);
+            writer.end_tagged_field(start);
+        }
     }
 }
 

@@ -4,6 +4,8 @@
 
 use std::ops::RangeInclusive;
 
+use bytes::Bytes;
+
 use crate::message::{self, Message, StoredRecord};
 use crate::types::Uuid;
 use crate::wire::{DecodeError, Reader, Writer};
@@ -33,6 +35,8 @@ pub struct PartitionChangeRecord {
     pub eligible_leader_replicas: Option<Vec<i32>>,
     /// `LastKnownElr`, from version 2, tag 7.
     pub last_known_elr: Option<Vec<i32>>,
+    /// `OttlaCandidates`, from version 2, tag 10000.
+    pub ottla_candidates: Bytes,
 }
 
 impl Default for PartitionChangeRecord {
@@ -49,6 +53,7 @@ impl Default for PartitionChangeRecord {
             directories: None,
             eligible_leader_replicas: None,
             last_known_elr: None,
+            ottla_candidates: Bytes::new(),
         }
     }
 }
@@ -72,6 +77,7 @@ impl Message for PartitionChangeRecord {
             directories: None,
             eligible_leader_replicas: None,
             last_known_elr: None,
+            ottla_candidates: Bytes::new(),
         };
         for _ in 0..reader.tagged_field_count()? {
             let field = reader.tagged_field()?;
@@ -85,6 +91,7 @@ impl Message for PartitionChangeRecord {
                 6 if version >= 2 => this.eligible_leader_replicas = reader.nullable_i32_array()?,
                 7 if version >= 2 => this.last_known_elr = reader.nullable_i32_array()?,
                 8 if version >= 1 => this.directories = reader.nullable_uuid_array()?,
+                10000 if version >= 2 => this.ottla_candidates = reader.bytes()?,
                 _ => reader.skip_tagged_field(&field),
             }
             reader.end_tagged_field(&field)?;
@@ -105,6 +112,7 @@ impl Message for PartitionChangeRecord {
         let has_eligible_leader_replicas = version >= 2 && self.eligible_leader_replicas.is_some();
         let has_last_known_elr = version >= 2 && self.last_known_elr.is_some();
         let has_directories = version >= 1 && self.directories.is_some();
+        let has_ottla_candidates = version >= 2 && !self.ottla_candidates.is_empty();
         writer.unsigned_varint(
             u32::from(has_isr)
                 + u32::from(has_leader)
@@ -114,7 +122,8 @@ impl Message for PartitionChangeRecord {
                 + u32::from(has_leader_recovery_state)
                 + u32::from(has_eligible_leader_replicas)
                 + u32::from(has_last_known_elr)
-                + u32::from(has_directories),
+                + u32::from(has_directories)
+                + u32::from(has_ottla_candidates),
         );
         if has_isr {
             let start = writer.begin_tagged_field(0);
@@ -159,6 +168,11 @@ impl Message for PartitionChangeRecord {
         if has_directories {
             let start = writer.begin_tagged_field(8);
             writer.nullable_uuid_array(self.directories.as_deref());
+            writer.end_tagged_field(start);
+        }
+        if has_ottla_candidates {
+            let start = writer.begin_tagged_field(10000);
+            writer.bytes(&self.ottla_candidates);
             writer.end_tagged_field(start);
         }
     }

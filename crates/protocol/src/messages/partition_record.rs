@@ -4,6 +4,8 @@
 
 use std::ops::RangeInclusive;
 
+use bytes::Bytes;
+
 use crate::message::{self, Message, StoredRecord};
 use crate::types::Uuid;
 use crate::wire::{DecodeError, Reader, Writer};
@@ -37,6 +39,8 @@ pub struct PartitionRecord {
     pub eligible_leader_replicas: Option<Vec<i32>>,
     /// `LastKnownElr`, from version 2, tag 2.
     pub last_known_elr: Option<Vec<i32>>,
+    /// `OttlaCandidates`, from version 2, tag 10000.
+    pub ottla_candidates: Bytes,
 }
 
 impl Default for PartitionRecord {
@@ -55,6 +59,7 @@ impl Default for PartitionRecord {
             directories: Vec::new(),
             eligible_leader_replicas: None,
             last_known_elr: None,
+            ottla_candidates: Bytes::new(),
         }
     }
 }
@@ -80,6 +85,7 @@ impl Message for PartitionRecord {
             directories: if version >= 1 { reader.uuid_array()? } else { Vec::new() },
             eligible_leader_replicas: None,
             last_known_elr: None,
+            ottla_candidates: Bytes::new(),
         };
         for _ in 0..reader.tagged_field_count()? {
             let field = reader.tagged_field()?;
@@ -87,6 +93,7 @@ impl Message for PartitionRecord {
                 0 => this.leader_recovery_state = reader.i8()?,
                 1 if version >= 2 => this.eligible_leader_replicas = reader.nullable_i32_array()?,
                 2 if version >= 2 => this.last_known_elr = reader.nullable_i32_array()?,
+                10000 if version >= 2 => this.ottla_candidates = reader.bytes()?,
                 _ => reader.skip_tagged_field(&field),
             }
             reader.end_tagged_field(&field)?;
@@ -111,10 +118,12 @@ impl Message for PartitionRecord {
         let has_leader_recovery_state = self.leader_recovery_state != 0;
         let has_eligible_leader_replicas = version >= 2 && self.eligible_leader_replicas.is_some();
         let has_last_known_elr = version >= 2 && self.last_known_elr.is_some();
+        let has_ottla_candidates = version >= 2 && !self.ottla_candidates.is_empty();
         writer.unsigned_varint(
             u32::from(has_leader_recovery_state)
                 + u32::from(has_eligible_leader_replicas)
-                + u32::from(has_last_known_elr),
+                + u32::from(has_last_known_elr)
+                + u32::from(has_ottla_candidates),
         );
         if has_leader_recovery_state {
             let start = writer.begin_tagged_field(0);
@@ -129,6 +138,11 @@ impl Message for PartitionRecord {
         if has_last_known_elr {
             let start = writer.begin_tagged_field(2);
             writer.nullable_i32_array(self.last_known_elr.as_deref());
+            writer.end_tagged_field(start);
+        }
+        if has_ottla_candidates {
+            let start = writer.begin_tagged_field(10000);
+            writer.bytes(&self.ottla_candidates);
             writer.end_tagged_field(start);
         }
     }

@@ -39,6 +39,7 @@ const CAUSES: &[Cause] = &[
         kinds: &["disk_offline", "disk_stalled", "disk_full", "missing_log_dir"],
         effects: &[OUTAGE, LAGGING, SLOW_NODE, FAILURES, &["slow_disk"]],
     },
+    Cause { kinds: &["election_waiting"], effects: &[OUTAGE, FAILURES] },
     Cause { kinds: &["slow_disk"], effects: &[LAGGING, SLOW_NODE, FAILURES] },
     Cause { kinds: &["overloaded_broker"], effects: &[LAGGING, &["slow_follower", "stale_samples"]] },
     Cause { kinds: &["slow_follower"], effects: &[LAGGING, FAILURES] },

@@ -21,7 +21,8 @@ pub async fn run(context: ClientContext, topics: &[(&str, i32)]) {
     let mut client = Client::new(&context, "auditor");
 
     // The check of the pipeline needs its final committed offsets.
-    for partition in 0..2 {
+    let has_orders = topics.iter().any(|(name, _)| *name == ORDERS);
+    for partition in (0..2).filter(|_| has_orders) {
         let topic_partition = (ORDERS.to_owned(), partition);
         let sent_at = client.sim.now();
         let offset = committed_offset(&mut client, PIPELINE_GROUP, &topic_partition).await;

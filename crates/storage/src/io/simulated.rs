@@ -109,6 +109,11 @@ impl SimulatedDisk {
         self.state().crash(mode);
     }
 
+    /// Mounts the file system again, as a new container does. Nothing is lost, but the lifetime changes.
+    pub fn remount(&self) {
+        self.state().losses += 1;
+    }
+
     /// Starts keeping a copy of the disk before every mutating operation, for [`Self::take_forks`].
     pub fn record_forks(&self) {
         self.state().forks = Some(Vec::new());

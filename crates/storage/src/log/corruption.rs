@@ -16,6 +16,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use ottla_protocol::marks::reach;
 use ottla_protocol::record::BatchHeader;
 use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
 use ottla_protocol::types::Offset;
@@ -125,6 +126,7 @@ impl Log {
 
     /// Adds a range. The caller must write its marker.
     pub(super) fn keep_range(&mut self, range: KeptRange) {
+        reach("a corrupt range is kept");
         self.corrupt.insert(range);
         self.bound = None;
     }

@@ -16,6 +16,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ottla_protocol::collect::CollectTree;
+use ottla_protocol::marks::reach;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 
@@ -302,6 +303,7 @@ impl Log {
         if let Some(unlinked) = self.segments[index].open_file()
             && unlinked.len()? > found.map_or(0, |stat| stat.size)
         {
+            reach("a removed open file is restored");
             tracing::warn!(path = %path.display(), "a segment file was removed while it was open; restoring it");
             self.copy_file(&unlinked, &path)?;
         }
@@ -328,6 +330,7 @@ impl Log {
     /// Breaks the `seal` of the closed segment at `index`, and keeps the offsets after its last batch as a
     /// corrupt range. Removes the seal instead if the segment is complete. Blocks on disk I/O.
     fn keep_hole(&mut self, index: usize, seal: Seal) -> Result<(), StorageError> {
+        reach("a hole is kept");
         let base_offset = seal.base_offset;
         self.seals.store_broken(&*self.disk, &self.dir, seal)?;
         self.find_corrupt_ranges(base_offset)?;

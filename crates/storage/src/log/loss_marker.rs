@@ -72,6 +72,12 @@ impl Log {
         Ok((log, report))
     }
 
+    /// Returns `true` if the closed log in `dir` has the mark of [`Self::mark_if_empty`] at `start`. Blocks
+    /// on disk I/O. Errors: the disk failed.
+    pub fn was_left_empty(disk: &dyn Disk, dir: &Path, start: Offset) -> Result<bool, StorageError> {
+        was_left_empty(disk, dir, start)
+    }
+
     /// Returns `true` if the log ends earlier than `expected` allows.
     fn is_too_short(&self, expected: ExpectedEnd, report: &RecoveryReport) -> Result<bool, StorageError> {
         // After DeleteRecords, the marked segment may begin below the log start offset. Recovery never

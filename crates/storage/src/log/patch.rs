@@ -5,6 +5,7 @@ use std::io::IoSlice;
 use std::ops::Range;
 use std::sync::Arc;
 
+use ottla_protocol::marks::reach;
 use ottla_protocol::record::header::ATTRIBUTES_OFFSET;
 use ottla_protocol::record::{BatchHeader, batches};
 use ottla_protocol::types::Offset;
@@ -419,6 +420,7 @@ fn patch_segment(
     segment: Offset,
     patches: &[Patch],
 ) -> Result<(), StorageError> {
+    reach("a corrupt range is patched");
     let path = FileName::live(segment, FileKind::Log).in_dir(dir);
     let file = disk.open(&path, OpenMode::Existing)?;
 

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use ottla_protocol::marks::reach;
 use ottla_protocol::record::control::{may_reset_producers, resets_producers};
 use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
 use ottla_protocol::record::legacy::AnyHeader;
@@ -26,6 +27,7 @@ const CHECKED_INDEXES_MAX: usize = 8;
 impl Log {
     /// Rebuilds and writes the transaction index of a segment. Blocks on disk I/O.
     pub(super) fn rebuild_transactions(&mut self, index: usize) -> Result<(), StorageError> {
+        reach("transaction indexes are rebuilt");
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
         let entries = if self.segments[index].size > 0 { self.scan_aborts(index)? } else { Vec::new() };
@@ -165,6 +167,7 @@ impl Log {
             return Ok(None);
         };
 
+        reach("an older producer snapshot is read");
         let path = Snapshots::path(&self.dir, oldest);
         let bytes = read_file(&*self.disk, &path, snapshot::SNAPSHOT_SIZE_MAX)?.unwrap_or_default();
         Ok(snapshot::decode(&bytes).ok().map(|entries| (oldest, entries)))

@@ -16,6 +16,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ottla_protocol::marks::reach;
 use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::record::{BatchHeader, batches};
 use ottla_protocol::time::Timestamp;
@@ -234,6 +235,7 @@ impl Log {
     ///
     /// Errors: the roll fails.
     pub fn begin_recopy(&mut self, now: Timestamp) -> Result<Recopy, StorageError> {
+        reach("a damaged log is copied again");
         self.roll(now)?;
         let start = self.segments[0].base_offset;
         Ok(Recopy {

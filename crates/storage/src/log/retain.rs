@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_protocol::clock::CheckedTime;
+use ottla_protocol::marks::reach;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 
@@ -81,6 +82,7 @@ impl Unlink {
         let Some(dir) = &self.dir else { return Ok(()) };
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
         let Some(stem) = name.strip_suffix(ReplicaDirKind::Future.suffix()) else { return Ok(()) };
+        reach("the copy of a canceled move is renamed");
         let unique_id = stem.rsplit('.').next().unwrap_or(stem);
         let erased =
             dir.with_file_name(format!("{ERASED_TOPIC}-0.{unique_id}{}", ReplicaDirKind::Delete.suffix()));
@@ -209,6 +211,7 @@ impl Log {
 
     /// Makes the active segment deletable if all its records are deleted, because the disk is full.
     pub fn release_active_segment(&mut self, now: Timestamp) -> Result<(), StorageError> {
+        reach("a full disk releases the active segment");
         if self.log_start_offset == self.log_end_offset { self.roll(now) } else { Ok(()) }
     }
 
@@ -333,6 +336,7 @@ impl Log {
     /// Removes a segment from the log, and renames its files and the producer snapshot at its base offset to
     /// `.deleted`.
     pub(super) fn drop_segment(&mut self, index: usize, unlink: &mut Unlink) -> Result<(), StorageError> {
+        reach("a segment is dropped");
         let base_offset = self.segments[index].base_offset;
         if index + 1 == self.segments.len() {
             self.unseal_before_truncation(base_offset)?;

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ottla_protocol::marks::reach;
 use ottla_protocol::types::{Offset, Uuid};
 
 use super::Log;
@@ -105,6 +106,7 @@ impl Log {
 
     /// Durably creates the directory `to`, with one segment file for each of `parts`.
     fn copy_parts(&mut self, parts: &[Part], to: &Path) -> Result<(), StorageError> {
+        reach("truncated records are copied to a stray directory");
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
         disk.create_dir_all(to)?;

@@ -10,6 +10,7 @@
 
 use std::ops::Range;
 
+use ottla_protocol::marks::reach;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::record::BatchHeader;
 use ottla_protocol::record::legacy::AnyHeader;
@@ -301,6 +302,7 @@ impl Log {
 
     /// Ends a suspected `hole` that no other copy has provided, before the log is closed. Blocks on disk I/O.
     pub(super) fn dismiss_hole(&mut self, hole: &KeptRange) -> Result<(), StorageError> {
+        reach("a suspected hole is dismissed");
         if is_gap(hole) {
             // The log may have been compacted after all, so no other gap may be filled either.
             let gaps: Vec<_> = self.corrupt.ranges().iter().filter(|range| is_gap(range)).cloned().collect();
@@ -326,6 +328,7 @@ impl Log {
 
     /// Removes the corrupt range and the seal of `hole`, and marks its offsets as a fetched gap.
     fn turn_into_gap(&mut self, hole: &KeptRange) -> Result<(), StorageError> {
+        reach("a suspected hole becomes a gap");
         if !self.gaps.may_have_fetched(hole.offsets.end) {
             self.mark_fetched_gaps(hole.offsets.end, &[])?;
         }
@@ -345,6 +348,7 @@ impl Log {
 
     /// Splits the seal of `hole` at `offset`. The next open creates the second segment.
     pub(super) fn split_hole(&mut self, hole: &KeptRange, offset: Offset) -> Result<(), StorageError> {
+        reach("a hole is split");
         let Some(seal) = self.seals.of(hole.segment) else { return Ok(()) };
         self.seals.store(&*self.disk, &self.dir, Seal { end_offset: offset, ..seal })?;
         self.seals.store(

@@ -12,6 +12,7 @@
 //!
 //! Source: Kafka `LocalLog.replaceSegments`.
 
+use ottla_protocol::marks::reach;
 use std::sync::Arc;
 
 use super::{Log, Unlink};
@@ -43,6 +44,7 @@ impl Log {
     /// Errors: [`SwapError::Busy`] while a lookup uses the segments. A failed replacement marks the log as
     /// failed.
     pub fn swap_in(&mut self, cleaning: &mut Cleaning) -> Result<Unlink, SwapError> {
+        reach("compacted segments are swapped in");
         let Some(first) = self.ready_group_index(cleaning)? else { return Ok(Unlink::default()) };
         if Arc::strong_count(&self.lookups) > 1 {
             return Err(SwapError::Busy);

@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use ottla_protocol::marks::reach;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{Offset, Uuid};
 
@@ -197,6 +198,7 @@ impl Log {
 
     /// Writes the producer snapshot at the base offset of a segment. Blocks on disk I/O.
     pub(super) fn rebuild_snapshot(&mut self, offset: Offset) -> Result<(), StorageError> {
+        reach("a snapshot is rebuilt for an upload");
         if self.segments.index_of(offset).is_none() {
             return Ok(());
         }
@@ -269,6 +271,7 @@ impl Log {
     ///
     /// Source: Kafka `TierStateMachine.buildRemoteLogAuxState`.
     pub(crate) fn restart_at(&mut self, start: &LocalStart, now: Timestamp) -> Result<Unlink, StorageError> {
+        reach("a tiered log restarts after a remote segment");
         let unlink = self.truncate_fully_and_start_at(Offset::ZERO, None, now)?;
 
         let offset = start.offset;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_protocol::marks::reach;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
@@ -120,6 +121,7 @@ impl Log {
     /// Replaces the stored epochs. They would confirm the old log start offset, which would hide new records.
     #[cold]
     fn store_lowered_start(&mut self) -> Result<(), StorageError> {
+        reach("a truncation lowers the log start");
         if self.is_tiered() && self.log_start_offset > Offset::ZERO {
             // The deletion of the remote records must be durable before their epochs are dropped.
             log_start::create_marker(&*self.disk, &self.dir, self.log_start_offset)?;
@@ -141,6 +143,7 @@ impl Log {
     /// Truncates the active segment before the first batch that ends at or after `offset`. Returns the end
     /// offset of the last remaining batch.
     fn truncate_active(&mut self, offset: Offset, now: Timestamp) -> Result<Offset, StorageError> {
+        reach("a segment is truncated");
         let last = self.segments.len() - 1;
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
@@ -187,6 +190,7 @@ impl Log {
         log_start_offset: Option<Offset>,
         now: Timestamp,
     ) -> Result<Unlink, StorageError> {
+        reach("a log is emptied and restarted");
         self.check_usable()?;
         self.deferral.check_blocking(&self.dir)?;
 

@@ -149,7 +149,7 @@ pub(crate) fn repair_topic_id(
             // The registration at startup may have moved this broker out of the ISR.
             let eligible = |partition: &PartitionRegistration| {
                 let sets = [&partition.isr, &partition.elr, &partition.last_known_elr];
-                sets.iter().any(|set| set.contains(&node_id))
+                sets.iter().any(|set| set.contains(&node_id)) || partition.candidates.get(node_id).is_some()
             };
             was_synced && partition.is_some_and(|partition| eligible(partition))
         }

@@ -138,10 +138,19 @@ impl Node {
             return;
         }
 
+        self.send_assignments(replicas.iter().map(|(PartitionId { topic_id, partition }, directory)| {
+            (*directory, *topic_id, PartitionData { partition_index: *partition, ..Default::default() })
+        }));
+    }
+
+    /// Sends one AssignReplicasToDirs with these entries.
+    pub(super) fn send_assignments(
+        &mut self,
+        entries: impl Iterator<Item = (DirectoryId, TopicId, PartitionData)>,
+    ) {
         let mut directories: BTreeMap<DirectoryId, BTreeMap<TopicId, Vec<PartitionData>>> = BTreeMap::new();
-        for (PartitionId { topic_id, partition }, directory) in replicas {
-            let partitions = directories.entry(*directory).or_default().entry(*topic_id).or_default();
-            partitions.push(PartitionData { partition_index: *partition });
+        for (directory, topic_id, entry) in entries {
+            directories.entry(directory).or_default().entry(topic_id).or_default().push(entry);
         }
 
         let topic = |(id, partitions): (TopicId, _)| TopicData { topic_id: id.0, partitions };

@@ -2,7 +2,7 @@
 
 use ottla_metadata::config::{BrokerConfig, Listener};
 use ottla_metadata::features::{
-    FAILURE_DETECTION, OTTLA_VERSION, OTTLA_VERSION_UNCOUNTED_ADDING, TWO_COPIES, VersionRange,
+    FAILURE_DETECTION, OTTLA_VERSION, OTTLA_VERSION_LOG_REPORTS, SYNCED_COPIES, TWO_COPIES, VersionRange,
     supported_features,
 };
 use ottla_protocol::messages::broker_registration_request::BrokerRegistrationRequest;
@@ -47,12 +47,17 @@ pub(in crate::node) fn of_broker(
     log_dirs: Vec<DirectoryId>,
     previous_epoch: Option<i64>,
 ) -> BrokerRegistrationRequest {
+    let is_replicated =
+        setup.static_config.get("ack.durability").is_some_and(|value| value.trim() == "replicated");
+    let syncs_copies = config.topics.syncs_two_copies && !is_replicated;
+    let synced_copies = syncs_copies.then_some((SYNCED_COPIES, VersionRange { min: 0, max: 1 }));
+
     BrokerRegistrationRequest {
         broker_id: identity.node_id.0,
         cluster_id: identity.cluster_id.clone(),
         incarnation_id: identity.incarnation_id,
         listeners: setup.advertised_listeners.iter().map(listener).collect(),
-        features: features(Some(config)).map(feature).collect(),
+        features: features(Some(config)).chain(synced_copies).map(feature).collect(),
         rack: config.node.rack.clone(),
         is_migrating_zk_broker: false,
         log_dirs: log_dirs.into_iter().map(|id| id.0).collect(),
@@ -99,7 +104,7 @@ fn features(broker: Option<&BrokerConfig>) -> impl Iterator<Item = (&'static str
     let millis = failure_detection.map(|time| i16::try_from(time.as_millis()).unwrap_or(i16::MAX));
     let needs_two_copies = broker.is_some_and(|config| config.topics.min_isr.needs_two_copies());
     let own = [
-        Some((OTTLA_VERSION, up_to(OTTLA_VERSION_UNCOUNTED_ADDING))),
+        Some((OTTLA_VERSION, up_to(OTTLA_VERSION_LOG_REPORTS))),
         millis.map(|millis| (FAILURE_DETECTION, up_to(millis))),
         needs_two_copies.then_some((TWO_COPIES, up_to(1))),
     ];

@@ -146,6 +146,10 @@ impl Page<'_> {
 
             let leader =
                 self.image.cluster.broker(partition.leader).map_or(BrokerId::NONE, |leader| leader.id);
+            let can_lead = |id: BrokerId| {
+                let broker = self.image.cluster.broker(id).filter(|broker| broker.is_active());
+                broker.zip(partition.directory(id)).is_some_and(|(broker, dir)| broker.has_online_dir(dir))
+            };
             entry.partitions.push(DescribeTopicPartitionsResponsePartition {
                 error_code: ErrorCode::NONE.into(),
                 partition_index: *index,
@@ -156,6 +160,11 @@ impl Page<'_> {
                 eligible_leader_replicas: Some(ids(&partition.elr)),
                 last_known_elr: Some(ids(&partition.last_known_elr)),
                 offline_replicas: offline_replicas(self.image, &self.access.context.listener, partition),
+                ottla_best_candidate: partition
+                    .candidates
+                    .best_reported(&can_lead)
+                    .unwrap_or(BrokerId::NONE)
+                    .0,
             });
         }
 

@@ -84,6 +84,8 @@ pub(crate) struct Opened {
     pub log: Option<Box<Log>>,
     pub end_offset: Offset,
     pub report: RecoveryReport,
+    /// `true` if the log is empty after a crash, and the broker has not left it so.
+    pub may_be_emptied: bool,
 }
 
 /// The batches that replace a log's corrupt ranges.
@@ -181,6 +183,11 @@ impl MarkTask {
 impl OpenTask {
     /// Opens the log. Blocks on disk I/O.
     fn run(self, disk: Arc<dyn Disk>) -> Result<Opened, OpenError> {
+        // Recovery creates a missing segment, so the mark of an empty log must be read before it.
+        let OpenContext { had_clean_shutdown, log_start_offset, .. } = self.context;
+        let may_be_empty =
+            had_clean_shutdown || Log::was_left_empty(&*disk, &self.partition_dir, log_start_offset)?;
+
         let (log, report) = if let Some(end_min) = self.end_min {
             Log::open_checked(disk, &self.partition_dir, self.config, &self.context, end_min)?
         } else {
@@ -188,31 +195,37 @@ impl OpenTask {
         };
 
         let end_offset = log.log_end_offset();
+        let may_be_emptied = end_offset <= log_start_offset && !may_be_empty;
 
         // An incomplete log is closed again if the task says so, so that the next start finds the same.
         if report.lacks_synced_records && self.closes_incomplete {
             log.close_incomplete()?;
-            return Ok(Opened { log: None, end_offset, report });
+            return Ok(Opened { log: None, end_offset, report, may_be_emptied });
         }
 
         // A log that may lack records stays closed, with its loss marker, if another replica can lead
         // instead. Otherwise it is used as it is.
         if report.may_lack_records {
             if self.end_min.is_some() {
-                return Ok(Opened { log: None, end_offset, report });
+                return Ok(Opened { log: None, end_offset, report, may_be_emptied });
             }
             log.remove_loss_marker()?;
         }
 
         // The log is accepted as it is. Apache Kafka may have left it empty, or it was a suspect before.
         log.mark_if_empty();
-        Ok(Opened { log: Some(Box::new(log)), end_offset, report })
+        Ok(Opened { log: Some(Box::new(log)), end_offset, report, may_be_emptied })
     }
 
     /// Creates the log, whose directory must not exist. Does not sync.
     pub(crate) fn create(self, disk: Arc<dyn Disk>) -> Result<Opened, OpenError> {
         let OpenContext { topic_id, log_start_offset: start, now, seed, .. } = self.context;
         let log = Log::create(disk, &self.partition_dir, self.config, topic_id, start, now, seed)?;
-        Ok(Opened { log: Some(Box::new(log)), end_offset: start, report: RecoveryReport::default() })
+        Ok(Opened {
+            log: Some(Box::new(log)),
+            end_offset: start,
+            report: RecoveryReport::default(),
+            may_be_emptied: false,
+        })
     }
 }

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::marks::reach;
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::fetch_response::{EpochEndOffset, PartitionData};
 use ottla_protocol::messages::list_offsets_request::{
@@ -508,6 +509,7 @@ impl ReplicaManager {
         leader_offsets: Range<Offset>,
         now: Now,
     ) -> Next {
+        reach("a follower is outside its leader's log");
         let Some(partition) = self.partitions.get_mut(&id) else { return Next::Forget };
         let name = partition.name();
         let role = partition.role();

@@ -20,6 +20,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_protocol::marks::reach;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId, TopicPartition, Uuid};
 use ottla_storage::io::StorageError;
@@ -338,6 +339,7 @@ impl ReplicaManager {
         let mut copies = self.open_found_copies(cx, id, now)?;
         let Some((dir_index, mut copy)) = copies.pop() else { return Ok(()) };
 
+        reach("an interrupted move is resumed");
         let Some(partition) = self.partitions.get_mut(&id) else { return Ok(()) };
         let Some(original) = partition.open_log_at_start(&cx.disk, now) else {
             // The controller is told not to rely on a quarantined log. Any other might be opened later, and
@@ -704,6 +706,7 @@ impl ReplicaManager {
 
     /// Handles a failed step. The copy is closed; if the move continues, it is reopened as after a crash.
     fn copy_failed(&mut self, cx: &mut ShardContext, id: PartitionId, error: &CopyError, now: Now) {
+        reach("the copy of a move fails");
         tracing::warn!(partition = self.name_of(id), %error, "failed to copy replica; retrying");
 
         // The copy is reopened with the checkpoints from before the failed step.
@@ -770,6 +773,7 @@ impl ReplicaManager {
 
     /// Copies the few remaining records, and makes the copy the partition's log.
     fn take_over(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
+        reach("a copy takes over from its original");
         let is_cleaning = self.logs.cleaner().is_cleaning(id);
         let (Some(dir_move), Some(partition)) = (self.moves.moves.get_mut(&id), self.partitions.get_mut(&id))
         else {

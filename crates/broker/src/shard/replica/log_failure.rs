@@ -3,6 +3,7 @@
 //! Source: Kafka `ReplicaManager.handleLogDirFailure`.
 
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::marks::reach;
 use ottla_protocol::types::PartitionId;
 use ottla_storage::StorageError;
 
@@ -90,6 +91,7 @@ impl ReplicaManager {
 
     /// Takes every replica in a log directory offline.
     pub(crate) fn take_log_dir_offline(&mut self, cx: &mut ShardContext, dir_index: usize) {
+        reach("a log directory goes offline");
         if self.logs.dirs().get(dir_index).is_offline {
             return;
         }

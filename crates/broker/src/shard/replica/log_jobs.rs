@@ -55,6 +55,7 @@ impl ReplicaManager {
             self.fetchers.on_flushed(id);
             self.continue_move(cx, id, now);
             self.track_corruption(id, now.mono);
+            self.report_returned_log(cx, id);
         }
 
         // This may have been the last job that the recovery or the shutdown has waited for.

@@ -1,4 +1,5 @@
-//! Reports to the control plane: the log directories of replicas, and the leaders that have recovered.
+//! Reports to the control plane: the log directories of replicas, the leaders that have recovered, and the
+//! logs that an election compares.
 //!
 //! Source: Kafka `ReplicaManager.maybeUpdateTopicAssignment`, `Partition.makeLeader`.
 
@@ -6,13 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_metadata::delta::MetadataChanges;
-use ottla_metadata::image::{LeaderRecoveryState, PartitionRegistration, TopicImage};
+use ottla_metadata::image::{LeaderRecoveryState, LogCondition, PartitionRegistration, TopicImage};
 use ottla_protocol::types::{DirectoryId, PartitionId};
 use ottla_replication::standing::Standing;
 
 use super::ReplicaManager;
 use super::partition::role_of;
-use crate::message::NodeMessage;
+use crate::message::{NodeMessage, ReportedLog};
 use crate::shard::context::ShardContext;
 use crate::shard::rpc::ShardEffect;
 
@@ -49,6 +50,7 @@ impl ReplicaManager {
     ) {
         let mut replicas = Vec::new();
         let mut partitions = Vec::new();
+        let mut logs = Vec::new();
         for id in ids {
             // A partition stays unconfirmed for as long as the metadata differs from what is reported.
             self.unconfirmed.remove(&id);
@@ -56,8 +58,9 @@ impl ReplicaManager {
             let directory = self.changed_directory(cx, id, registration);
             let has_recovered = self.has_recovered(cx, id, registration);
 
-            if let Some(directory) = directory {
-                replicas.push((id, directory));
+            match directory {
+                Some(directory) => replicas.push((id, directory)),
+                None => logs.extend(self.awaited_report(cx, id, registration)),
             }
             if has_recovered {
                 partitions.push(id);
@@ -73,6 +76,41 @@ impl ReplicaManager {
         if !partitions.is_empty() {
             cx.rpc.push(ShardEffect::ToNode(NodeMessage::LeadersRecovered { partitions }));
         }
+        if !logs.is_empty() {
+            cx.rpc.push(ShardEffect::ToNode(NodeMessage::LogsReported { logs }));
+        }
+    }
+
+    /// Reports a log that a job has just returned, if an election waits for it.
+    pub(super) fn report_returned_log(&mut self, cx: &mut ShardContext, id: PartitionId) {
+        let node_id = cx.identity.node_id;
+        if cx.image.topics.partition(id).is_some_and(|registration| registration.awaits_report_of(node_id)) {
+            self.report_partitions(cx, [id]);
+        }
+    }
+
+    /// Returns the report of a replica's log, if an election waits for it and the log is ready.
+    fn awaited_report(
+        &self,
+        cx: &ShardContext,
+        id: PartitionId,
+        registration: &PartitionRegistration,
+    ) -> Option<ReportedLog> {
+        if !registration.awaits_report_of(cx.identity.node_id) {
+            return None;
+        }
+
+        // A copy of a directory lacks whatever was written after it was made.
+        let (condition, report) = self.partitions.get(&id)?.describe_for_election()?;
+        let of_origin =
+            if cx.identity.origin.is_copy() { LogCondition::Unknown } else { LogCondition::Intact };
+        Some(ReportedLog {
+            partition: id,
+            directory: registration.directory(cx.identity.node_id)?,
+            leader_epoch: registration.leader_epoch,
+            condition: condition.max(of_origin),
+            report,
+        })
     }
 
     /// Reports that these replicas are in the failing directory at `dir_index`: those that the metadata

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use ottla_protocol::marks::reach;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerEpoch, PartitionId};
 use ottla_replication::partition::IsrChange;
@@ -75,6 +76,7 @@ impl Resignations {
 impl ReplicaManager {
     /// Gives up the leadership of a partition that cannot be written, if another replica is in sync.
     pub(crate) fn resign(&mut self, cx: &ShardContext, id: PartitionId) {
+        reach("a leader resigns");
         self.isr_changes.resign(cx, id);
     }
 

@@ -14,6 +14,7 @@
 mod directories;
 mod disk_space;
 
+use ottla_protocol::marks::reach;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::PartitionId;
 use ottla_storage::append::FollowerContext;
@@ -30,6 +31,7 @@ use crate::shard::job::log::LogJobDone;
 impl ReplicaManager {
     /// Moves the directory of a partition that was just removed to the trash.
     pub(super) fn move_to_trash(&mut self, cx: &mut ShardContext, partition: Partition, now: Now) {
+        reach("a replica moves to the trash");
         // A failed disk may hang. The next start moves the directory.
         let log_dir = partition.log_dir();
         if self.logs.dirs().get(log_dir).is_offline {
@@ -85,6 +87,7 @@ impl ReplicaManager {
             return;
         }
 
+        reach("a restored leader aborts old transactions");
         let leader_epoch = partition.leader_epoch();
         let Some(log) = partition.log_if_open() else { return };
         let first_offset =

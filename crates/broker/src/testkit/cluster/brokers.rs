@@ -331,7 +331,8 @@ impl Cluster {
             return;
         }
         let directories = replicas.iter().map(|(partition, directory)| {
-            let partitions = vec![assign::PartitionData { partition_index: partition.partition }];
+            let partitions =
+                vec![assign::PartitionData { partition_index: partition.partition, ..Default::default() }];
             let topics = vec![assign::TopicData { topic_id: partition.topic_id.0, partitions }];
             assign::DirectoryData { id: directory.0, topics }
         });

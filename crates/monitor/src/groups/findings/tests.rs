@@ -32,6 +32,7 @@ impl Simulation {
             adding_replicas: Vec::new(),
             elr: Vec::new(),
             last_known_elr: Vec::new(),
+            candidates: Default::default(),
             leader: BrokerId(1),
             leader_recovery_state: LeaderRecoveryState::Recovered,
             leader_epoch: LeaderEpoch(0),

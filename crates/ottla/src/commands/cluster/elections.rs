@@ -7,7 +7,11 @@ use std::sync::Arc;
 use anyhow::bail;
 use ottla_balancer::planner::Move;
 use ottla_client::{Admin, ElectionType, Topic, TopicPartition};
+use ottla_client::{Error, RequestError};
 use ottla_protocol::collect::CollectTree;
+use ottla_protocol::messages::describe_topic_partitions_request::{
+    Cursor, DescribeTopicPartitionsRequest, TopicRequest,
+};
 use ottla_protocol::types::BrokerId;
 use ottla_reports::format::{ids, plural};
 use serde_json::json;
@@ -41,8 +45,10 @@ impl ClusterAdmin {
             }
         }
 
+        let mut best = BTreeMap::new();
         if options.unclean {
             if !plan.is_empty() {
+                best = best_candidates(&self.admin, &plan).await?;
                 print_candidates(&plan, &topics, &status::of_cluster(&self.admin).await?);
             }
             confirm_unclean(&plan, options)?;
@@ -50,7 +56,10 @@ impl ClusterAdmin {
 
         // A dry run reports the predictions. A real run requests only the elections that can succeed, and
         // replaces their predictions with the results.
-        let predict = |step: &Move| (step.partition.clone(), predict(election_type, step, &topics));
+        let predict = |step: &Move| {
+            let reported = best.get(&step.partition).copied();
+            (step.partition.clone(), reported.map_or_else(|| predict(election_type, step, &topics), Ok))
+        };
         let mut results: Elected = plan.iter().map(predict).collect_map();
         if !mode.is_dry_run {
             let possible = results.iter().filter(|(_, result)| result.is_ok());
@@ -159,7 +168,36 @@ fn is_elected(election_type: ElectionType, leader: Option<BrokerId>, replicas: &
     leader.is_some() && (election_type == ElectionType::Unclean || leader.as_ref() == replicas.first())
 }
 
-/// Returns the replica that the controller would elect, or the reason that there is none with its remedy.
+/// Returns the partitions of `plan` whose replicas have reported their logs, each with the replica that an
+/// unclean election takes.
+async fn best_candidates(admin: &Admin, plan: &[Move]) -> anyhow::Result<BTreeMap<TopicPartition, BrokerId>> {
+    let names = plan.iter().map(|step| step.partition.topic.to_string()).collect_set();
+    let topics = names.into_iter().map(|name| TopicRequest { name }).collect();
+    let mut request = DescribeTopicPartitionsRequest { topics, ..Default::default() };
+
+    let mut best = BTreeMap::new();
+    loop {
+        let response = match admin.client().send_to_any(&request).await {
+            // A Kafka without this API has no reports either.
+            Err(Error::Request(RequestError::UnsupportedVersion { .. })) => return Ok(best),
+            response => response?,
+        };
+
+        for topic in response.topics {
+            let name = topic.name.unwrap_or_default();
+            for partition in topic.partitions.iter().filter(|partition| partition.ottla_best_candidate >= 0) {
+                let key = TopicPartition::new(name.as_str(), partition.partition_index);
+                best.insert(key, BrokerId(partition.ottla_best_candidate));
+            }
+        }
+
+        let Some(next) = response.next_cursor else { return Ok(best) };
+        request.cursor = Some(Cursor { topic_name: next.topic_name, partition_index: next.partition_index });
+    }
+}
+
+/// Returns the replica that the controller would elect without reports, or the reason that there is none with
+/// its remedy.
 fn predict(election_type: ElectionType, step: &Move, topics: &[Arc<Topic>]) -> Result<BrokerId, String> {
     let partition = &step.partition;
     let replicas = ids(&step.to);
@@ -226,7 +264,7 @@ fn confirm_unclean(plan: &[Move], options: &ElectionOptions) -> anyhow::Result<(
     eprintln!(
         "warning: an unclean election loses every record that the new leader lacks, even acknowledged ones, \
          and reuses their offsets.\n  If a broker with an in-sync replica can still be started, start it \
-         instead. The first online candidate wins; to exclude one, stop its broker."
+         instead. `--dry-run` shows the winners; to exclude one, stop its broker."
     );
     options.confirmation.confirm(&format!("Elect leaders for {}?", plural(plan.len(), "offline partition")))
 }

@@ -13,8 +13,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_metadata::image::LogCondition;
 use ottla_metadata::topic_name::is_internal;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::marks::reach;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{TopicId, TopicPartition};
 use ottla_replication::standing::{Evidence, Reason, Standing};
@@ -286,7 +288,7 @@ impl Partition {
 
     /// Begins to use a log that was opened with the checkpoints in `open`, unless it must be quarantined.
     fn accept_log(&mut self, open: &OpenContext, opened: Opened, now: Monotonic) {
-        let Opened { log, end_offset, report } = opened;
+        let Opened { log, end_offset, report, may_be_emptied } = opened;
 
         // Scanned segments are normal after a crash; log only truncations and rebuilt files.
         if (RecoveryReport { segments_scanned: 0, ..report.clone() }) != RecoveryReport::default() {
@@ -308,6 +310,11 @@ impl Partition {
             tracing::error!(event, partition, %end_offset, %recovery_point, "log has lost synced records");
         }
 
+        mark_recovery(&report);
+        self.note_condition(Self::condition_in(&report));
+        if may_be_emptied {
+            self.note_condition(LogCondition::Unknown);
+        }
         self.set_evidence(Self::evidence_in(&report));
         if self.standing() != Standing::Serve {
             return;
@@ -336,6 +343,10 @@ impl Partition {
     fn install_log(&mut self, mut log: Box<Log>, now: Monotonic) {
         log.set_nonblocking(true);
         log.set_config(Arc::clone(&self.topic_config.log));
+
+        if log.log_end_offset() < self.high_watermark {
+            self.note_condition(LogCondition::Unknown);
+        }
 
         // After a failed truncation, the first segment may begin beyond the log's end.
         self.high_watermark = self.high_watermark.max(log.local_log_start_offset()).min(log.log_end_offset());
@@ -379,7 +390,34 @@ impl Partition {
 
     fn new_log_job(&self, fence: LogFence, task: LogTask, now: Now) -> LogJob {
         // The job for a coordinator's log syncs a truncation itself. Otherwise the next roll could need
-        // another job for that sync, and the append of a coordinator cannot wait for a job.
-        LogJob { fence, task, syncs_truncation: is_internal(&self.topic), now: now.wall }
+        // another job for that sync, and the append of a coordinator cannot wait for a job. So does the job
+        // of a follower's truncation: the batches that a power loss would bring back could win an election.
+        let syncs_truncation = is_internal(&self.topic) || matches!(task, LogTask::Truncate(..));
+        LogJob { fence, task, syncs_truncation, now: now.wall }
+    }
+}
+
+/// Tells the simulator which rare steps a recovery has taken.
+fn mark_recovery(report: &RecoveryReport) {
+    if report.torn_tail.is_some() {
+        reach("recovery truncates a torn tail");
+    }
+    if report.bytes_replayed > 0 {
+        reach("recovery replays the journal");
+    }
+    if report.corruption.is_some() {
+        reach("recovery truncates at corruption");
+    }
+    if report.epochs_rebuilt {
+        reach("recovery rebuilds the leader epochs");
+    }
+    if report.started_over {
+        reach("recovery restarts a log at its start offset");
+    }
+    if report.lacks_synced_records {
+        reach("recovery misses synced records");
+    }
+    if report.may_lack_records {
+        reach("the log check suspects a loss");
     }
 }

@@ -2,9 +2,9 @@
 //!
 //! Only this module changes them, and it decides the standing again after every change.
 
-use ottla_metadata::image::PartitionRegistration;
+use ottla_metadata::image::{LogCondition, LogReport, PartitionRegistration};
 use ottla_protocol::role::{Directory, Leadership, Membership, Role, Successor};
-use ottla_protocol::types::{BrokerId, DirectoryId, Offset};
+use ottla_protocol::types::{BrokerId, DirectoryId, LeaderEpoch, Offset};
 use ottla_replication::standing::{Evidence, Reason, Standing, standing};
 use ottla_storage::log::OpenContext;
 use ottla_storage::recovery::RecoveryReport;
@@ -20,6 +20,9 @@ pub(super) struct Decision {
     /// The checkpointed recovery point, if it was above the high watermark. After a clean stop it is the log
     /// end.
     recovery_point_at_stop: Offset,
+    /// The worst state in which this process has found the log. Unlike the evidence, it outlasts the log's
+    /// use.
+    condition: LogCondition,
 }
 
 impl Decision {
@@ -37,6 +40,7 @@ impl Decision {
             evidence,
             role,
             recovery_point_at_stop: Offset::ZERO,
+            condition: LogCondition::Intact,
         }
     }
 
@@ -86,7 +90,9 @@ impl Partition {
         };
 
         if is_new {
-            self.set_evidence(Evidence::DirectoryMissing { was_synced: recovery_point > Offset::ZERO });
+            let was_synced = recovery_point > Offset::ZERO;
+            self.set_evidence(Evidence::DirectoryMissing { was_synced });
+            self.note_condition(if was_synced { LogCondition::Lost } else { LogCondition::Unknown });
         }
     }
 
@@ -102,6 +108,52 @@ impl Partition {
         let end_at_stop =
             if open.had_clean_shutdown { self.decision.recovery_point_at_stop } else { Offset::ZERO };
         Some(self.high_watermark.max(end_at_stop))
+    }
+
+    /// Records a sign that the log may lack synced records.
+    pub(super) fn note_condition(&mut self, condition: LogCondition) {
+        self.decision.condition = self.decision.condition.max(condition);
+    }
+
+    /// Returns the condition that the opening of a log shows. A torn tail and a replay of the journal are
+    /// normal after a power loss, and lose nothing that was synced.
+    pub(super) fn condition_in(report: &RecoveryReport) -> LogCondition {
+        if report.lacks_synced_records {
+            LogCondition::Lost
+        } else if report.lacks_newest_segments || report.started_over || report.corruption.is_some() {
+            LogCondition::Unknown
+        } else {
+            LogCondition::Intact
+        }
+    }
+
+    /// Returns the log's condition and extent for an election by comparison, or `None` until it is open.
+    pub fn describe_for_election(&self) -> Option<(LogCondition, LogReport)> {
+        let condition = if self.has_lost_log() { LogCondition::Lost } else { self.decision.condition };
+        let empty = LogReport {
+            last_epoch: LeaderEpoch::UNKNOWN,
+            end_offset: Offset::ZERO,
+            high_watermark: Offset::ZERO,
+            has_holes: false,
+        };
+
+        let log = match &self.log {
+            LogState::Open(log) => log,
+            LogState::Closed { is_new: true, .. } => return Some((condition, empty)),
+            _ => return None,
+        };
+
+        // A leader's epoch is in the cache before its first batch, but counts only for a log without batches.
+        let end_offset = log.log_end_offset();
+        let is_empty = end_offset <= log.local_log_start_offset();
+        let last_epoch = if is_empty { log.latest_epoch() } else { log.epoch_at(end_offset.plus(-1)) };
+        let report = LogReport {
+            last_epoch: last_epoch.unwrap_or(LeaderEpoch::UNKNOWN),
+            end_offset,
+            high_watermark: self.high_watermark,
+            has_holes: !log.corrupt_ranges().is_empty(),
+        };
+        Some((condition, report))
     }
 
     /// Returns the evidence in the report of opening the log.
@@ -142,7 +194,7 @@ pub(crate) fn role_of(registration: &PartitionRegistration, local: BrokerId) -> 
         Some(_) => Directory::Known,
     };
 
-    let successor = if registration.other_electable_replica(local).is_some() {
+    let successor = if registration.successor_of(local).is_some() {
         Successor::Electable
     } else if registration.last_known_elr.iter().any(|id| *id != local) {
         Successor::LastKnown

@@ -1,0 +1,186 @@
+//! The part of a partition change that maintains the candidates, and elects one of them
+//! (docs/design/durability.md#election-by-comparison).
+
+use ottla_protocol::marks::reach;
+use ottla_protocol::planted::{Bug, has_bug};
+use ottla_protocol::types::BrokerId;
+
+use super::{Election, PartitionChange};
+use crate::config::min_isr::TWO_COPIES_REPLICA_COUNT_MIN;
+use crate::config::topic_def;
+use crate::controller::Controller;
+use crate::features::{OTTLA_VERSION, OTTLA_VERSION_LOG_REPORTS, SYNCED_COPIES};
+use crate::image::{
+    Candidate, Candidates, ConfigMap, ConfigResource, LogCondition, LogReport, PartitionRegistration,
+};
+
+const ACK_DURABILITY: &str = "ack.durability";
+
+impl PartitionChange<'_> {
+    /// Stores the report of the candidate `id`.
+    pub(in crate::controller) fn set_report(
+        &mut self,
+        id: BrokerId,
+        condition: LogCondition,
+        report: LogReport,
+    ) {
+        for candidate in self.candidates.members.iter_mut().filter(|candidate| candidate.id == id) {
+            candidate.condition = candidate.condition.max(condition);
+            candidate.report = Some(report);
+        }
+    }
+
+    pub(super) fn forget_report(&mut self, id: BrokerId) {
+        for candidate in self.candidates.members.iter_mut().filter(|candidate| candidate.id == id) {
+            candidate.report = None;
+        }
+    }
+
+    /// Removes the candidate `id`, and does not let an unclean shutdown make it one.
+    pub(super) fn forget_candidate(&mut self, id: BrokerId) {
+        self.candidates.members.retain(|candidate| candidate.id != id);
+        self.unclean_condition = None;
+    }
+
+    /// Updates the candidates for the target ISR and ELR. Like the ELR, they last only while the ISR is too
+    /// small to commit a record.
+    pub(super) fn update_candidates(&mut self) {
+        let required = self.required_isr_size();
+        if !self.elr_enabled || !self.can_compare || self.isr.len() >= required {
+            self.candidates = Candidates::default();
+            return;
+        }
+
+        // The commits end with this change, so a later change of the configs says nothing about them.
+        if self.partition.isr.len() >= required {
+            self.candidates.was_synced = (self.is_synced)();
+        }
+
+        let was_eligible =
+            |id: BrokerId| self.partition.isr.contains(&id) || self.partition.elr.contains(&id);
+        let candidate = |&id: &BrokerId| {
+            if self.isr.contains(&id) || self.elr.contains(&id) || !self.partition.replicas.contains(&id) {
+                return None;
+            }
+
+            let known = self.candidates.get(id).copied();
+            let Some(condition) = self.unclean_condition.filter(|_| self.unclean_shutdown == Some(id)) else {
+                return known;
+            };
+            match known {
+                Some(known) => {
+                    Some(Candidate { id, condition: known.condition.max(condition), report: None })
+                }
+                None => was_eligible(id).then_some(Candidate { id, condition, report: None }),
+            }
+        };
+        let mut members: Vec<_> = self.replicas.iter().filter_map(candidate).collect();
+
+        // The election needs the last leader's report, even if it became ineligible before there were
+        // candidates.
+        if let [id] = *self.partition.last_known_elr
+            && !members.is_empty()
+            && self.isr.is_empty()
+            && self.replicas.contains(&id)
+            && !self.elr.contains(&id)
+            && members.iter().all(|candidate| candidate.id != id)
+        {
+            members.push(Candidate { id, condition: LogCondition::Intact, report: None });
+        }
+        self.candidates.members = members;
+    }
+
+    /// Like [`PartitionRegistration::compares_logs`], for the target state.
+    pub(super) fn compares_logs(&self) -> bool {
+        self.isr.is_empty() && self.candidates.need_comparison(&self.elr, &self.partition.last_known_elr)
+    }
+
+    /// Returns the candidate that the reports allow to lead, if there is one.
+    pub(super) fn elected_by_comparison(&self) -> Option<BrokerId> {
+        // A member of the ELR has every committed record, and no candidate is known to have as many.
+        let [last_leader] = *self.partition.last_known_elr else { return None };
+        if !self.compares_logs() || !self.elr.is_empty() {
+            return None;
+        }
+
+        let leader = self.candidates.winner(last_leader, self.is_acceptable_leader)?;
+        if leader != last_leader {
+            reach("a longer log is elected instead of the last leader");
+        }
+        Some(leader)
+    }
+
+    /// Returns `true` if this election may choose a leader although another replica may have more records.
+    pub(super) fn accepts_loss(&self) -> bool {
+        let has_online_candidate =
+            || self.candidates.members.iter().any(|candidate| (self.is_acceptable_leader)(candidate.id));
+
+        match self.election {
+            Election::Unclean => true,
+            Election::UncleanAfterComparison => !self.compares_logs() || !has_online_candidate(),
+            Election::Preferred | Election::Online => false,
+        }
+    }
+
+    /// Updates the candidates for the new `leader`, which may be none.
+    pub(super) fn end_comparison(&mut self, leader: BrokerId, is_unclean: bool) {
+        if leader == BrokerId::NONE || !self.isr.is_empty() {
+            return;
+        }
+
+        // After a loss has been accepted, the next election must not wait for the missing candidates again.
+        let has_accepted_loss = is_unclean && self.elected_by_comparison() != Some(leader);
+        let commits_alone = self.required_isr_size() <= 1;
+        if commits_alone || has_accepted_loss {
+            self.candidates = Candidates::default();
+        }
+
+        // The other candidates stay, because the new leader may lose power before they have joined the ISR.
+        self.candidates.members.retain(|candidate| candidate.id != leader);
+        self.candidates.members.iter_mut().for_each(|candidate| candidate.report = None);
+    }
+}
+
+impl Controller {
+    /// Returns `true` if the partition has several replicas, and none is on a broker that cannot report its
+    /// log.
+    pub(in crate::controller) fn can_compare_logs(&self, partition: &PartitionRegistration) -> bool {
+        let mut brokers = partition.replicas.iter().filter_map(|id| self.latest.cluster.broker(*id));
+        partition.replicas.len() > 1
+            && !has_bug(Bug::ElectLastLeader)
+            && brokers.all(|broker| {
+                broker
+                    .features
+                    .get(OTTLA_VERSION)
+                    .is_some_and(|levels| levels.max >= OTTLA_VERSION_LOG_REPORTS)
+            })
+    }
+
+    /// Returns `true` if every replica of the partition is known to sync a record before it is committed.
+    pub(in crate::controller) fn commits_only_synced(
+        &self,
+        overrides: &ConfigMap,
+        partition: &PartitionRegistration,
+    ) -> bool {
+        if overrides.get(ACK_DURABILITY).is_some_and(|value| &**value == "synced") {
+            return true;
+        }
+
+        // A broker's own value may differ from the controller's. It registers that of its static config.
+        let syncs = |id: &BrokerId| {
+            let own = self.latest.configs.get_or_empty(&ConfigResource::broker(*id));
+            own.get(ACK_DURABILITY).is_none_or(|value| &**value != "replicated")
+                && self
+                    .latest
+                    .cluster
+                    .broker(*id)
+                    .is_some_and(|broker| broker.features.contains_key(SYNCED_COPIES))
+        };
+        let durability =
+            topic_def(ACK_DURABILITY).and_then(|def| self.layers().topic_value(def, overrides).value);
+
+        partition.established_replica_count() >= TWO_COPIES_REPLICA_COUNT_MIN
+            && durability.is_none_or(|value| value.trim() != "replicated")
+            && partition.replicas.iter().all(syncs)
+    }
+}

@@ -1,0 +1,200 @@
+//! The replicas whose logs are compared if a partition has no eligible leader, and the rule that chooses one
+//! (docs/design/durability.md#election-by-comparison).
+
+use bytes::Bytes;
+use ottla_protocol::messages::Message;
+use ottla_protocol::messages::ottla_candidates::{OttlaCandidate, OttlaCandidates};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
+
+/// The state in which a broker has found a replica's files. A later variant is worse.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LogCondition {
+    /// Nothing suggests that a synced record is missing.
+    #[default]
+    Intact,
+    /// Synced records may be missing. For example, the log was emptied, or its directory is a copy.
+    Unknown,
+    /// Synced records are missing.
+    Lost,
+}
+
+impl LogCondition {
+    /// Returns the number that stands for the condition in messages.
+    #[must_use]
+    pub const fn value(self) -> i8 {
+        self as i8
+    }
+
+    /// Returns the condition for a number of [`Self::value`]. Any other number is [`Self::Unknown`].
+    #[must_use]
+    pub const fn from_value(value: i8) -> Self {
+        match value {
+            0 => Self::Intact,
+            2 => Self::Lost,
+            _ => Self::Unknown,
+        }
+    }
+}
+
+/// The extent of a log, as its broker reports it while the partition has no leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogReport {
+    /// The leader epoch of the last batch.
+    pub last_epoch: LeaderEpoch,
+    /// The log end offset.
+    pub end_offset: Offset,
+    /// The offset below which the replica knows that all records are committed.
+    pub high_watermark: Offset,
+    /// `true` if the log has a hole or a corrupt range.
+    pub has_holes: bool,
+}
+
+/// A replica that has left the ISR or the ELR only because it may have lost records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Candidate {
+    /// Its broker.
+    pub id: BrokerId,
+    /// The worst condition that was reported. A second start no longer finds the signs of a loss.
+    pub condition: LogCondition,
+    /// The report of the broker's current process.
+    pub report: Option<LogReport>,
+}
+
+/// The candidates of a partition. They exist only while its ISR is too small to commit a record, so each had
+/// every committed record before its own loss, if any.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Candidates {
+    /// The candidates, in the order of the partition's replicas.
+    pub members: Vec<Candidate>,
+    /// `true` if every in-sync replica synced a record before it was committed.
+    pub was_synced: bool,
+}
+
+/// The position of a log in the comparison. A higher one has every committed record of a lower one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// `false` if another candidate knows of committed records beyond the end of this log.
+    reaches_high_watermark: bool,
+    last_epoch: LeaderEpoch,
+    end_offset: Offset,
+}
+
+/// A candidate that has reported.
+#[derive(Clone, Copy)]
+struct Ranked {
+    id: BrokerId,
+    condition: LogCondition,
+    rank: Rank,
+    has_holes: bool,
+}
+
+impl Candidates {
+    /// Returns the candidate on the broker `id`.
+    #[must_use]
+    pub fn get(&self, id: BrokerId) -> Option<&Candidate> {
+        self.members.iter().find(|candidate| candidate.id == id)
+    }
+
+    /// Returns `true` if a partition with an empty ISR, `elr` and `last_known_elr` has logs to compare. It
+    /// has none if its last leader is the only replica that may have all committed records.
+    #[must_use]
+    pub fn need_comparison(&self, elr: &[BrokerId], last_known_elr: &[BrokerId]) -> bool {
+        match self.members[..] {
+            [] => false,
+            [Candidate { id, condition: LogCondition::Intact, report: None }] => {
+                !elr.is_empty() || last_known_elr != [id]
+            }
+            _ => true,
+        }
+    }
+
+    /// Returns the candidate to elect once the ELR is empty, or `None` if the election must wait.
+    ///
+    /// Kafka's rule elects `last_leader` then. This rule needs its report, and replaces it only by a log that
+    /// is at least as long. So a loss that no broker can detect, such as a disk that was rolled back, is
+    /// never worse than under Kafka's rule.
+    pub fn winner(&self, last_leader: BrokerId, can_lead: &dyn Fn(BrokerId) -> bool) -> Option<BrokerId> {
+        // If the last leader has lost synced records, a replica that is no candidate may have the most.
+        let last = self.ranked().find(|it| it.id == last_leader && it.condition != LogCondition::Lost)?;
+        let is_undamaged = last.condition == LogCondition::Intact && !last.has_holes;
+
+        let rank_min = if self.members.iter().all(|candidate| candidate.report.is_some()) {
+            self.ranked().map(|it| it.rank).max()?
+        } else if self.was_synced && is_undamaged && last.rank.reaches_high_watermark {
+            // No crash undoes a synced commit, so no other candidate can have more committed records.
+            last.rank
+        } else {
+            return None;
+        };
+        best(self.ranked().filter(|it| it.rank >= rank_min && can_lead(it.id)))
+    }
+
+    /// Returns the best of the candidates that have reported, for an election that accepts a loss. Returns
+    /// `None` unless one of them has intact records, because any other replica may then have more.
+    pub fn best_reported(&self, can_lead: &dyn Fn(BrokerId) -> bool) -> Option<BrokerId> {
+        let available = || self.ranked().filter(|it| can_lead(it.id));
+        let has_records =
+            |it: Ranked| it.condition == LogCondition::Intact && it.rank.end_offset > Offset::ZERO;
+        if available().any(has_records) { best(available()) } else { None }
+    }
+
+    fn ranked(&self) -> impl DoubleEndedIterator<Item = Ranked> {
+        let reports = self.members.iter().filter_map(|candidate| candidate.report);
+        let high_watermark = reports.map(|report| report.high_watermark).max().unwrap_or(Offset::ZERO);
+
+        self.members.iter().filter_map(move |&Candidate { id, condition, report }| {
+            let LogReport { last_epoch, end_offset, has_holes, .. } = report?;
+            let rank = Rank { reaches_high_watermark: end_offset >= high_watermark, last_epoch, end_offset };
+            Some(Ranked { id, condition, rank, has_holes })
+        })
+    }
+
+    /// Returns the field `OttlaCandidates` of a record. It is empty for the default, and is then not written.
+    #[must_use]
+    pub fn to_field(&self) -> Bytes {
+        if *self == Self::default() {
+            return Bytes::new();
+        }
+
+        let member = |&Candidate { id, condition, report }: &Candidate| {
+            let silent =
+                OttlaCandidate { broker_id: id.0, condition: condition.value(), ..Default::default() };
+            let Some(report) = report else { return silent };
+            OttlaCandidate {
+                last_epoch: report.last_epoch.0,
+                end_offset: report.end_offset.0,
+                high_watermark: report.high_watermark.0,
+                has_holes: report.has_holes,
+                ..silent
+            }
+        };
+        let members = self.members.iter().map(member).collect();
+        OttlaCandidates { members, was_synced: self.was_synced }.to_vec(0).into()
+    }
+
+    /// Reads the result of [`Self::to_field`]. Anything else means no candidates, as in a record of Kafka.
+    #[must_use]
+    pub fn from_field(field: &[u8]) -> Self {
+        let Ok(OttlaCandidates { members, was_synced }) = OttlaCandidates::from_bytes(field, 0) else {
+            return Self::default();
+        };
+
+        let member = |member: &OttlaCandidate| Candidate {
+            id: BrokerId(member.broker_id),
+            condition: LogCondition::from_value(member.condition),
+            report: (member.end_offset >= 0).then_some(LogReport {
+                last_epoch: LeaderEpoch(member.last_epoch),
+                end_offset: Offset(member.end_offset),
+                high_watermark: Offset(member.high_watermark),
+                has_holes: member.has_holes,
+            }),
+        };
+        Self { members: members.iter().map(member).collect(), was_synced }
+    }
+}
+
+/// Returns the highest rank. Among equals, a log without holes wins, and then the first replica.
+fn best(ranked: impl DoubleEndedIterator<Item = Ranked>) -> Option<BrokerId> {
+    // `max_by_key` returns the last of equal elements.
+    ranked.rev().max_by_key(|it| (it.rank, !it.has_holes)).map(|it| it.id)
+}

@@ -1,0 +1,342 @@
+//! Tests of the election by comparison. `comparison_model` tries every order of events.
+
+use std::time::Duration;
+
+use ottla_metadata::controller::{AllowAll, Controller};
+use ottla_metadata::features::{OTTLA_VERSION, OTTLA_VERSION_LOG_REPORTS, SYNCED_COPIES};
+use ottla_metadata::image::{ConfigResource, LogCondition, PartitionRegistration};
+use ottla_metadata::testkit::{Scenario, assigned, with_configs};
+use ottla_protocol::messages::assign_replicas_to_dirs_request::{
+    AssignReplicasToDirsRequest, DirectoryData, PartitionData, TopicData,
+};
+use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+use ottla_protocol::messages::broker_registration_request::{BrokerRegistrationRequest, Feature};
+use ottla_protocol::messages::elect_leaders_request::ElectLeadersRequest;
+use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
+use ottla_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
+use ottla_protocol::types::{BrokerId, DirectoryId, Uuid};
+
+use crate::protection::alter_as;
+
+pub const TOPIC: &str = "orders";
+
+/// A controller, three brokers, and one partition whose minimum ISR is 2.
+#[derive(Clone)]
+pub struct Cluster {
+    pub scenario: Scenario,
+    /// The level of `ottla.version` with which the brokers register.
+    level: i16,
+}
+
+impl Cluster {
+    pub fn new(durability: &str, level: i16) -> Self {
+        let mut cluster = Self { scenario: Scenario::new(&[]), level };
+        (1..=3).for_each(|id| cluster.start(id));
+
+        let configs = [("min.insync.replicas", Some("2")), ("ack.durability", Some(durability))];
+        cluster.scenario.create_ok(with_configs(assigned(TOPIC, &[&[1, 2, 3]]), &configs));
+        cluster
+    }
+
+    /// Broker 3 has left the ISR, and then broker 2 and the leader 1 have crashed.
+    fn after_outage(durability: &str) -> Self {
+        let mut cluster = Self::new(durability, OTTLA_VERSION_LOG_REPORTS);
+        [3, 2, 1].into_iter().for_each(|id| cluster.fence(id));
+        cluster
+    }
+
+    pub fn partition(&self) -> &PartitionRegistration {
+        self.scenario.image().topics.by_name(TOPIC).unwrap().partition(0).unwrap()
+    }
+
+    fn leader(&self) -> i32 {
+        self.partition().leader.0
+    }
+
+    pub fn topic_id(&self) -> Uuid {
+        self.scenario.image().topics.by_name(TOPIC).unwrap().id.0
+    }
+
+    pub fn broker_epoch(&self, id: i32) -> i64 {
+        self.scenario.image().cluster.broker(BrokerId(id)).map_or(-1, |broker| broker.epoch.0)
+    }
+
+    pub fn fence(&mut self, id: i32) {
+        self.scenario.heartbeat(id, BrokerHeartbeatRequest { want_fence: true, ..Default::default() });
+    }
+
+    /// Starts a broker after a crash.
+    pub fn start(&mut self, id: i32) {
+        self.start_with(id, -1);
+    }
+
+    pub fn start_with(&mut self, id: i32, previous_broker_epoch: i64) {
+        let mut request = BrokerRegistrationRequest {
+            incarnation_id: Uuid::from_u128(u128::from(self.scenario.seed) + 5000),
+            previous_broker_epoch,
+            ..Scenario::registration(id)
+        };
+        for (name, max_supported_version) in [(OTTLA_VERSION, self.level), (SYNCED_COPIES, 1)] {
+            request.features.push(Feature {
+                name: name.into(),
+                min_supported_version: 0,
+                max_supported_version,
+            });
+        }
+
+        self.scenario.controller.end_session(BrokerId(id));
+        assert_eq!(self.scenario.register_with(&request), 0);
+        assert_eq!(self.scenario.heartbeat(id, BrokerHeartbeatRequest::default()), (0, false, false));
+    }
+
+    /// Reports an intact log.
+    pub fn report(&mut self, id: i32, last_epoch: i32, end_offset: i64) {
+        self.report_with(id, last_epoch, end_offset, |_| {});
+    }
+
+    pub fn report_with(
+        &mut self,
+        id: i32,
+        last_epoch: i32,
+        end_offset: i64,
+        edit: impl Fn(&mut PartitionData),
+    ) {
+        let mut entry = PartitionData {
+            ottla_leader_epoch: self.partition().leader_epoch.0,
+            ottla_last_epoch: last_epoch,
+            ottla_end_offset: end_offset,
+            ottla_high_watermark: 0,
+            ..Default::default()
+        };
+        edit(&mut entry);
+        self.assign(id, self.partition().directory(BrokerId(id)).unwrap(), entry);
+    }
+
+    fn assign(&mut self, id: i32, directory: DirectoryId, entry: PartitionData) {
+        let topics = vec![TopicData { topic_id: self.topic_id(), partitions: vec![entry] }];
+        let request = AssignReplicasToDirsRequest {
+            broker_id: id,
+            broker_epoch: self.broker_epoch(id),
+            directories: vec![DirectoryData { id: directory.0, topics }],
+        };
+        assert_eq!(
+            self.scenario.run(|controller, _| controller.assign_replicas_to_dirs(&request)).error_code,
+            0
+        );
+    }
+
+    fn alter(&mut self, change: &str) {
+        let resource = ConfigResource::topic(TOPIC);
+        assert_eq!(alter_as(&mut self.scenario, &AllowAll, &resource, change).0.0, 0);
+    }
+
+    /// Advances the clock, and runs the periodic tasks. The brokers `running` keep their sessions.
+    fn advance(&mut self, seconds: u64, running: &[i32]) {
+        for _ in 0..seconds {
+            self.scenario.now.mono = self.scenario.now.mono + Duration::from_secs(1);
+            for id in running {
+                self.scenario.heartbeat(*id, BrokerHeartbeatRequest::default());
+            }
+
+            let now = self.scenario.now.mono;
+            while self.scenario.run(|controller, _| controller.run_periodic_tasks(now)) {}
+        }
+    }
+}
+
+fn with_condition(condition: LogCondition) -> impl Fn(&mut PartitionData) {
+    move |entry| entry.ottla_condition = condition.value()
+}
+
+/// Returns the leader after the brokers 1 and 2 have reported. An edit changes a log of epoch 1 that ends at
+/// 10.
+fn winner(first: impl Fn(&mut PartitionData), second: impl Fn(&mut PartitionData)) -> i32 {
+    let mut cluster = Cluster::after_outage("replicated");
+    [1, 2, 3].into_iter().for_each(|id| cluster.start(id));
+
+    cluster.report_with(1, 1, 10, first);
+    assert_eq!(cluster.leader(), -1, "the other candidate may have more");
+    cluster.report_with(2, 1, 10, second);
+    cluster.leader()
+}
+
+#[test]
+fn longest_log_wins_once_all_candidates_have_reported() {
+    assert_eq!(winner(|_| {}, |_| {}), 1);
+    assert_eq!(winner(|_| {}, |log| log.ottla_end_offset = 11), 2);
+    assert_eq!(winner(|log| log.ottla_end_offset = 20, |log| log.ottla_last_epoch = 2), 2);
+    assert_eq!(winner(|log| log.ottla_has_holes = true, |_| {}), 2);
+    assert_eq!(winner(|log| log.ottla_has_holes = true, |log| log.ottla_end_offset = 9), 1);
+}
+
+#[test]
+fn log_that_ends_below_a_committed_offset_loses() {
+    let emptied = |log: &mut PartitionData| {
+        log.ottla_last_epoch = -1;
+        log.ottla_end_offset = 20;
+        log.ottla_high_watermark = 20;
+    };
+    assert_eq!(winner(|_| {}, emptied), 2);
+}
+
+#[test]
+fn no_candidate_is_elected_if_the_last_leader_has_lost_synced_records() {
+    assert_eq!(winner(with_condition(LogCondition::Lost), |_| {}), -1);
+    assert_eq!(winner(|_| {}, with_condition(LogCondition::Lost)), 1);
+}
+
+#[test]
+fn synced_last_leader_leads_without_the_others_unless_its_log_is_in_doubt() {
+    for (condition, leader) in [(LogCondition::Intact, 1), (LogCondition::Unknown, -1)] {
+        let mut cluster = Cluster::after_outage("auto");
+        cluster.start(2);
+        cluster.fence(2);
+        cluster.start(1);
+        cluster.report_with(1, 0, 10, with_condition(condition));
+        assert_eq!(cluster.leader(), leader);
+
+        if leader == -1 {
+            // A second start finds no sign of the loss any more.
+            cluster.start(1);
+            cluster.report(1, 0, 10);
+            assert_eq!(cluster.leader(), -1);
+        }
+    }
+}
+
+#[test]
+fn synced_follower_waits_for_the_last_leader_because_its_disk_may_be_a_snapshot() {
+    let mut cluster = Cluster::after_outage("auto");
+    cluster.start(2);
+    cluster.report(2, 0, 10);
+    assert_eq!(cluster.leader(), -1);
+
+    cluster.start(1);
+    cluster.report(1, 0, 110);
+    assert_eq!(cluster.leader(), 1);
+}
+
+#[test]
+fn unclean_election_does_not_prefer_a_damaged_candidate() {
+    let mut cluster = Cluster::after_outage("replicated");
+    cluster.start(2);
+    cluster.report_with(2, 0, 10, with_condition(LogCondition::Unknown));
+    assert_eq!(cluster.partition().candidates.best_reported(&|_| true), None);
+}
+
+#[test]
+fn configs_that_change_during_the_outage_prove_no_syncs() {
+    let mut cluster = Cluster::after_outage("replicated");
+    cluster.start(2);
+    cluster.alter("ack.durability=synced");
+    cluster.alter("min.insync.replicas=1");
+    cluster.report(2, 0, 10);
+    assert_eq!(cluster.leader(), -1);
+
+    cluster.start(1);
+    cluster.report(1, 0, 5);
+    assert_eq!(cluster.leader(), 2);
+    assert!(cluster.partition().candidates.members.is_empty(), "the leader commits alone");
+}
+
+#[test]
+fn report_is_void_after_a_restart_or_in_another_leader_epoch() {
+    let mut cluster = Cluster::after_outage("replicated");
+    cluster.start(1);
+    cluster.report(1, 0, 20);
+    cluster.start_with(1, cluster.broker_epoch(1));
+    cluster.start(2);
+    cluster.report(2, 0, 10);
+    cluster.report_with(1, 0, 20, |log| log.ottla_leader_epoch -= 1);
+    assert_eq!(cluster.leader(), -1);
+
+    cluster.report(1, 0, 5);
+    assert_eq!(cluster.leader(), 2);
+}
+
+#[test]
+fn reports_survive_a_failover_of_the_controller() {
+    let mut cluster = Cluster::after_outage("replicated");
+    cluster.start(2);
+    cluster.report(2, 0, 10);
+
+    let scenario = &mut cluster.scenario;
+    scenario.controller = Controller::new(Scenario::config(), scenario.image(), scenario.now);
+    cluster.start(1);
+    cluster.report(1, 0, 5);
+    assert_eq!(cluster.leader(), 2);
+}
+
+#[test]
+fn member_of_the_elr_that_doubts_its_log_joins_the_comparison() {
+    let mut cluster = Cluster::after_outage("replicated");
+    let directory = cluster.partition().directory(BrokerId(1)).unwrap();
+    cluster.start(2);
+    cluster.start_with(1, cluster.broker_epoch(1));
+    cluster.assign(1, DirectoryId::UNASSIGNED, PartitionData::default());
+    assert_eq!(cluster.leader(), -1);
+
+    cluster.assign(1, directory, PartitionData::default());
+    cluster.report(2, 0, 5);
+    cluster.report(1, 0, 10);
+    assert_eq!(cluster.leader(), 1);
+}
+
+#[test]
+fn unclean_election_takes_the_best_report_and_waits_for_no_other() {
+    let mut cluster = Cluster::after_outage("replicated");
+    cluster.start(3);
+    cluster.start(2);
+    cluster.report(2, 0, 10);
+    cluster.advance(10, &[2, 3]);
+    assert_eq!(cluster.leader(), -1);
+
+    let request = ElectLeadersRequest { election_type: 1, topic_partitions: None, ..Default::default() };
+    cluster.scenario.run(|controller, _| controller.elect_leaders(&request));
+    assert_eq!(cluster.leader(), 2);
+    assert!(cluster.partition().elr.is_empty() && cluster.partition().candidates.members.is_empty());
+}
+
+#[test]
+fn automatic_unclean_election_gives_the_comparison_a_short_time() {
+    let mut cluster = Cluster::new("replicated", OTTLA_VERSION_LOG_REPORTS);
+    cluster.alter("unclean.leader.election.enable=true");
+    cluster.advance(1, &[1, 2, 3]);
+    [3, 2, 1].into_iter().for_each(|id| cluster.fence(id));
+
+    cluster.start(2);
+    cluster.start(3);
+    cluster.report(2, 0, 10);
+    cluster.advance(3, &[2, 3]);
+    assert_eq!(cluster.leader(), -1);
+    cluster.advance(4, &[2, 3]);
+    assert_eq!(cluster.leader(), 2);
+}
+
+#[test]
+fn election_does_not_wait_for_a_broker_that_was_removed() {
+    let mut cluster = Cluster::after_outage("replicated");
+    cluster.start(1);
+    cluster.report(1, 0, 10);
+
+    let request = UnregisterBrokerRequest { broker_id: 2 };
+    cluster.scenario.run(|controller, _| controller.unregister_broker(&request));
+    assert_eq!(cluster.leader(), 1);
+}
+
+#[test]
+fn kafkas_rule_applies_with_a_broker_or_a_controller_that_knows_no_reports() {
+    let mut cluster = Cluster::after_outage("replicated");
+    cluster.start(2);
+    cluster.level = OTTLA_VERSION_LOG_REPORTS - 1;
+    cluster.start(3);
+    cluster.start(1);
+    assert_eq!(cluster.leader(), 1);
+
+    let mut cluster = Cluster::after_outage("replicated");
+    cluster.start(2);
+    let foreign =
+        PartitionChangeRecord { partition_id: 0, topic_id: cluster.topic_id(), ..Default::default() };
+    cluster.scenario.append(&[foreign.into()]);
+    assert!(!cluster.partition().compares_logs());
+}

@@ -1,0 +1,83 @@
+//! The rule for partitions whose election by comparison waits for another broker.
+
+use std::collections::BTreeSet;
+
+use ottla_metadata::image::{Candidate, LogCondition, PartitionRegistration};
+use ottla_protocol::types::BrokerId;
+use ottla_reports::format::{ids, shell_word};
+use ottla_reports::health::affected::Affected;
+use ottla_reports::report::{Finding, Severity, Subject};
+
+use crate::viewer::Viewer;
+
+/// Maximum number of partitions whose reports are shown.
+const SHOWN_MAX: usize = 5;
+
+/// Returns the finding for the partitions whose logs the broker `node` has reported, and that still wait.
+pub(super) fn finding(node: BrokerId, viewer: &Viewer<'_>) -> Option<Finding> {
+    let mut affected = Affected::default();
+    let mut awaited = BTreeSet::new();
+    let mut reports = Vec::new();
+
+    for topic in viewer.image.topics.iter().filter(|topic| viewer.sees_topic(&topic.name)) {
+        for (index, partition) in topic.partitions.iter().filter(|(_, it)| is_waiting_on(node, it)) {
+            affected.add(Some(&topic.name), *index);
+            awaited.extend(silent_replicas(partition));
+            if reports.len() < SHOWN_MAX {
+                let lines: Vec<_> = partition.candidates.members.iter().map(describe).collect();
+                reports.push(format!("{}-{index}: {}.", topic.name, lines.join("; ")));
+            }
+        }
+    }
+    if affected.is_empty() {
+        return None;
+    }
+
+    let awaited: Vec<_> = awaited.into_iter().collect();
+    let topic = shell_word(affected.first_topic()).unwrap_or_else(|| "TOPIC".to_owned());
+    Some(Finding {
+        kind: "election_waiting".to_owned(),
+        severity: Severity::Critical,
+        subject: Subject::Broker(node.0),
+        summary: format!(
+            "Broker {node} may not lead {} yet, because another replica may have more acknowledged records.",
+            affected.total()
+        ),
+        evidence: [affected.evidence(), format!("The elections wait for these brokers: {}.", ids(&awaited))]
+            .into_iter()
+            .chain(reports)
+            .collect(),
+        remedy: format!(
+            "Start those brokers, or repair their disks. If they are lost for good, elect another replica with \
+             `ottla cluster elect-leaders --unclean --topic {topic}`. With `--dry-run` it shows the winner. Records \
+             beyond the end of its log are lost."
+        ),
+        record: None,
+        related: awaited.iter().map(|id| Subject::Broker(id.0)).collect(),
+        effects: Vec::new(),
+    })
+}
+
+/// Returns `true` if the broker `node` has reported its log, and another replica has not.
+fn is_waiting_on(node: BrokerId, partition: &PartitionRegistration) -> bool {
+    partition.compares_logs()
+        && partition.candidates.get(node).is_some_and(|own| own.report.is_some())
+        && silent_replicas(partition).next().is_some()
+}
+
+/// Returns the members of the ELR, and the candidates without a report.
+fn silent_replicas(partition: &PartitionRegistration) -> impl Iterator<Item = BrokerId> {
+    let silent = partition.candidates.members.iter().filter(|candidate| candidate.report.is_none());
+    partition.elr.iter().copied().chain(silent.map(|candidate| candidate.id))
+}
+
+fn describe(&Candidate { id, condition, report }: &Candidate) -> String {
+    let Some(report) = report else { return format!("broker {id} has not reported") };
+
+    let holes = if report.has_holes { ", with a hole" } else { "" };
+    let loss = if condition == LogCondition::Lost { ", and has lost synced records" } else { "" };
+    format!(
+        "broker {id} ends at offset {} in leader epoch {}{holes}{loss}",
+        report.end_offset, report.last_epoch
+    )
+}

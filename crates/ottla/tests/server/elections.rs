@@ -1,0 +1,76 @@
+//! The election by comparison, with real processes (docs/design/durability.md#election-by-comparison).
+
+use std::fs;
+
+use rustix::process::Signal;
+
+use crate::admin::{Cluster, node};
+use crate::backups::remedy;
+
+const RECORDS: &str = "early\nlate\n";
+
+/// Returns a cluster in which the brokers 4 and 5 have crashed with the only current replicas of `orders`.
+/// They cannot prove that they have lost nothing, as after a start in a new container. The leader 4 has lost
+/// power.
+async fn after_outage(durability: &str) -> Cluster {
+    let mut cluster = Cluster::start([node(), node(), node(), node(), node()]).await;
+    cluster.create("orders", &format!("--replica-assignment 4:3:5 -c ack.durability={durability}")).await;
+    cluster.shell.run("produce orders", "early\n").unwrap();
+
+    cluster.nodes[2].stop(Signal::TERM).await;
+    cluster.wait_for_partitions("orders", |partition| partition.isr.len() == 2).await;
+    let segment = cluster.nodes[3].path("data/orders-0/00000000000000000000.log");
+    let early = fs::read(&segment).unwrap();
+    cluster.shell.run("produce orders", "late\n").unwrap();
+
+    for index in [4, 3] {
+        cluster.nodes[index].stop(Signal::KILL).await;
+        let _ = fs::remove_file(cluster.nodes[index].path("data/.ottla_incarnation"));
+        cluster.wait_for_partitions("orders", |partition| partition.isr.len() == index - 3).await;
+    }
+    if durability == "replicated" {
+        fs::write(segment, early).unwrap();
+    }
+
+    cluster.nodes[2].start().await;
+    cluster
+}
+
+async fn assert_all_records(cluster: &Cluster, isr_size: usize) {
+    cluster.wait_for_partitions("orders", |partition| partition.isr.len() == isr_size).await;
+    assert_eq!(cluster.run("consume orders --from beginning"), RECORDS);
+}
+
+#[tokio::test]
+async fn last_leader_that_has_lost_records_waits_for_the_longer_log() {
+    let mut cluster = after_outage("replicated").await;
+    cluster.nodes[3].start().await;
+    remedy(&cluster, "election_waiting").await;
+    assert!(cluster.json("diagnose").to_string().contains("broker 4 ends at offset 1 in leader epoch 0"));
+
+    cluster.nodes[4].start().await;
+    assert_all_records(&cluster, 3).await;
+}
+
+#[tokio::test]
+async fn remedy_elects_the_best_log_without_the_missing_broker() {
+    let mut cluster = after_outage("replicated").await;
+    cluster.nodes[4].start().await;
+
+    let remedy = remedy(&cluster, "election_waiting").await;
+    let command = remedy.split('`').find_map(|part| part.strip_prefix("ottla ")).unwrap();
+
+    // Broker 3 is the first online replica, but lacks a record.
+    assert_eq!(cluster.json(&format!("{command} --dry-run"))[0]["new_leader"], 5);
+    cluster.run(&format!("{command} --yes"));
+    assert_all_records(&cluster, 2).await;
+}
+
+#[tokio::test]
+async fn synced_last_leader_leads_without_the_other_candidate() {
+    let mut cluster = after_outage("auto").await;
+    cluster.nodes[4].start().await;
+    cluster.nodes[4].stop(Signal::TERM).await;
+    cluster.nodes[3].start().await;
+    assert_all_records(&cluster, 2).await;
+}
