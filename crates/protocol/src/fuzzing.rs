@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn catalog_has_every_message_and_version() {
         let versions: usize = CATALOG.iter().map(|entry| entry.versions.clone().count()).sum();
-        assert_eq!((CATALOG.len(), versions), (282, 748));
+        assert_eq!((CATALOG.len(), versions), (283, 749));
     }
 
     #[test]
