@@ -38,6 +38,7 @@ pub mod scenario;
 pub mod tiering;
 pub mod trash;
 mod two_clusters;
+mod unclean_elections;
 mod workload;
 pub mod world;
 

@@ -14,11 +14,9 @@ use std::rc::Rc;
 use copies::Copies;
 use disaster::Disaster;
 use mistakes::Mistake;
-use ottla_metadata::image::LogCondition;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
 use ottla_protocol::collect::CollectTree;
-use ottla_protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
 use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
@@ -30,6 +28,7 @@ use crate::event::Event;
 use crate::kernel::{MS, Phase, SECOND};
 use crate::machine::{Machine, VOTERS_MAX};
 use crate::network::Caller;
+use crate::unclean_elections::has_lost_last_leader;
 use crate::world::World;
 
 mod copies;
@@ -40,8 +39,6 @@ mod mistakes;
 const CHECK_INTERVAL: u64 = 2 * SECOND;
 /// The resource type of a broker's configs.
 const BROKER: i8 = 4;
-/// The type of an unclean election.
-const UNCLEAN: i8 = 1;
 
 /// The state of the operator. It stays the default in a run without one.
 #[derive(Default)]
@@ -182,28 +179,8 @@ impl World {
     /// Elects a leader for each partition whose last eligible replica was on a disk that the operator has
     /// taken away. The others have given way to it only if their logs were empty.
     fn elect_stranded_leaders(&self) {
-        if self.sim.phase() != Phase::Finishing {
-            return;
-        }
-        let Some(image) = self.newest_image() else { return };
-
-        for topic in image.topics.iter() {
-            let stranded = topic.partitions.iter().filter(|(_, state)| {
-                let is_lost =
-                    |id| state.candidates.get(id).is_some_and(|it| it.condition == LogCondition::Lost);
-                let has_no_heir = state.last_known_elr.iter().copied().all(is_lost);
-                state.isr.is_empty() && state.elr.is_empty() && has_no_heir
-            });
-            let partitions: Vec<_> = stranded.map(|(index, _)| *index).collect();
-            if !partitions.is_empty() {
-                self.context.history().count("unclean elections requested", 1);
-                let topic_partitions =
-                    Some(vec![TopicPartitions { topic: topic.name.to_string(), partitions }]);
-                self.spawn_request(
-                    ElectLeadersRequest { election_type: UNCLEAN, topic_partitions, timeout_ms: 5_000 },
-                    drop,
-                );
-            }
+        if self.sim.phase() == Phase::Finishing {
+            self.elect_uncleanly(|state| state.last_known_elr.is_empty() || has_lost_last_leader(state));
         }
     }
 

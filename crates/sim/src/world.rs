@@ -551,6 +551,7 @@ impl World {
             Event::Repair => self.check_repair(),
             Event::RepairMetadata => self.check_metadata_repair(),
             Event::Operate => self.operate(),
+            Event::ElectAfterLostLogs => self.elect_after_lost_logs(),
             Event::ChangeFeature => self.change_feature(),
             Event::NextPhase => match sim.phase() {
                 Phase::Faults => {
@@ -558,7 +559,12 @@ impl World {
                     self.heal();
                     sim.after(sim.shortened(15 * SECOND), Event::NextPhase);
                 }
-                _ => sim.enter(Phase::Finishing),
+                _ => {
+                    sim.enter(Phase::Finishing);
+                    if self.machines.len() > 1 && !sim.has_operator {
+                        self.elect_after_lost_logs();
+                    }
+                }
             },
         }
     }

@@ -188,7 +188,7 @@ impl World {
                 {
                     self.spawn_request(
                         ElectLeadersRequest {
-                            election_type: super::UNCLEAN,
+                            election_type: crate::unclean_elections::UNCLEAN,
                             topic_partitions: None,
                             timeout_ms: 5_000,
                         },
