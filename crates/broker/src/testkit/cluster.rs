@@ -90,8 +90,8 @@ pub struct Cluster {
     pub loses_assignments: bool,
     /// While set, an ApiVersions request has no effect on the long poll before it, as with Kafka's leaders.
     pub ignores_interrupts: bool,
-    /// While set, brokers register with the feature that tells Ottla from Apache Kafka.
-    pub registers_as_ottla: bool,
+    /// The level of `ottla.version` with which brokers register. Without one, they look like Apache Kafka.
+    pub ottla_version: Option<i16>,
     /// The jobs that [`Self::hold_log_jobs`] has kept from running.
     pub held_log_jobs: Vec<(ShardId, Job)>,
     /// The object store of brokers with `ottla.remote.storage.url`.
@@ -135,7 +135,7 @@ impl Cluster {
             batches_requests: false,
             loses_assignments: false,
             ignores_interrupts: false,
-            registers_as_ottla: false,
+            ottla_version: None,
             held_log_jobs: Vec::new(),
             store: SimulatedStore::new(0),
             holds_remote_reads: false,

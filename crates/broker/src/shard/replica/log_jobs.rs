@@ -63,6 +63,17 @@ impl ReplicaManager {
         self.maybe_close_logs(cx);
     }
 
+    /// Opens a log again whose report an election waits for, if a job has failed to open it. Nothing else
+    /// would, because no request and no fetcher uses a partition without a leader.
+    pub(super) fn retry_awaited_open(&mut self, cx: &ShardContext, id: PartitionId) {
+        let has_failed = |it: &Partition| must_reopen(it) && !it.has_log_job() && !it.awaits_first_open();
+        if self.partitions.get(&id).is_some_and(has_failed)
+            && cx.image.topics.partition(id).is_some_and(|it| it.awaits_report_of(cx.identity.node_id))
+        {
+            self.open_queue.push(id);
+        }
+    }
+
     /// Gives the log back to its partition, and handles the job's result.
     fn apply_log_outcome(&mut self, cx: &mut ShardContext, id: PartitionId, outcome: LogOutcome, now: Now) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };

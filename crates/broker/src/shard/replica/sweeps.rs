@@ -106,6 +106,7 @@ impl ReplicaManager {
                     self.fail_if_unopened(cx, id);
                     self.find_corruption(cx, id, now);
                     self.retry_flush(id);
+                    self.retry_awaited_open(cx, id);
                     if let Some(partition) = self.partitions.get(&id) {
                         self.checkpoints.collect(self.logs.dirs(), partition);
                     }

@@ -16,7 +16,7 @@ use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use ottla_protocol::messages::broker_registration_request::{BrokerRegistrationRequest, Feature, Listener};
 use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::{BrokerId, DirectoryId, Offset, PartitionId, Uuid};
+use ottla_protocol::types::{BrokerId, DirectoryId, Offset, PartitionId, TopicId, Uuid};
 use ottla_protocol::wire::Reader;
 use ottla_storage::io::{Disk, read_file};
 
@@ -108,9 +108,9 @@ impl Cluster {
             rack: Some(format!("rack{id}")),
             ..Scenario::registration(id)
         };
-        if self.registers_as_ottla {
+        if let Some(max_supported_version) = self.ottla_version {
             let name = OTTLA_VERSION.into();
-            request.features.push(Feature { name, min_supported_version: 0, max_supported_version: 1 });
+            request.features.push(Feature { name, min_supported_version: 0, max_supported_version });
         }
 
         let controller = self.controller();
@@ -266,7 +266,18 @@ impl Cluster {
                 }
                 _ if self.controller.is_none() => {}
                 NodeMessage::Request(request) => self.alter_partition(id, &request),
-                NodeMessage::ReplicasPlaced { replicas } => self.assign_replicas(id, &replicas),
+                NodeMessage::ReplicasPlaced { replicas } => {
+                    let entry =
+                        |partition_index| assign::PartitionData { partition_index, ..Default::default() };
+                    let entries =
+                        replicas.iter().map(|(it, directory)| (it.topic_id, *directory, entry(it.partition)));
+                    self.assign_replicas(id, entries);
+                }
+                NodeMessage::LogsReported { logs } => {
+                    let entries =
+                        logs.iter().map(|log| (log.partition.topic_id, log.directory, log.to_entry()));
+                    self.assign_replicas(id, entries);
+                }
                 NodeMessage::AllocateProducerIds { .. } => {
                     self.broker(id).to_node.push(message);
                     self.broker(id).grant_producer_ids(1000);
@@ -326,14 +337,16 @@ impl Cluster {
     }
 
     /// The controller receives a broker's AssignReplicasToDirs, unless the network is partitioned.
-    fn assign_replicas(&mut self, id: i32, replicas: &[(PartitionId, DirectoryId)]) {
+    fn assign_replicas(
+        &mut self,
+        id: i32,
+        entries: impl Iterator<Item = (TopicId, DirectoryId, assign::PartitionData)>,
+    ) {
         if self.loses_assignments || self.is_partitioned(0, id) {
             return;
         }
-        let directories = replicas.iter().map(|(partition, directory)| {
-            let partitions =
-                vec![assign::PartitionData { partition_index: partition.partition, ..Default::default() }];
-            let topics = vec![assign::TopicData { topic_id: partition.topic_id.0, partitions }];
+        let directories = entries.map(|(topic_id, directory, entry)| {
+            let topics = vec![assign::TopicData { topic_id: topic_id.0, partitions: vec![entry] }];
             assign::DirectoryData { id: directory.0, topics }
         });
         let request = assign::AssignReplicasToDirsRequest {

@@ -4,13 +4,14 @@
 use std::path::Path;
 
 use ottla_broker::testkit::metadata::ORDERS_AGAIN;
+use ottla_metadata::features::OTTLA_VERSION_LOG_REPORTS;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
 use ottla_protocol::messages::config_record::ConfigRecord;
 use ottla_protocol::messages::feature_level_record::FeatureLevelRecord;
-use ottla_storage::io::simulated::CrashMode;
+use ottla_storage::io::simulated::{CrashMode, Fault, FaultKind};
 use ottla_storage::io::{Disk, OpenMode};
 
 use super::*;
@@ -119,6 +120,30 @@ fn leader_syncs_when_isr_falls_below_minimum() {
         cluster.fence(1);
         // Neither is trusted, so the last known leader is elected.
         [2, 1].into_iter().for_each(|id| cluster.start(id));
+        assert_recovers(cluster, &["a", "b"]);
+    });
+}
+
+#[test]
+fn candidate_reports_its_log_although_the_first_open_has_failed() {
+    on_two_replicas(&[TWO_IN_SYNC], |cluster| {
+        cluster.ottla_version = Some(OTTLA_VERSION_LOG_REPORTS);
+        for id in [1, 2] {
+            cluster.stop(id);
+            cluster.start_trusted(id);
+            cluster.advance(seconds(12));
+        }
+
+        [1, 2].into_iter().for_each(|id| cluster.kill(id, None));
+        [1, 2].into_iter().for_each(|id| cluster.fence(id));
+        cluster.start(1);
+        cluster.hold_log_jobs(2);
+        cluster.start(2);
+        cluster.disk(2).inject(Fault { operation: None, after: 0, count: 1, kind: FaultKind::TooManyFiles });
+        cluster.release_log_jobs(2);
+
+        // No request and no fetcher opens the log of a partition without a leader.
+        assert_eq!(state(cluster), "-1 / ");
         assert_recovers(cluster, &["a", "b"]);
     });
 }

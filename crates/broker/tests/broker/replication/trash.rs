@@ -21,7 +21,7 @@ const CONTROLLER: i32 = 0;
 fn with_trash(scenario: impl Fn(&mut Cluster, TopicId)) {
     for shard_count in [1, 3] {
         let mut cluster = Cluster::new(3, shard_count, &[]);
-        cluster.registers_as_ottla = true;
+        cluster.ottla_version = Some(1);
         for broker in 1..=3 {
             cluster.kill(broker, None);
             cluster.start_trusted(broker);
