@@ -96,6 +96,7 @@ impl GroupCoordinator {
         let mut records = Vec::new();
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
+            let is_live = self.check_not_trashed(&topic.name, TopicId(topic.topic_id));
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in &topic.partitions {
                 let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
@@ -104,7 +105,7 @@ impl GroupCoordinator {
 
                 // A mirror stores its state as offsets, which a former leader of the partition must not
                 // overwrite.
-                let mut checked = self.check_metadata(metadata);
+                let mut checked = is_live.and(self.check_metadata(metadata));
                 if group.starts_with(MIRROR_ID_PREFIX) {
                     let key = (&*topic.name, partition.partition_index);
                     checked = checked.and(self.offsets.check_fence(&group, key, (leader_epoch, offset)));
@@ -191,11 +192,12 @@ impl GroupCoordinator {
                 TopicId::ZERO => self.topics.topic_id(&topic.name),
                 id => id,
             };
+            let is_live = self.check_not_trashed(&topic.name, topic_id);
 
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in &topic.partitions {
                 let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
-                let error = self.check_metadata(metadata).err().unwrap_or(ErrorCode::NONE);
+                let error = is_live.and(self.check_metadata(metadata)).err().unwrap_or(ErrorCode::NONE);
                 if error == ErrorCode::NONE {
                     let offset = CommittedOffset {
                         offset: Offset(partition.committed_offset),

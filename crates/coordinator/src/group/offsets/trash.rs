@@ -15,6 +15,7 @@ use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::{MetadataImage, TopicImage};
 use ottla_metadata::trash;
 use ottla_protocol::collect::CollectTree;
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::types::TopicId;
 
@@ -100,6 +101,19 @@ impl GroupCoordinator {
             self.shared.timers.cancel(&mut self.trash_moves.timer);
             self.decide_trash_moves();
         }
+    }
+
+    /// Rejects a commit for a topic in the trash, whose `id` may be unknown. The request was validated with
+    /// an older image. Its offset would miss the move, and a new topic of that name would overwrite it.
+    pub(super) fn check_not_trashed(&self, name: &str, id: TopicId) -> Result<(), ErrorCode> {
+        let image = self.topics.image();
+        let is_trashed = if id == TopicId::ZERO {
+            image.topics.by_name(name).is_none()
+                && image.trash.entries().any(|entry| *entry.topic.name == *name)
+        } else {
+            image.trash.contains(id)
+        };
+        if is_trashed { Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) } else { Ok(()) }
     }
 
     fn arm_trash_moves(&mut self, timeout_ms: i64) {

@@ -44,6 +44,18 @@ fn commit_for_a_new_topic_of_the_name_follows_the_move_of_an_uncommitted_offset(
 }
 
 #[test]
+fn commit_that_a_deletion_has_overtaken_is_rejected() {
+    check(
+        r"
+        topics t=1              =>
+        trash t                 =>
+        commit t-0=6 id=116     => commit t-0=6: UNKNOWN_TOPIC_OR_PARTITION
+        txn t-0=6 pid=1         => txn t-0=6: UNKNOWN_TOPIC_OR_PARTITION
+    ",
+    );
+}
+
+#[test]
 fn offset_of_a_transaction_that_commits_after_the_deletion_is_kept() {
     check(
         r"
