@@ -99,10 +99,14 @@ impl PartitionRegistration {
     /// electable one, or for an electable `id` a candidate that has not reported a loss.
     #[must_use]
     pub fn successor_of(&self, id: BrokerId) -> Option<BrokerId> {
+        let other = self.other_electable_replica(id);
         let is_electable = self.isr.contains(&id) || self.elr.contains(&id);
-        let mut candidates = self.candidates.members.iter().filter(|_| is_electable);
-        let candidate = candidates.find(|candidate| candidate.condition != LogCondition::Lost);
-        self.other_electable_replica(id).or(candidate.map(|candidate| candidate.id))
+        if other.is_some() || !is_electable {
+            return other;
+        }
+
+        let candidate = self.candidates.members.iter().find(|it| it.condition != LogCondition::Lost)?;
+        Some(candidate.id)
     }
 
     /// Returns `true` if the partition waits for an election by comparison, unless a member of the ELR

@@ -22,7 +22,8 @@ pub async fn run(context: ClientContext, topics: &[(&str, i32)]) {
 
     // The check of the pipeline needs its final committed offsets.
     let has_orders = topics.iter().any(|(name, _)| *name == ORDERS);
-    for partition in (0..2).filter(|_| has_orders) {
+    let partition_count = if has_orders { 2 } else { 0 };
+    for partition in 0..partition_count {
         let topic_partition = (ORDERS.to_owned(), partition);
         let sent_at = client.sim.now();
         let offset = committed_offset(&mut client, PIPELINE_GROUP, &topic_partition).await;

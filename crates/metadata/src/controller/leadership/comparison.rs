@@ -64,9 +64,10 @@ impl PartitionChange<'_> {
             }
 
             let known = self.candidates.get(id).copied();
-            let Some(condition) = self.unclean_condition.filter(|_| self.unclean_shutdown == Some(id)) else {
+            if self.unclean_shutdown != Some(id) {
                 return known;
-            };
+            }
+            let Some(condition) = self.unclean_condition else { return known };
             match known {
                 Some(known) => {
                     Some(Candidate { id, condition: known.condition.max(condition), report: None })
