@@ -333,12 +333,102 @@ pub(crate) fn batches(data: &PartitionData, from: Offset) -> anyhow::Result<Vec<
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+
+    use bytes::Bytes;
+    use futures_util::FutureExt;
+    use futures_util::future::{LocalBoxFuture, ready};
+    use ottla_protocol::time::Now;
+
     use super::*;
+    use crate::host::{CatalogRequest, CatalogResponse, Decoded, EncodedValue, Reply};
 
     #[test]
     fn each_partition_is_fetched_first_in_turn() {
         let mut source = Source::default();
         let first = [(); 4].map(|()| source.next_fetch(3)[0].partition);
         assert_eq!(first, [1, 2, 0, 1]);
+    }
+
+    /// A host with only the leader of one partition, whose log starts at 0.
+    struct Leader {
+        log_end: Offset,
+    }
+
+    fn response(error: ErrorCode) -> PartitionData {
+        PartitionData { error_code: error.0, ..Default::default() }
+    }
+
+    impl Host for Leader {
+        fn fetch(&self, partitions: Vec<PartitionFetch>, _: usize) -> Reply<'_, Vec<PartitionData>> {
+            let is_in_range = partitions[0].offset <= self.log_end;
+            let error = if is_in_range { ErrorCode::NONE } else { ErrorCode::OFFSET_OUT_OF_RANGE };
+            Box::pin(ready(Ok(vec![response(error)])))
+        }
+
+        fn offsets(&self, _: Vec<i32>) -> Reply<'_, Vec<Range<Offset>>> {
+            let log = Offset::ZERO..self.log_end;
+            Box::pin(ready(Ok(vec![log])))
+        }
+
+        fn now(&self) -> Now {
+            unreachable!()
+        }
+
+        fn random(&self) -> u128 {
+            unreachable!()
+        }
+
+        fn decode<'a>(&'a self, _: &'a [EncodedValue<'a>], _: usize) -> Reply<'a, Vec<Decoded>> {
+            unreachable!()
+        }
+
+        fn admit_large_batches(&self) -> LocalBoxFuture<'_, ()> {
+            unreachable!()
+        }
+
+        fn get<'a>(&'a self, _: &'a str, _: usize) -> Reply<'a, Option<Bytes>> {
+            unreachable!()
+        }
+
+        fn exists<'a>(&'a self, _: &'a str) -> Reply<'a, bool> {
+            unreachable!()
+        }
+
+        fn put<'a>(&'a self, _: &'a str, _: Bytes) -> Reply<'a, ()> {
+            unreachable!()
+        }
+
+        fn create<'a>(&'a self, _: &'a str, _: Bytes) -> Reply<'a, bool> {
+            unreachable!()
+        }
+
+        fn list<'a>(&'a self, _: &'a str) -> Reply<'a, Vec<String>> {
+            unreachable!()
+        }
+
+        fn delete(&self, _: Vec<String>) -> Reply<'_, ()> {
+            unreachable!()
+        }
+
+        fn call_catalog(&self, _: CatalogRequest) -> Reply<'_, CatalogResponse> {
+            unreachable!()
+        }
+    }
+
+    /// The first response may be from an isolated former leader, which has deleted the records.
+    #[test]
+    fn offset_out_of_range_is_a_truncation_only_if_another_fetch_confirms_it() {
+        let compare = |log_end| {
+            let mut cursor = Cursor::verified(Position::at(Offset(5)));
+            let first = response(ErrorCode::OFFSET_OUT_OF_RANGE);
+            let leader = Leader { log_end };
+            let found = cursor.compare(&first, false, &leader).now_or_never().unwrap();
+            found.map_err(|error| error.to_string())
+        };
+
+        assert_eq!(compare(Offset(3)), Ok(Some(Break::Truncated)));
+        let disagreement = "the leaders of partition 0 disagree about its offsets";
+        assert_eq!(compare(Offset(10)), Err(disagreement.to_owned()));
     }
 }

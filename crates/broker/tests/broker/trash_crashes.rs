@@ -19,9 +19,11 @@ use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreateTopi
 use ottla_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use ottla_protocol::record::{batches, records};
 use ottla_protocol::time::Now;
-use ottla_protocol::types::TopicId;
+use ottla_protocol::types::{PartitionId, TopicId};
+use ottla_storage::io::replace_file;
 use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
 use ottla_storage::journal::JournalContents;
+use ottla_storage::partition_metadata;
 
 const PARTITIONS: i32 = 2;
 const SHARD_COUNT: u16 = 2;
@@ -45,12 +47,18 @@ struct Written {
 
 impl Machine {
     fn boot(disk: &SimulatedDisk, now: Now) -> Self {
+        Self::boot_with(disk, now, || {})
+    }
+
+    /// Like [`Self::boot`], and calls `before_shards` after the node has scanned the log directory.
+    fn boot_with(disk: &SimulatedDisk, now: Now, before_shards: impl FnOnce()) -> Self {
         let properties = format!("log.dirs=/data\nottla.journal.file.bytes=65536\n{RETENTION_MS}=3600000\n");
         let setup = NodeSetup {
             shard_count: SHARD_COUNT,
             ..node::setup(1, "broker,controller", [9092, 9093], &properties)
         };
         let node = NodeHost::boot(disk, &setup, now, now.wall.0.unsigned_abs()).unwrap();
+        before_shards();
 
         let mut broker = BrokerHost::new(Options { shard_count: SHARD_COUNT, ..Options::default() }, now);
         broker.disk = disk.clone();
@@ -251,4 +259,27 @@ fn records_of_both_topics_survive_power_loss_while_name_is_reused() {
         machine.write("d");
         machine.run_periodic_tasks();
     });
+}
+
+#[test]
+fn journaled_records_of_log_that_failed_to_open_survive_deletion_and_restore() {
+    let disk = SimulatedDisk::new(1);
+    let mut machine = Machine::boot(&disk, START);
+    let id = machine.create(topic(TOPIC, PARTITIONS, 1));
+    machine.write("a");
+    machine.write("b");
+    drop(machine);
+    disk.crash(CrashMode::LoseUnsynced);
+
+    let store_topic_id = |topic_id: TopicId| {
+        let text = partition_metadata::format(topic_id);
+        replace_file(&disk, "/data/orders-0/partition.metadata".as_ref(), text.as_bytes()).unwrap();
+    };
+    let mut machine = Machine::boot_with(&disk, START, || store_topic_id(ORDERS.id));
+    assert!(machine.broker.replica(PartitionId { topic_id: id, partition: 0 }).is_none());
+    store_topic_id(id);
+
+    machine.delete();
+    machine.restore(id);
+    assert_eq!(machine.read(0), ["a", "b"]);
 }

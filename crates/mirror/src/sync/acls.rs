@@ -171,3 +171,23 @@ fn fingerprint(acl: &Acl) -> String {
 fn fingerprints<'a>(acls: impl Iterator<Item = &'a Acl>) -> BTreeSet<String> {
     acls.map(fingerprint).collect_set()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fingerprint_is_removed_only_after_its_acl_was_missing_for_the_whole_grace() {
+        let missing = ["fingerprint".to_owned()];
+        let mut unused = Unused::default();
+        let start = Monotonic(0);
+        assert!(unused.update(missing.iter(), start).is_empty());
+
+        // The first list of ACLs was stale, and the next one has the ACL.
+        assert!(unused.update(std::iter::empty(), start + Duration::from_secs(1)).is_empty());
+
+        let missing_again = start + OWNERSHIP_GRACE;
+        assert!(unused.update(missing.iter(), missing_again).is_empty());
+        assert_eq!(unused.update(missing.iter(), missing_again + OWNERSHIP_GRACE), missing);
+    }
+}

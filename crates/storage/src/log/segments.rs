@@ -289,4 +289,16 @@ mod tests {
             check(&mut segments);
         }
     }
+
+    #[test]
+    fn segment_with_an_emptied_transaction_index_is_searched_after_its_release() {
+        let mut emptied = Segment::on_disk(Offset(0), 1, true, Timestamp(0));
+        emptied.transactions.replace(Vec::new());
+        let mut segments = Segments::default();
+        segments.push_back(emptied);
+        segments.push_back(Segment::on_disk(Offset(1), 0, false, Timestamp(0)));
+
+        segments[0].transactions.release();
+        assert_eq!(segments.next_with_aborts(0), Some(0));
+    }
 }

@@ -2,7 +2,10 @@
 
 use ottla_metadata::controller::Outcome;
 use ottla_metadata::record::MetadataRecord;
+use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
+use ottla_protocol::messages::remove_topic_record::RemoveTopicRecord;
 use ottla_storage::io::simulated::CrashMode;
+use ottla_storage::layout::{DELETED_TOPICS, TEMPORARY_SUFFIX};
 
 use super::*;
 use crate::node::metadata_log::{BOOTSTRAP_SNAPSHOT, QuorumJobDone, SnapshotWritten};
@@ -182,4 +185,32 @@ fn corrupt_newest_snapshot_is_set_aside_and_partial_one_is_removed() {
     disk.flip_bit(&dir.join(&newest), 8 * 100);
     Harness::start(&disk, &setup(""), 3);
     assert_eq!(disk.names(&dir.join("corrupt")), [newest]);
+}
+
+/// Only the record of a deletion or the list allows the removal of a topic's remote segments.
+#[test]
+fn snapshot_waits_until_failed_write_of_deleted_topics_is_repeated() {
+    let disk = SimulatedDisk::new(0);
+    let listed = || ottla_storage::deleted_topics::read(&disk, Path::new("/a")).unwrap();
+    let mut harness = Harness::start(&disk, &setup(""), 1);
+    harness.create_topic(REMOTE_LOG_METADATA, 1);
+    harness.create_topic("orders", 1);
+    let id = harness.node.image().topics.by_name("orders").unwrap().id;
+
+    // A directory in the place of the temporary file fails only the writes of the list.
+    let obstacle = PathBuf::from(format!("/a/{DELETED_TOPICS}{TEMPORARY_SUFFIX}"));
+    disk.shared().create_dir_all(&obstacle).unwrap();
+    let records = vec![RemoveTopicRecord { topic_id: id.0 }.into()];
+    let now = harness.now.wall;
+    assert!(harness.node.control().append(Outcome { records, response: (), atomic: false }, now).is_ok());
+    harness.handle(NodeInput::Tick);
+    harness.run();
+
+    harness.advance(Duration::from_secs(3602));
+    assert!(listed().is_empty());
+    assert_eq!(checkpoints(&disk).len(), 1, "only the bootstrap snapshot");
+
+    assert!(disk.shared().remove_dir_all(&obstacle).unwrap());
+    harness.create_topic("other", 1);
+    assert_eq!(listed(), [id]);
 }

@@ -687,4 +687,19 @@ mod tests {
         let error = first.begin(request(id, 2, vec![target(3, 0)]), AT).unwrap_err();
         assert_eq!((error, budgets.session_bytes.used()), (ErrorCode::FETCH_SESSION_ID_NOT_FOUND, 0));
     }
+
+    #[test]
+    fn unchanged_partition_is_listed_again_in_a_new_leader_epoch() {
+        let in_epoch = |epoch| vec![FetchTarget { current_leader_epoch: LeaderEpoch(epoch), ..target(0, 5) }];
+        let mut sessions = cache(10);
+        let key = TopicKey::Name("t".into());
+        let id = open(&mut sessions, in_epoch(3));
+        assert!(sessions.report(&FetchContext::Full(id), &key, 0, report(5, false)));
+
+        let (context, _) = sessions.begin(request(id, 1, in_epoch(3)), AT).unwrap();
+        assert!(!sessions.report(&context, &key, 0, report(5, false)));
+
+        let (context, _) = sessions.begin(request(id, 2, in_epoch(4)), AT).unwrap();
+        assert!(sessions.report(&context, &key, 0, report(5, false)));
+    }
 }

@@ -869,3 +869,17 @@ fn move_and_its_cancellation_are_audit_events() {
     assert_eq!(changes_of("/more"), [""; 0]);
     assert_eq!(changes_of("/data"), ["orders-0: /more -> /data"]);
 }
+
+#[test]
+fn stopping_shard_does_not_spin_on_paused_move() {
+    let mut host = with_two_dirs();
+    host.call(&produce(1, batch(host.now, &["a"])));
+    host.disk.set_capacity(host.disk.space_used() + 10);
+    assert_eq!(alter(&mut host, "orders", "/more"), ErrorCode::NONE);
+    host.run_jobs();
+    host.disk.set_capacity(1 << 30);
+
+    host.handle_all(|| ShardInput::Stop);
+    host.advance(Duration::from_secs(60));
+    assert!(host.poll_deadline() > host.now.mono, "the shard spins on an expired deadline");
+}

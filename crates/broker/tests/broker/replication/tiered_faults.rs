@@ -2,12 +2,18 @@
 
 use std::path::Path;
 
-use ottla_broker::testkit::requests::fetch_from;
+use ottla_broker::message::Session;
+use ottla_broker::shard::ShardInput;
+use ottla_broker::testkit::metadata::{ORDERS, Topic};
+use ottla_broker::testkit::requests::{self, fetch_from};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::config_record::ConfigRecord;
 use ottla_protocol::messages::remove_topic_record::RemoveTopicRecord;
+use ottla_protocol::record::{BatchBuilder, BatchOptions};
 use ottla_storage::io::Disk;
 use ottla_storage::io::simulated::CrashMode;
+use ottla_storage::layout::SEAL_GUARD;
+use ottla_storage::remote::record::{SegmentEvent, SegmentState, metadata_partition};
 use ottla_storage::remote::simulated::StoreFault;
 
 use super::tiered::{
@@ -160,7 +166,7 @@ fn slow_read_is_not_repeated_and_delays_no_other_request() {
     with_tiers(|cluster| {
         write_segments(cluster, 1, &["a"]);
         cluster.holds_remote_reads = true;
-        let mut request = fetch_from(ottla_broker::testkit::metadata::ORDERS, &[(0, 0)], 2000, 1);
+        let mut request = fetch_from(ORDERS, &[(0, 0)], 2000, 1);
         request.topics[0].topic_id = cluster.id(0).topic_id.0;
         let ticket = cluster.send(1, FETCH_VERSION, &request);
         acknowledged(cluster, 1, &["b"]);
@@ -441,4 +447,113 @@ fn follower_rebuilds_a_missing_producer_snapshot_before_it_deletes_a_segment() {
     set_config(cluster, "local.retention.bytes", "60");
     cluster.advance(seconds(5));
     assert_eq!((starts(cluster, 2), cluster.disk(2).exists(snapshot).unwrap()), ((0, 1), true));
+}
+
+/// After an early fence, a successor may run before the session expires, and would contest the prefix.
+#[test]
+fn broker_without_lease_does_not_renew_its_claim_although_its_session_lasts() {
+    let cluster = &mut tiered_cluster(1, &[1], &[]);
+    cluster.advance(seconds(10));
+    let session = Session { expires_at: cluster.now.mono + seconds(60), lease_expires_at: cluster.now.mono };
+    for id in 1..=3 {
+        cluster.broker(id).handle_all(|| ShardInput::Session(session));
+    }
+    cluster.advance(seconds(1));
+
+    let before = cluster.store.objects();
+    cluster.advance(seconds(10));
+    assert_eq!(cluster.store.objects(), before);
+}
+
+#[test]
+fn log_start_marker_of_a_deleted_topic_without_segments_is_purged_while_the_metadata_leader_is_down() {
+    with_tiers(|cluster| {
+        write_segments(cluster, 1, &["a"]);
+        delete_records(cluster, 1);
+        cluster.advance(seconds(5));
+        assert_eq!((objects(cluster, ".log"), objects(cluster, ".log-start")), (vec![], vec![1]));
+
+        cluster.kill(3, None);
+        let topic_id = cluster.id(0).topic_id.0;
+        cluster.controller().append(&[RemoveTopicRecord { topic_id }.into()]);
+        cluster.publish();
+        cluster.advance(seconds(100));
+        assert_eq!(objects(cluster, ""), [0; 0]);
+    });
+}
+
+#[test]
+fn follower_keeps_a_segment_that_its_leader_has_lost_before_the_copy() {
+    let cluster = &mut tiered_cluster(1, &[1, 2], &[]);
+    set_config(cluster, "local.retention.ms", "-2");
+    cluster.store.set_faults(&[StoreFault::Fail], 100);
+    write_segments(cluster, 1, &["a", "b"]);
+    cluster.advance(seconds(120));
+
+    // Without valid seals, the first segment leaves no hole, as if local retention had deleted it.
+    cluster.kill(1, None);
+    let dir = Path::new("/data/orders-0");
+    for entry in cluster.disk(1).list(dir).unwrap() {
+        if entry.name.starts_with("00000000000000000000.") || entry.name == SEAL_GUARD {
+            cluster.disk(1).remove_file(&dir.join(&entry.name)).unwrap();
+        }
+    }
+    cluster.start_trusted(1);
+    cluster.advance(seconds(5));
+    change(cluster, 1, &[1, 2], &[1, 2]);
+
+    cluster.store.set_faults(&[], 0);
+    cluster.advance(seconds(30));
+    assert_eq!([starts(cluster, 1), starts(cluster, 2)], [(0, 1), (0, 0)]);
+}
+
+/// Announces the deletion of the first remote segment, as a late write of a former leader does.
+fn announce_deletion_of_first_segment(cluster: &mut Cluster) {
+    let id = cluster.controller().image().topics.by_name(METADATA).unwrap().id;
+    let topic = Topic { name: METADATA, id, ..ORDERS };
+    let index = metadata_partition(cluster.id(0), 2);
+
+    let ticket = cluster.send(3, FETCH_VERSION, &fetch_from(topic, &[(index, 0)], 0, 0));
+    let response = cluster.take::<FetchRequest>(ticket).unwrap();
+    let stored = BatchView::first_of(requests::fetched(&response).records.as_deref().unwrap()).unwrap();
+    let first = records(stored.records_bytes(), 1).next().unwrap().unwrap();
+    let Ok(Some(SegmentEvent::Add(segment))) = SegmentEvent::decode(first.value.unwrap()) else {
+        panic!("the first event adds no segment")
+    };
+
+    let now = cluster.now.wall;
+    let value = SegmentEvent::new(&segment, SegmentState::DeleteStarted).encode(BrokerId(2), now);
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    builder.append(now, None, Some(&value), &[]).unwrap();
+    let request = requests::produce_to(topic, index, -1, builder.build().into());
+    let ticket = cluster.send(3, PRODUCE_VERSION, &request);
+    assert_eq!(produced(cluster, ticket).map(|(error, _)| error), Some(0));
+}
+
+#[test]
+fn retention_does_not_pass_over_a_needed_segment_whose_deletion_was_announced_late() {
+    let cluster = &mut tiered_cluster(1, &[1], &[]);
+    write_segments(cluster, 1, &["a"]);
+
+    // Only the second segment is older than the retention that is set below.
+    let mut yesterday = cluster.now;
+    yesterday.wall.0 -= 86_400_000;
+    let topic = Topic { id: cluster.id(0).topic_id, ..ORDERS };
+    let request = requests::produce_to(topic, 0, -1, batch(yesterday, &["b"]));
+    let ticket = cluster.send(1, PRODUCE_VERSION, &request);
+    assert_eq!(produced(cluster, ticket), Some((0, 1)));
+    cluster.advance(seconds(5));
+    assert_eq!(starts(cluster, 1), (0, 2));
+
+    // The outage delays the rescue of the first segment.
+    cluster.store.set_faults(&[StoreFault::Fail], 100);
+    announce_deletion_of_first_segment(cluster);
+    cluster.advance(seconds(2));
+    set_config(cluster, "retention.ms", "3600000");
+    cluster.advance(seconds(5));
+    assert_eq!(starts(cluster, 1), (0, 2));
+
+    cluster.store.set_faults(&[], 0);
+    cluster.advance(seconds(60));
+    assert_eq!(read_from(cluster, 1, 0), "ab");
 }

@@ -195,3 +195,20 @@ fn observer_starts_no_election_but_voter_with_uncommitted_removal_does() {
     removed.after(2000);
     assert_eq!(removed.quorum.role(), Role::Prospective);
 }
+
+#[test]
+fn stopping_candidate_does_not_spin_after_losing_its_election() {
+    // With two voters, one response decides each round.
+    let mut replica = Replica::dynamic(1, &[1, 2], Some(state(5, None, None)), log(&[(4, 10)]));
+    replica.after(2000);
+    for response in [vote_response(5, true), vote_response(6, false)] {
+        let sent = replica.sent();
+        let vote = sent.iter().find(|(_, _, request)| matches!(request, Request::Vote(_))).unwrap();
+        replica.deliver_response(vote.1, response);
+    }
+    assert_eq!(replica.quorum.role(), Role::Candidate);
+
+    replica.handle(Input::Shutdown);
+    replica.after(60_000);
+    assert!(replica.quorum.poll_deadline() > replica.now.mono, "the host would spin");
+}

@@ -294,3 +294,42 @@ fn leader_discovery_backs_off_after_response_without_leader() {
     replica.after(20);
     assert_eq!(replica.sent().len(), 1);
 }
+
+/// The leader's log can be that short after all nodes were restored from backups of different ages.
+#[test]
+fn truncation_below_latest_snapshot_halts() {
+    let mut replica = follower();
+    let (correlation_id, _) = fetch(&mut replica).unwrap();
+    replica.handle(Input::SnapshotTaken { name: log_position(10, 3), size: 5 });
+
+    let diverging_epoch = fetched::EpochEndOffset { epoch: 3, end_offset: 8 };
+    let partition = fetched::PartitionData { diverging_epoch, ..Default::default() };
+    replica.deliver_response(correlation_id, fetch_response(1, 5, partition));
+
+    let fault = Fault::TruncationBelowHighWatermark {
+        epoch: LeaderEpoch(5),
+        offset: Offset(8),
+        high_watermark: Offset(10),
+    };
+    assert!(replica.effects().contains(&Effect::Halt(fault)));
+    assert_eq!(replica.quorum.log().end_offset(), Offset(20));
+}
+
+/// The other process may have committed records that both this replica and the candidate lack.
+#[test]
+fn follower_grants_no_vote_after_another_process_has_led_with_its_id() {
+    for (next_leader, is_granted) in [(1, true), (2, false)] {
+        let mut replica = follower();
+        let (correlation_id, _) = fetch(&mut replica).unwrap();
+        replica.deliver_response(correlation_id, fetch_response(1, 5, records(&[], 20)));
+        assert!(replica.quorum.is_caught_up());
+
+        let (correlation_id, _) = fetch(&mut replica).unwrap();
+        let error_code = ErrorCode::FENCED_LEADER_EPOCH.0;
+        let fenced = fetched::PartitionData { error_code, ..Default::default() };
+        replica.deliver_response(correlation_id, fetch_response(next_leader, 6, fenced));
+
+        let vote = vote_of(replica.call(vote_request(3, 7, log_position(20, 4), false)));
+        assert_eq!(vote, (ErrorCode::NONE, is_granted), "epoch 6 is led by {next_leader}");
+    }
+}

@@ -554,3 +554,19 @@ fn last_five_batches_are_deduplicated_after_any_restart() {
         }
     }
 }
+
+#[test]
+fn last_five_batches_are_deduplicated_despite_a_corrupt_offset_before_them() {
+    let mut log = Fixture::new(small_segments(10_000));
+    let batches: Vec<_> = (0..8).map(|number| idempotent(7, 0, number * 2, 2)).collect();
+    for batch in &batches {
+        log.append(batch);
+    }
+    log.flush();
+
+    // The base offset of the second batch is then far beyond the log end.
+    log.disk.corrupt(&log.path("00000000000000000000.log"), |bytes| bytes[batches[0].len() + 2] ^= 1);
+    log.restart_cleanly();
+
+    assert_eq!(log.append(&batches[3]), 6);
+}

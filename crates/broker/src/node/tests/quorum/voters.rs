@@ -377,3 +377,17 @@ fn first_controller_remembers_other_voters_without_its_log() {
     assert_eq!(cluster.leader(), None);
     cluster.run_until("it has the log again", |cluster| cluster.has_voters(&[1, 2, 3]));
 }
+
+/// That voter would commit records alone, whatever the other one does.
+#[test]
+fn static_quorum_of_two_does_not_start_with_one_voter() {
+    let mut cluster = start(&[1, 2], |id| {
+        node_setup(id, "broker,controller", "controller.quorum.voters=1@localhost:2001,2@localhost:2002\n")
+    });
+    cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
+    cluster.kill(1, Some(CrashMode::ProcessKill));
+
+    let alone = node_setup(1, "broker,controller", "controller.quorum.voters=1@localhost:2001\n");
+    let error = boot_error(cluster.disk(1), &alone);
+    assert!(error.to_string().contains("has run with the voters [1, 2]"), "{error:?}");
+}
