@@ -35,7 +35,7 @@ pub enum Membership {
     Isr,
     /// The eligible leader replicas.
     Elr,
-    /// The fallback for a partition whose ISR and ELR are empty.
+    /// The last leader and the candidates of an election by comparison, which lead if no other replica can.
     LastKnownElr,
     /// No set: the replica must catch up before it can be elected cleanly.
     #[default]
@@ -59,9 +59,9 @@ pub enum Directory {
 pub enum Successor {
     /// A member of the ISR or the ELR that has not reported the loss of its log.
     Electable,
-    /// A member of the last known ELR.
+    /// A member of the last known ELR, or a candidate in an election by comparison.
     LastKnown,
-    /// No candidate: another replica can lead only after an unclean election.
+    /// Neither: another replica can lead only after an unclean election.
     #[default]
     None,
 }

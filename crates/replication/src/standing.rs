@@ -1,10 +1,9 @@
 //! The decision whether a replica's log may be used. docs/design/replicas.md has it as a table.
 //!
-//! A broker that stopped cleanly, or was only killed, stays in the ELR. If its partition directory or its
-//! segments were removed meanwhile, it would be elected, and the intact replicas would truncate their logs to
-//! match. So such a log is quarantined: it stays closed, and serves neither clients nor followers, until the
-//! metadata shows that the controller has been notified with AssignReplicasToDirs
-//! (docs/design/durability.md#process-crashes).
+//! A broker that stopped cleanly stays in the ELR. If its partition directory or its segments were removed
+//! meanwhile, it would be elected, and the intact replicas would truncate their logs to match. So such a log is
+//! quarantined: it stays closed, and serves neither clients nor followers, until the metadata shows that the
+//! controller has been notified with AssignReplicasToDirs (docs/design/durability.md#log-check).
 //!
 //! ```text
 //!   the disk ─────► Evidence ──┐
@@ -25,15 +24,8 @@ pub enum Evidence {
     Unopened,
     /// The log shows no loss, or it has been put to use despite one.
     Intact,
-    /// The log shows signs of a loss, but a crash can leave the same signs.
-    MayLackRecords,
-    /// The log ends below its checkpointed recovery point.
+    /// The log ends below an offset up to which it was synced, or it is missing and had synced records.
     LacksSynced,
-    /// The partition directory does not exist.
-    DirectoryMissing {
-        /// `true` if the checkpoint has a recovery point above 0. Otherwise the partition may be new.
-        was_synced: bool,
-    },
     /// The log cannot be accessed at all.
     Inaccessible(Reason),
 }
@@ -60,8 +52,6 @@ pub enum Standing {
     Unchecked,
     /// The log may be opened, read and written. An open log has no other standing.
     Serve,
-    /// The log may lack records, and stays closed so that another electable replica leads.
-    GiveWay,
     /// The log lacks synced records, and stays closed even if the partition is offline as a result.
     ReportLost,
     /// The replica is offline.
@@ -81,7 +71,7 @@ impl Standing {
     /// Returns `true` if the log lacks records and stays closed until the controller no longer relies on it.
     #[must_use]
     pub const fn is_quarantined(self) -> bool {
-        matches!(self, Self::GiveWay | Self::ReportLost)
+        matches!(self, Self::ReportLost)
     }
 }
 
@@ -94,7 +84,7 @@ pub fn standing(previous: Standing, evidence: Evidence, role: Role) -> Standing 
 
     // A check that has ended never resumes. A replica that becomes electable again has either caught up with
     // a leader, or was chosen by a controller that knew of the loss.
-    let is_in_check = matches!(previous, Standing::Unchecked | Standing::GiveWay | Standing::ReportLost);
+    let is_in_check = matches!(previous, Standing::Unchecked | Standing::ReportLost);
     if is_in_check && let Some(standing) = continue_check(evidence, role) {
         return standing;
     }
@@ -106,10 +96,7 @@ pub fn standing(previous: Standing, evidence: Evidence, role: Role) -> Standing 
 fn continue_check(evidence: Evidence, role: Role) -> Option<Standing> {
     match evidence {
         Evidence::Unopened => role.is_trusted().then_some(Standing::Unchecked),
-        Evidence::MayLackRecords | Evidence::DirectoryMissing { was_synced: false } => {
-            (role.is_trusted() && role.is_replaceable()).then_some(Standing::GiveWay)
-        }
-        Evidence::LacksSynced | Evidence::DirectoryMissing { was_synced: true } => {
+        Evidence::LacksSynced => {
             let is_leaving_isr = role.membership == Membership::Isr && role.is_replaceable();
 
             // While a stranded replica is reported as lost, an unclean election picks one of the others.

@@ -6,6 +6,7 @@
 //! * everything below the last completed flush is present;
 //! * the log is a byte-exact prefix of the appended batches;
 //! * epochs, producers, aborted transactions and lookups equal those of a log that holds only these batches;
+//! * after a kill, which loses no write, the open reports no loss;
 //! * the log accepts further appends and closes cleanly.
 
 mod random;
@@ -48,6 +49,8 @@ struct Guarantee {
     /// Highest log start offset that the workload has requested.
     deleted_to: i64,
     recovery_point: i64,
+    /// The checkpointed high watermark.
+    high_watermark: i64,
     /// Lowest truncation offset since the checkpoint files were written.
     truncated_to: i64,
 }
@@ -95,6 +98,7 @@ impl Run {
             log_start: 0,
             deleted_to: 0,
             recovery_point: 0,
+            high_watermark: 0,
             truncated_to: i64::MAX,
         };
         log.disk.record_forks();
@@ -132,6 +136,7 @@ impl Run {
             }
             Step::Checkpoint => {
                 self.guarantee.recovery_point = self.log.log().recovery_point_checkpoint().0;
+                self.guarantee.high_watermark = self.log.log().log_end_offset().0;
                 self.guarantee.truncated_to = i64::MAX;
                 self.guarantee.log_start = self.log.log().log_start_checkpoint().0;
                 self.begin();
@@ -212,11 +217,11 @@ fn base_offset(batch: &[u8]) -> i64 {
     batches(batch).next().unwrap().unwrap().header().base_offset.0
 }
 
-/// Opens the log of a crashed disk as a broker would.
-fn open(disk: &SimulatedDisk, config: &Arc<LogConfig>, guarantee: &Guarantee, name: &str) -> Fixture {
+/// Returns the arguments with which a broker would open the log after a power loss.
+fn open_context(disk: &SimulatedDisk, guarantee: &Guarantee, name: &str) -> OpenContext {
     let mut journal = JournalContents::read(disk, Path::new(LOG_DIR)).unwrap();
     assert_eq!(journal.corruption, [], "{name}");
-    let open = OpenContext {
+    OpenContext {
         topic_id: Some(TOPIC_ID),
         recovery_point: Offset(guarantee.recovery_point),
         former_end: None,
@@ -229,7 +234,37 @@ fn open(disk: &SimulatedDisk, config: &Arc<LogConfig>, guarantee: &Guarantee, na
         journaled: journal.logs.remove("orders-0").map(Arc::new),
         now: at(0),
         seed: 1,
-    };
+    }
+}
+
+/// Checks that neither a sole replica nor one of several finds a loss after a kill at `fork`.
+fn check_no_loss_after_kill(
+    fork: &DiskFork,
+    torn: usize,
+    config: &Arc<LogConfig>,
+    guarantee: &Guarantee,
+    name: &str,
+) {
+    for on_corruption in [OnCorruption::KeepAll, OnCorruption::Keep { redundant: None }] {
+        let disk = fork.crash(torn, CrashMode::ProcessKill, 0);
+        let context = OpenContext {
+            former_end: Some(Offset(guarantee.recovery_point.max(guarantee.high_watermark))),
+            may_have_lost_writes: false,
+            on_corruption,
+            ..open_context(&disk, guarantee, name)
+        };
+        let (log, report) = Log::open(disk.shared(), Path::new(DIR), Arc::clone(config), &context)
+            .unwrap_or_else(|error| panic!("{name}: {error}"));
+
+        let has_loss = report.lacks_synced_records || report.lacks_newest_segments || report.started_over;
+        assert!(!has_loss, "{name}, {on_corruption:?}: {report:?}");
+        assert!(log.corrupt_ranges().is_empty(), "{name}, {on_corruption:?}: {:?}", log.corrupt_ranges());
+    }
+}
+
+/// Opens the log of a crashed disk as a broker would.
+fn open(disk: &SimulatedDisk, config: &Arc<LogConfig>, guarantee: &Guarantee, name: &str) -> Fixture {
+    let open = open_context(disk, guarantee, name);
     let (log, _) = Log::open(disk.shared(), Path::new(DIR), Arc::clone(config), &open)
         .unwrap_or_else(|error| panic!("{name}: {error}; durable up to {}", guarantee.durable));
     let open = OpenContext { journaled: None, ..open };
@@ -370,6 +405,9 @@ fn check(workload: &str, config: LogConfig, steps: &[Step]) {
                 fork.operation
             );
             check_crash(&disk, &config, guarantee, &name);
+            if crash_mode == CrashMode::ProcessKill {
+                check_no_loss_after_kill(fork, torn, &config, guarantee, &name);
+            }
             count += 1;
         }
     }

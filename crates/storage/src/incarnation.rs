@@ -1,11 +1,9 @@
-//! The incarnation file, which lets a broker prove after a process crash that it has lost no records.
+//! The incarnation file, which shows after a process crash that no write was lost.
 //!
-//! The controller assumes that a broker without a clean shutdown has lost records, and removes it from the
-//! eligible leader replicas (KIP-966). But the writes of a killed process survive in the page cache; only a
-//! machine crash or a disk failure loses them. The broker therefore writes its epoch to every log directory,
-//! together with the current [`Disk::lifetime`]. If the lifetime is unchanged at the next start, the broker
-//! registers with that epoch, as after a clean shutdown. The file needs no sync: any crash that loses it may
-//! have lost records too.
+//! The writes of a killed process survive in the page cache; only a machine crash or a disk failure loses
+//! them. The broker therefore writes the current [`Disk::lifetime`] to every log directory. If that is
+//! unchanged at the next start, an invalid batch is corruption and not a torn write. The file needs no sync:
+//! any crash that loses it may have lost records too.
 //!
 //! A backup that is put back without a reboot has lost records within one lifetime. So the file also names
 //! the [origin](Disk::origin) of the lock file, and is void if a checkpoint file is a copy.
@@ -16,7 +14,6 @@
 use std::io::IoSlice;
 use std::path::Path;
 
-use ottla_protocol::types::Uuid;
 use serde_json::{Value, json};
 
 use crate::error::StorageError;
@@ -31,9 +28,6 @@ const FILE_SIZE_MAX: u64 = 64 << 10;
 pub struct IncarnationFile {
     /// Broker epoch of that incarnation.
     pub broker_epoch: i64,
-    /// Incarnation id of a process that has started since. It may have registered, but has not opened any
-    /// log.
-    pub successor: Option<Uuid>,
     /// `true` if writes may have been lost before that incarnation, and no shutdown has been clean since.
     /// Logs are recovered lazily, so some may still be torn.
     pub may_have_lost_writes: bool,
@@ -51,13 +45,12 @@ pub fn read_if_intact(disk: &dyn Disk, log_dir: &Path, origin: DirectoryOrigin) 
     let bytes = read_file(disk, &log_dir.join(INCARNATION), FILE_SIZE_MAX).ok()??;
     let incarnation: Value = serde_json::from_slice(&bytes).ok()?;
     let broker_epoch = incarnation.get("brokerEpoch")?.as_i64()?;
-    let successor = incarnation.get("successor").and_then(|id| id.as_str()?.parse().ok());
     let may_have_lost_writes = incarnation.get("mayHaveLostWrites").and_then(Value::as_bool).unwrap_or(true);
 
     if incarnation.get("lifetime")?.as_str()? != lifetime {
         return None;
     }
-    Some(IncarnationFile { broker_epoch, successor, may_have_lost_writes })
+    Some(IncarnationFile { broker_epoch, may_have_lost_writes })
 }
 
 /// Records that this incarnation uses the log directory. The file is replaced atomically but not synced. May
@@ -66,12 +59,10 @@ pub fn write(disk: &dyn Disk, log_dir: &Path, incarnation: IncarnationFile) -> R
     // Without a lifetime, the next start could not prove anything, and must not find an older file.
     let Some(lifetime) = lifetime(disk, log_dir) else { return remove(disk, log_dir) };
 
-    let successor = incarnation.successor.map(|id| id.to_string());
     let content = json!({
         "version": 0,
         "brokerEpoch": incarnation.broker_epoch,
         "lifetime": lifetime,
-        "successor": successor,
         "mayHaveLostWrites": incarnation.may_have_lost_writes,
     });
 
@@ -103,8 +94,7 @@ mod tests {
 
     const DIR: &str = "/data";
 
-    const EXAMPLE: IncarnationFile =
-        IncarnationFile { broker_epoch: 42, successor: Some(Uuid([7; 16])), may_have_lost_writes: false };
+    const EXAMPLE: IncarnationFile = IncarnationFile { broker_epoch: 42, may_have_lost_writes: false };
 
     fn read_if_intact(disk: &dyn Disk, dir: &Path) -> Option<IncarnationFile> {
         super::read_if_intact(disk, dir, DirectoryOrigin::detect(disk, dir))

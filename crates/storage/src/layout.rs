@@ -83,8 +83,6 @@ pub const CORRUPT_METADATA_DIR: &str = "corrupt";
 pub const PARTITION_METADATA: &str = "partition.metadata";
 /// First offset of each leader epoch, in a replica's directory.
 pub const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
-/// An empty file in the directory of a replica that may lack records. Apache Kafka ignores it.
-pub const LOSS_MARKER: &str = ".ottla_may_lack_records";
 /// Prefix of the marker of a replica in the [trash](crate::trash). Apache Kafka ignores it.
 pub const TRASH_MARKER_PREFIX: &str = ".ottla_trash.";
 /// An empty file in the directory of a replica whose segments the cleaner has replaced at least once. Apache

@@ -37,7 +37,6 @@ mod kept_ranges;
 mod last_batch;
 mod log_start;
 mod lookup;
-mod loss_marker;
 mod lost_batches;
 mod lost_end;
 mod mirror;

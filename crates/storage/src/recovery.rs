@@ -89,8 +89,6 @@ pub struct RecoveryReport {
     pub torn_tail: Option<TornTail>,
     /// Size in bytes of the batches that were taken from the journal.
     pub bytes_replayed: u64,
-    /// `true` if the log was checked, and its segments had lost those batches. A truncation is no loss.
-    pub has_restored_lost_records: bool,
     /// Corruption that was truncated under [`OnCorruption::Truncate`].
     pub corruption: Option<Corruption>,
     /// Number of corrupt ranges that the log keeps.
@@ -112,8 +110,6 @@ pub struct RecoveryReport {
     pub lost_end: Option<Offset>,
     /// The segment after the last sealed one was removed.
     pub lacks_newest_segments: bool,
-    /// The log has a loss marker; see [`crate::log::Log::open_checked`].
-    pub may_lack_records: bool,
 }
 
 impl RecoveryReport {
@@ -161,9 +157,6 @@ impl fmt::Display for RecoveryReport {
         if self.lacks_newest_segments {
             f.write_str(", the newest segments are missing")?;
         }
-        if self.may_lack_records {
-            f.write_str(", may lack records")?;
-        }
         if self.started_over {
             f.write_str(", restarted empty at the log start offset")?;
         }
@@ -187,8 +180,6 @@ pub struct TornTail {
     pub reason: String,
     /// The truncation is below the recovery point, so synced bytes are missing.
     pub below_recovery_point: bool,
-    /// The bytes were only the beginning of one batch, which is all that a kill can leave.
-    pub is_incomplete_batch: bool,
 }
 
 /// Failure to open a log.

@@ -12,7 +12,7 @@ use ottla_protocol::types::{Offset, TopicId, TopicPartition, Uuid};
 
 use crate::error::StorageError;
 use crate::io::{Disk, EntryKind, OpenMode};
-use crate::layout::{LOSS_MARKER, ReplicaDirKind, ReplicaDirName, TRASH_MARKER_PREFIX};
+use crate::layout::{ReplicaDirKind, ReplicaDirName, TRASH_MARKER_PREFIX};
 use crate::log::Unlink;
 use crate::proof::CommittedDeletion;
 
@@ -122,14 +122,6 @@ pub(crate) fn remove_markers<'a>(
         disk.sync_dir(dir.parent().unwrap_or(Path::new(".")))?;
     }
     Ok(())
-}
-
-/// Marks the log in `dir` as one that may lack records. It then gives way to other replicas, once it is
-/// restored. [`sync_and_mark`] makes that durable.
-///
-/// Errors: the disk fails or is full.
-pub fn add_loss_marker(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
-    disk.open(&dir.join(LOSS_MARKER), OpenMode::Create).map(drop)
 }
 
 /// Renames the directory `dir` of the trash to a `-delete` name, and returns the job that removes it.

@@ -36,7 +36,7 @@ use ottla_storage::log::mark_stray;
 use ottla_storage::origin::DirectoryOrigin;
 
 use self::directories::open_directories;
-use self::previous_incarnation::{PreviousIncarnation, common_epoch};
+use self::previous_incarnation::{common_epoch, killed_epoch};
 use super::Node;
 use super::controller::QuorumController;
 use super::lifecycle::controller_channel::{ControllerChannel, RegistrationInfo, UnscannedDirectories};
@@ -167,14 +167,6 @@ impl Node {
         let clean_shutdown_epoch =
             common_epoch(markers.map(|(_, marker)| marker.as_ref().ok()?.as_ref()?.broker_epoch));
         let registered = || directories.online.iter().filter(|directory| directory.holds_replicas);
-        let paths: Vec<_> = registered().map(|directory| directory.dir.path()).collect();
-        // An offline directory may have lost data, so the previous incarnation cannot be trusted.
-        let previous = if directories.offline.is_empty() {
-            PreviousIncarnation::read(&*disk, registered(), clean_shutdown_epoch)
-        } else {
-            PreviousIncarnation::default()
-        };
-        let previous_epoch = previous.epoch;
         let log_dirs: Vec<_> = registered().map(|directory| directory.directory_id).collect();
 
         let roles = config.node.roles;
@@ -185,14 +177,19 @@ impl Node {
             && roles.controller
             && !control.has_other_brokers(identity.node_id);
 
+        let previous_epoch = if !directories.offline.is_empty() {
+            // An offline directory may have lost data.
+            None
+        } else if is_single_node {
+            // No other replica could be elected instead, so a kill need not cost an unclean election.
+            clean_shutdown_epoch.or_else(|| killed_epoch(&*disk, registered()))
+        } else {
+            clean_shutdown_epoch
+        };
+
         let registration_info = RegistrationInfo {
             lifecycle: lifecycle_config(&config),
             broker: roles.broker.then(|| {
-                let mut identity = identity.clone();
-                if !is_single_node {
-                    identity.incarnation_id =
-                        previous.next_incarnation_id(&*disk, &paths, identity.incarnation_id);
-                }
                 registration::of_broker(setup, &config, &identity, log_dirs.clone(), previous_epoch)
             }),
             controller: roles.controller.then(|| registration::of_controller(setup, &identity)),

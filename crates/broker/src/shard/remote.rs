@@ -520,6 +520,11 @@ impl RemoteLogManager {
         }
         expiration::complete_epochs(partition);
 
+        // A restored leader with an empty log could not abort its old transactions before.
+        if partition.has_orphaned_transactions() {
+            replicas.mark_changed(id);
+        }
+
         let copy = self.run_copy(cx, replicas, task, now);
         copy.min(self.run_expiration(cx, replicas, task, now))
     }

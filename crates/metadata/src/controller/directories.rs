@@ -139,8 +139,8 @@ impl Controller {
         let is_dir_online =
             self.latest.cluster.broker(id).is_some_and(|broker| broker.has_online_dir(directory));
 
-        // A broker withdraws a replica's assignment if its log may be incomplete
-        // (docs/design/durability.md#process-crashes). The replica then leaves the ISR and ELR if another
+        // A broker withdraws a replica's assignment if it cannot open the log
+        // (docs/design/durability.md#log-check). The replica then leaves the ISR and ELR if another
         // replica is electable or a candidate. The last one stays, so that the partition can get a leader.
         let is_withdrawn = directory == DirectoryId::UNASSIGNED && partition.directory(id) != Some(directory);
         let successor = if is_withdrawn { partition.successor_of(id) } else { None };

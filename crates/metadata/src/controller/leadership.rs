@@ -28,6 +28,8 @@ pub(super) enum Election {
     Preferred,
     /// Keep the current leader if it is valid, otherwise elect any valid leader.
     Online,
+    /// Like `Online`, after the candidates have had the time to report. One that is complete may lead alone.
+    Overdue,
     /// Elect any online replica if there is no valid leader. Committed records may be lost.
     Unclean,
     /// Like `Unclean`, unless a candidate is online. The comparison then gets some time.

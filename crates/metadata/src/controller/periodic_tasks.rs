@@ -30,7 +30,7 @@ const GROWTH_DELAY: Duration = Duration::from_secs(1);
 /// Minimum time between two rounds of elections for brokers in maintenance.
 const MAINTENANCE_DELAY: Duration = Duration::from_millis(100);
 
-/// Time that an election by comparison gets before `unclean.leader.election.enable` accepts a loss.
+/// Time for which an election by comparison waits for reports that it does not need, or may do without.
 const COMPARISON_WAIT: Duration = Duration::from_secs(5);
 
 /// The schedule of one periodic task. The task runs only while it has work to do.
@@ -55,7 +55,7 @@ pub(super) struct PeriodicTasks {
     preferred: Schedule,
     /// Unclean leader election, for partitions without a leader.
     unclean: Schedule,
-    /// Unclean leader election, for partitions that have waited [`COMPARISON_WAIT`] for reports.
+    /// Elections in the partitions that have waited [`COMPARISON_WAIT`] for reports.
     comparison: Schedule,
     /// Adding replicas to partitions of internal topics that have too few.
     growth: Schedule,
@@ -159,19 +159,20 @@ impl Controller {
         Outcome::unchanged(false)
     }
 
-    /// Returns unclean elections for the partitions whose [`COMPARISON_WAIT`] has passed. Once there are
-    /// none, it starts the wait of all others that allow such an election. O(partitions).
+    /// Returns elections for the partitions whose [`COMPARISON_WAIT`] has passed. Once there are none, it
+    /// starts the wait of all others that are synced or allow an unclean election. O(partitions).
     fn end_overdue_comparisons(&mut self, now: Monotonic) -> Vec<MetadataRecord> {
         let layers = self.layers();
         let allows_loss =
-            |topic: &&Arc<TopicImage>| self.automatic_election(topic, &layers) == Election::Unclean;
+            |topic: &Arc<TopicImage>| self.automatic_election(topic, &layers) == Election::Unclean;
 
         if !self.overdue_comparisons.is_empty() {
             let rest = self.overdue_comparisons.len().saturating_sub(ELECTIONS_PER_ROUND_MAX);
             let elect = |id: &PartitionId| {
-                let topic = self.latest.topics.by_id(id.topic_id).filter(allows_loss)?;
+                let topic = self.latest.topics.by_id(id.topic_id)?;
                 topic.partition(id.partition).filter(|partition| partition.compares_logs())?;
-                self.elect_leader(topic, id.partition, Election::Unclean)
+                let election = if allows_loss(topic) { Election::Unclean } else { Election::Overdue };
+                self.elect_leader(topic, id.partition, election)
             };
             let records = self.overdue_comparisons[rest..].iter().filter_map(elect).collect();
             self.overdue_comparisons.truncate(rest);
@@ -186,12 +187,10 @@ impl Controller {
         };
         let mut waiting = Vec::new();
         for topic in self.latest.topics.iter() {
-            let mut partitions =
-                topic.partitions.iter().filter(|(_, partition)| is_waiting(partition)).peekable();
-            if partitions.peek().is_some() && allows_loss(&topic) {
-                waiting.extend(
-                    partitions.map(|(index, _)| PartitionId { topic_id: topic.id, partition: *index }),
-                );
+            for (index, partition) in &topic.partitions {
+                if is_waiting(partition) && (partition.candidates.was_synced || allows_loss(topic)) {
+                    waiting.push(PartitionId { topic_id: topic.id, partition: *index });
+                }
             }
         }
 

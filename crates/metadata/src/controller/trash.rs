@@ -270,10 +270,8 @@ impl Controller {
     /// Applies to a partition of the trash what has happened to its brokers since the deletion.
     ///
     /// No record is committed in the trash, so each member of the ISR and the ELR stays eligible to lead
-    /// until its broker has an unclean shutdown, as in a live partition. It then becomes a candidate, unless
-    /// its records are synced or the logs cannot be compared. In those cases, if every member has had one,
-    /// the members on unfenced brokers stay eligible. Such a broker has checked its directories in the trash,
-    /// and gives up the leadership if they may lack records.
+    /// until its broker has an unclean shutdown, as in a live partition. It then becomes a candidate. If the
+    /// logs cannot be compared and every member has had one, the members on unfenced brokers stay eligible.
     fn thaw(
         &self,
         entry: &TrashEntry,
@@ -286,9 +284,7 @@ impl Controller {
             |id: &BrokerId| cluster.broker(*id).is_some() && !self.latest.trash.was_unclean_since(*id, entry);
         let has_checked = |id: &BrokerId| cluster.broker(*id).is_some_and(|broker| !broker.fenced);
         let has_intact = frozen.isr.iter().chain(&frozen.elr).any(is_intact);
-        let compares = self.latest.features.is_elr_enabled()
-            && self.can_compare_logs(frozen)
-            && !self.commits_only_synced(&entry.configs, frozen);
+        let compares = self.latest.features.is_elr_enabled() && self.can_compare_logs(frozen);
         let is_eligible =
             |id: &BrokerId| if has_intact || compares { is_intact(id) } else { has_checked(id) };
 
@@ -298,7 +294,10 @@ impl Controller {
         let candidates = candidates.filter(|id| {
             if was_member(id) { !is_eligible(id) } else { frozen.candidates.get(**id).is_some() }
         });
-        let members = candidates.map(|&id| Candidate { id, condition: LogCondition::Intact, report: None });
+        let members = candidates.map(|&id| {
+            let condition = frozen.candidates.get(id).map_or(LogCondition::Intact, |known| known.condition);
+            Candidate { id, condition, report: None }
+        });
         before.candidates = Candidates { members: members.collect(), was_synced: false };
         before.isr.retain(is_eligible);
         before.elr.retain(is_eligible);
@@ -314,6 +313,16 @@ impl Controller {
                 .expect("a change that was built from a partition applies to it"),
             None => before,
         };
+
+        // The commits have ended with the deletion, unless the ISR was too small before it.
+        let isr_size_min = self.enforced_min_isr(min_isr, frozen).min(frozen.established_replica_count());
+        if compares && after.isr.len() < isr_size_min {
+            after.candidates.was_synced = if frozen.isr.len() < isr_size_min {
+                frozen.candidates.was_synced
+            } else {
+                self.commits_only_synced(&entry.configs, frozen)
+            };
+        }
 
         // Without the ELR, a change never empties the ISR, so it still has all its members if none can lead.
         // Only one may stay, as in a live partition: once it is elected, it must not wait for a fenced one.

@@ -41,7 +41,7 @@ impl LogCondition {
 pub struct LogReport {
     /// The leader epoch of the last batch.
     pub last_epoch: LeaderEpoch,
-    /// The log end offset.
+    /// The log end offset, or the start of a corrupt range that may have no intact copy.
     pub end_offset: Offset,
     /// The offset below which the replica knows that all records are committed.
     pub high_watermark: Offset,
@@ -108,25 +108,37 @@ impl Candidates {
         }
     }
 
-    /// Returns the candidate to elect once the ELR is empty, or `None` if the election must wait.
-    ///
-    /// Kafka's rule elects `last_leader` then. This rule needs its report, and replaces it only by a log that
-    /// is at least as long. So a loss that no broker can detect, such as a disk that was rolled back, is
-    /// never worse than under Kafka's rule.
-    pub fn winner(&self, last_leader: BrokerId, can_lead: &dyn Fn(BrokerId) -> bool) -> Option<BrokerId> {
-        // If the last leader has lost synced records, a replica that is no candidate may have the most.
-        let last = self.ranked().find(|it| it.id == last_leader && it.condition != LogCondition::Lost)?;
-        let is_undamaged = last.condition == LogCondition::Intact && !last.has_holes;
-
-        let rank_min = if self.members.iter().all(|candidate| candidate.report.is_some()) {
-            self.ranked().map(|it| it.rank).max()?
-        } else if self.was_synced && is_undamaged && last.rank.reaches_high_watermark {
-            // No crash undoes a synced commit, so no other candidate can have more committed records.
-            last.rank
-        } else {
+    /// Returns the best candidate if all have reported, or `None` if the election must wait. Requires an empty
+    /// ELR.
+    pub fn best_of_all(&self, can_lead: &dyn Fn(BrokerId) -> bool) -> Option<BrokerId> {
+        if self.members.iter().any(|candidate| candidate.report.is_none()) {
             return None;
+        }
+
+        // If one log has lost synced records and all others are in doubt, a replica that is no candidate may
+        // have the most.
+        let has = |condition| self.members.iter().any(|candidate| candidate.condition == condition);
+        if has(LogCondition::Lost) && !has(LogCondition::Intact) {
+            return None;
+        }
+
+        let rank_max = self.ranked().map(|log| log.rank).max()?;
+        best(self.ranked().filter(|log| log.rank == rank_max && can_lead(log.id)))
+    }
+
+    /// Returns the best candidate that is known to have every committed record, whatever the others have.
+    ///
+    /// No crash undoes a synced commit. So an undamaged log is complete, and so is any log of a higher rank.
+    pub fn best_complete(&self, can_lead: &dyn Fn(BrokerId) -> bool) -> Option<BrokerId> {
+        if !self.was_synced {
+            return None;
+        }
+
+        let is_undamaged = |log: &Ranked| {
+            log.condition == LogCondition::Intact && !log.has_holes && log.rank.reaches_high_watermark
         };
-        best(self.ranked().filter(|it| it.rank >= rank_min && can_lead(it.id)))
+        let rank_min = self.ranked().filter(is_undamaged).map(|log| log.rank).max()?;
+        best(self.ranked().filter(|log| log.rank >= rank_min && can_lead(log.id)))
     }
 
     /// Returns the best of the candidates that have reported, for an election that accepts a loss. Returns

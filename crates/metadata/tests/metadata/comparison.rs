@@ -131,7 +131,7 @@ impl Cluster {
     }
 
     /// Advances the clock, and runs the periodic tasks. The brokers `running` keep their sessions.
-    fn advance(&mut self, seconds: u64, running: &[i32]) {
+    pub fn advance(&mut self, seconds: u64, running: &[i32]) {
         for _ in 0..seconds {
             self.scenario.now.mono = self.scenario.now.mono + Duration::from_secs(1);
             for id in running {
@@ -180,39 +180,71 @@ fn log_that_ends_below_a_committed_offset_loses() {
 }
 
 #[test]
-fn no_candidate_is_elected_if_the_last_leader_has_lost_synced_records() {
-    assert_eq!(winner(with_condition(LogCondition::Lost), |_| {}), -1);
+fn election_needs_an_intact_log_if_another_has_lost_synced_records() {
+    let longer = |log: &mut PartitionData| log.ottla_end_offset = 11;
+    assert_eq!(winner(with_condition(LogCondition::Lost), longer), 2);
     assert_eq!(winner(|_| {}, with_condition(LogCondition::Lost)), 1);
+    assert_eq!(winner(with_condition(LogCondition::Lost), with_condition(LogCondition::Unknown)), -1);
+    assert_eq!(winner(with_condition(LogCondition::Unknown), with_condition(LogCondition::Unknown)), 1);
 }
 
 #[test]
-fn synced_last_leader_leads_without_the_others_unless_its_log_is_in_doubt() {
-    for (condition, leader) in [(LogCondition::Intact, 1), (LogCondition::Unknown, -1)] {
-        let mut cluster = Cluster::after_outage("auto");
-        cluster.start(2);
-        cluster.fence(2);
-        cluster.start(1);
-        cluster.report_with(1, 0, 10, with_condition(condition));
-        assert_eq!(cluster.leader(), leader);
+fn synced_candidate_leads_without_the_others_unless_its_log_is_in_doubt() {
+    type Edit = fn(&mut PartitionData);
+    let table: [(&str, Edit, i32); 5] = [
+        ("auto", |_| {}, 2),
+        ("replicated", |_| {}, -1),
+        ("auto", |log| log.ottla_condition = LogCondition::Unknown.value(), -1),
+        ("auto", |log| log.ottla_has_holes = true, -1),
+        ("auto", |log| log.ottla_high_watermark = 11, -1),
+    ];
 
-        if leader == -1 {
-            // A second start finds no sign of the loss any more.
-            cluster.start(1);
-            cluster.report(1, 0, 10);
-            assert_eq!(cluster.leader(), -1);
-        }
+    for (row, (durability, edit, leader)) in table.into_iter().enumerate() {
+        let mut cluster = Cluster::after_outage(durability);
+        cluster.start(2);
+        cluster.report_with(2, 0, 10, edit);
+        cluster.advance(11, &[2]);
+        assert_eq!(cluster.leader(), leader, "row {row}");
     }
 }
 
 #[test]
-fn synced_follower_waits_for_the_last_leader_because_its_disk_may_be_a_snapshot() {
+fn doubt_outlasts_a_second_start_that_finds_no_sign_of_the_loss() {
+    let mut cluster = Cluster::after_outage("auto");
+    cluster.start(2);
+    cluster.report_with(2, 0, 10, with_condition(LogCondition::Unknown));
+
+    cluster.start(2);
+    cluster.report(2, 0, 10);
+    cluster.advance(11, &[2]);
+    assert_eq!(cluster.leader(), -1);
+}
+
+#[test]
+fn synced_candidate_gives_the_others_a_short_time_because_its_disk_may_be_a_snapshot() {
     let mut cluster = Cluster::after_outage("auto");
     cluster.start(2);
     cluster.report(2, 0, 10);
+    cluster.advance(4, &[2]);
     assert_eq!(cluster.leader(), -1);
 
     cluster.start(1);
     cluster.report(1, 0, 110);
+    assert_eq!(cluster.leader(), 1);
+}
+
+#[test]
+fn member_of_the_elr_can_still_lead_after_a_synced_candidate_has_passed_it() {
+    let mut cluster = Cluster::after_outage("auto");
+    cluster.start(2);
+    cluster.report(2, 0, 10);
+    cluster.advance(11, &[2]);
+    assert_eq!(cluster.leader(), 2);
+
+    cluster.fence(2);
+    cluster.start_with(1, cluster.broker_epoch(1));
+    cluster.report(1, 0, 10);
+    cluster.advance(11, &[1]);
     assert_eq!(cluster.leader(), 1);
 }
 
@@ -268,7 +300,7 @@ fn reports_survive_a_failover_of_the_controller() {
 }
 
 #[test]
-fn member_of_the_elr_that_doubts_its_log_joins_the_comparison() {
+fn member_of_the_elr_that_cannot_open_its_log_joins_the_comparison() {
     let mut cluster = Cluster::after_outage("replicated");
     let directory = cluster.partition().directory(BrokerId(1)).unwrap();
     cluster.start(2);

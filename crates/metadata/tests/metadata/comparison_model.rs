@@ -34,13 +34,19 @@ struct State {
     has_lost_power: bool,
 }
 
-/// A request of the broker with this index.
+/// An input of the controller. A number is the index of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Request {
     Fence(usize),
     Start(usize),
-    Report { broker: usize, last_epoch: i32, end_offset: usize },
+    Report {
+        broker: usize,
+        last_epoch: i32,
+        end_offset: usize,
+    },
     JoinIsr(usize),
+    /// The time for which the controller waits for reports passes.
+    Wait,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -89,6 +95,11 @@ impl Controllers {
                 cluster.report(id(broker).0, last_epoch, end_offset.try_into().unwrap());
             }
             Request::JoinIsr(broker) => join_isr(&mut cluster, id(broker)),
+            Request::Wait => {
+                let brokers = &cluster.scenario.image().cluster;
+                let active: Vec<_> = (1..=3).filter(|id| brokers.is_active(BrokerId(*id))).collect();
+                cluster.advance(11, &active);
+            }
         }
 
         let after = self.add(cluster);
@@ -162,6 +173,10 @@ impl Model for Replicas {
         if leader.is_some() {
             actions.push(Action::Commit);
             actions.extend((state.append_count < RECORD_COUNT).then_some(Action::Append));
+        }
+
+        if partition.compares_logs() {
+            actions.push(Action::Send(Request::Wait));
         }
 
         for (broker, log) in state.logs.iter().enumerate() {

@@ -28,12 +28,10 @@ fn all_roles() -> Vec<Role> {
 }
 
 fn all_inputs() -> Vec<(Standing, Evidence, Role)> {
-    let mut standings = vec![Standing::Unchecked, Standing::Serve, Standing::GiveWay, Standing::ReportLost];
+    let mut standings = vec![Standing::Unchecked, Standing::Serve, Standing::ReportLost];
     standings.extend(REASONS.map(Standing::AwaitOperator));
 
-    let mut all_evidence =
-        vec![Evidence::Unopened, Evidence::Intact, Evidence::MayLackRecords, Evidence::LacksSynced];
-    all_evidence.extend([false, true].map(|was_synced| Evidence::DirectoryMissing { was_synced }));
+    let mut all_evidence = vec![Evidence::Unopened, Evidence::Intact, Evidence::LacksSynced];
     all_evidence.extend(REASONS.map(Evidence::Inaccessible));
 
     let mut inputs = Vec::new();
@@ -63,15 +61,8 @@ fn is_variant(value: &dyn Debug, term: &str) -> bool {
 
 fn is_standing(standing: Standing, term: &str) -> bool {
     match term {
-        "in check" => matches!(standing, Standing::Unchecked | Standing::GiveWay | Standing::ReportLost),
+        "in check" => matches!(standing, Standing::Unchecked | Standing::ReportLost),
         _ => is_variant(&standing, term),
-    }
-}
-
-fn is_evidence(evidence: Evidence, term: &str) -> bool {
-    match term {
-        "synced" => evidence == Evidence::DirectoryMissing { was_synced: true },
-        _ => is_variant(&evidence, term),
     }
 }
 
@@ -93,7 +84,7 @@ fn design_page_gives_standing_for_all_inputs() {
     for input @ (previous, evidence, role) in all_inputs() {
         let index = rows.iter().position(|row| {
             holds(row[0], |term| is_standing(previous, term))
-                && holds(row[1], |term| is_evidence(evidence, term))
+                && holds(row[1], |term| is_variant(&evidence, term))
                 && holds(row[2], |term| is_role(role, term))
         });
         let index = index.unwrap_or_else(|| panic!("no row applies to {input:?}"));

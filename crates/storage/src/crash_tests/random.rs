@@ -69,7 +69,8 @@ fn workload(seed: u64) -> (Run, LogConfig) {
     let mut dice = Dice(Random::new(seed));
     let tiering = TieringConfig { local_retention_bytes: Some(1), ..TieringConfig::default() };
     let tiering = (seed % 3 == 2).then_some(tiering);
-    let config = LogConfig { tiering, ..small_segments(400 + dice.below(2000) as u32) };
+    let retention_bytes = (seed % 3 == 1).then(|| dice.below(1500));
+    let config = LogConfig { tiering, retention_bytes, ..small_segments(400 + dice.below(2000) as u32) };
     let mut run = Run::new(config.clone());
     let mut epoch = 0;
     let mut producers = Producers::next();
@@ -128,6 +129,9 @@ fn crash_everywhere(seed: u64) -> u64 {
             let disk = fork.crash(torn, crash_mode, dice.below(u64::MAX));
             let name = format!("seed {seed}, operation {}, {torn} bytes, {crash_mode:?}", fork.operation);
             check_crash(&disk, &config, guarantee, &name);
+            if crash_mode == CrashMode::ProcessKill {
+                check_no_loss_after_kill(fork, torn, &config, guarantee, &name);
+            }
             count += 1;
         }
     }

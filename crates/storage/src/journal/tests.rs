@@ -298,39 +298,6 @@ fn truncated_batches_are_not_replayed_after_deleted_replacements() {
     assert_eq!(dir.open(0).unwrap().bytes_replayed, 0);
 }
 
-/// Seed 4001398: the replica gave way because of the replay, and one that had lost power was elected.
-#[test]
-fn replay_of_truncated_batches_is_no_sign_of_a_loss() {
-    for is_truncated in [true, false] {
-        let mut dir = Directory::new(1, 1 << 20);
-        dir.write("kept");
-        let kept_size = dir.logs[0].log().size();
-        dir.write("removed");
-
-        // After this restart, the recovery point is below the truncation.
-        dir.crash(CrashMode::ProcessKill);
-        dir.logs[0].open.recovery_point = Offset::ZERO;
-        dir.open(0).unwrap();
-        if is_truncated {
-            drop(dir.logs[0].log().truncate_to(Offset(1), at(0).wall).unwrap());
-            dir.logs[0].flush();
-        } else {
-            let segment = log_path(0).join("00000000000000000000.log");
-            dir.disk.corrupt(&segment, |bytes| bytes.truncate(kept_size as usize));
-        }
-
-        dir.crash(CrashMode::ProcessKill);
-        let fixture = &dir.logs[0];
-        let context = OpenContext { journaled: dir.journal.unreplayed("orders-0"), ..fixture.open.clone() };
-        let config = Arc::clone(&fixture.config);
-        let (_, report) =
-            Log::open_checked(dir.disk.shared(), &log_path(0), config, &context, Offset::ZERO).unwrap();
-
-        assert!(report.bytes_replayed > 0);
-        assert_eq!(report.may_lack_records, !is_truncated);
-    }
-}
-
 /// Seeds 1303 and 2000339 with three nodes: followers truncated their logs forever.
 #[test]
 fn epoch_of_trimmed_batches_is_recovered_if_log_looks_closed_or_has_rolled() {
@@ -593,32 +560,22 @@ fn concurrent_commits_and_trims_lose_nothing() {
     }
 }
 
-/// A marker stays until the log has regained its former length, so records may have been appended since.
 #[test]
-fn replay_of_truncated_batches_does_not_hide_the_loss_of_their_replacements() {
+fn replay_can_undo_a_truncation_only_until_the_log_is_synced_up_to_its_former_end() {
     let mut dir = Directory::new(1, 1 << 20);
-    dir.write("kept");
-    let kept_size = dir.logs[0].log().size();
-    dir.write("removed");
-    dir.write("removed");
-    drop(dir.logs[0].log().truncate_to(Offset(1), at(0).wall).unwrap());
-    dir.logs[0].append(&batch(0, &["acknowledged"]));
-    dir.logs[0].flush();
-    let high_watermark = dir.logs[0].log().log_end_offset();
-
-    dir.crash(CrashMode::ProcessKill);
-    let segment = log_path(0).join("00000000000000000000.log");
-    dir.disk.corrupt(&segment, |bytes| bytes.truncate(kept_size as usize));
-
-    // The second start finds the replayed batches in the segment.
-    for _ in 0..2 {
-        let fixture = &dir.logs[0];
-        let context = OpenContext { journaled: dir.journal.unreplayed("orders-0"), ..fixture.open.clone() };
-        let config = Arc::clone(&fixture.config);
-        let (log, report) =
-            Log::open_checked(dir.disk.shared(), &log_path(0), config, &context, high_watermark).unwrap();
-
-        assert_eq!(log.log_end_offset(), Offset(3));
-        assert!(report.may_lack_records);
+    for value in ["kept", "removed", "removed"] {
+        dir.write(value);
     }
+    drop(dir.logs[0].log().truncate_to(Offset(1), at(0).wall).unwrap());
+
+    for _ in 0..2 {
+        dir.logs[0].append(&batch(0, &["new"]));
+        assert!(dir.logs[0].log().may_undo_truncation());
+        dir.logs[0].flush();
+    }
+    assert!(!dir.logs[0].log().may_undo_truncation());
+
+    dir.crash(CrashMode::LoseUnsynced);
+    assert_eq!(dir.open(0).unwrap().bytes_replayed, 0);
+    assert_eq!(dir.values(0), ["kept", "new", "new"]);
 }

@@ -39,6 +39,16 @@ impl Log {
         self.corrupt.ranges()
     }
 
+    /// Returns the offset up to which this log can bring a follower, given its `high_watermark`.
+    ///
+    /// No follower can fetch past a corrupt range. A committed one is repaired from another replica, but any
+    /// other may have no intact copy.
+    #[must_use]
+    pub fn replicable_end(&self, high_watermark: Offset) -> Offset {
+        let uncommitted = self.corrupt_ranges().iter().find(|range| range.offsets.end > high_watermark);
+        uncommitted.map_or(self.log_end_offset, |range| range.offsets.start.min(self.log_end_offset))
+    }
+
     /// Returns `true` if a follower whose log ends at `offset` cannot be compared with this log. That is so
     /// if a leader epoch seems to begin at `end`, directly after an unreplayed range whose epoch is unknown,
     /// and the follower's log reaches into or past that range: the epoch may really begin in the range.

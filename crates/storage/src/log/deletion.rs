@@ -10,20 +10,13 @@ impl Log {
     /// Raises the log start offset, at most to the log end offset. It is durable after the next flush, once
     /// [`Self::log_start_checkpoint`] has reached it. Retention then deletes the segments below it.
     pub fn delete_prefix(&mut self, deleted: DeletedPrefix) {
-        let had_records = self.log_start_offset < self.log_end_offset;
         self.delete_records_before(deleted.end().min(self.log_end_offset));
         self.delete_absent_before(deleted.end());
-
-        if had_records {
-            self.mark_if_empty();
-        }
     }
 
     /// Like [`Self::delete_prefix`], for obsolete records that may reappear after a crash.
     pub fn delete_prefix_lazily(&mut self, deleted: DeletedPrefix) {
-        if self.advance_log_start_offset(deleted.end().min(self.log_end_offset)) {
-            self.mark_if_empty();
-        }
+        self.advance_log_start_offset(deleted.end().min(self.log_end_offset));
     }
 
     /// Removes the divergent records, and the whole batch that has the first one. The caller must lower the

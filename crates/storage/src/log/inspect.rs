@@ -106,7 +106,7 @@ impl Log {
                 // Force the leader epochs to be rebuilt from the batches.
                 disk.remove_file(&dir.join(LEADER_EPOCH_CHECKPOINT))?;
             }
-            Self::open_reading(disk, dir, Arc::clone(config), context, extent, None)
+            Self::open_reading(disk, dir, Arc::clone(config), context, extent)
         };
 
         let startup_extent = if context.had_clean_shutdown { Extent::End } else { Extent::Unsynced };

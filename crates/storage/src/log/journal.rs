@@ -180,13 +180,7 @@ impl Log {
     /// A batch continues the log if it once followed the same offset in the same leader epoch. As in Raft,
     /// the logs before it are then equal. So batches that were truncated never follow records that replaced
     /// them, and nothing that is in the log is overwritten, whatever has happened to it since the commit.
-    /// With `marks_loss`, the first append is preceded by a loss marker.
-    pub(super) fn replay(
-        &mut self,
-        journaled: &JournaledBatches,
-        marks_loss: bool,
-        now: Now,
-    ) -> Result<u64, StorageError> {
+    pub(super) fn replay(&mut self, journaled: &JournaledBatches, now: Now) -> Result<u64, StorageError> {
         self.rewrite_journaled(journaled)?;
 
         let context = FollowerContext { leader_epoch: LeaderEpoch(i32::MAX), now };
@@ -205,10 +199,6 @@ impl Log {
             };
             if !continues {
                 break;
-            }
-
-            if marks_loss && size == 0 {
-                self.add_loss_marker()?;
             }
 
             match self.append_as_follower(batches, &context) {

@@ -8,7 +8,6 @@
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 
-use super::loss_marker::was_left_empty;
 use super::seals::UNKNOWN_SIZE;
 use super::{Log, OpenContext};
 use crate::error::StorageError;
@@ -21,12 +20,13 @@ pub(super) const LOST_ENDS_MAX: usize = 2;
 
 impl Log {
     /// Returns the former end of a log that has not been scanned yet, or `None` if the log may end anywhere.
-    pub(super) fn validated_former_end(&self, context: &OpenContext) -> Result<Option<Offset>, StorageError> {
-        let Some(checkpointed) = context.former_end else { return Ok(None) };
+    /// `had_segments` is `false` if the directory had no segment file.
+    pub(super) fn validated_former_end(&self, context: &OpenContext, had_segments: bool) -> Option<Offset> {
+        let checkpointed = context.former_end?;
 
         // A log that has other replicas fetches its lost end from them, and needs no hole.
         if context.on_corruption != OnCorruption::KeepAll {
-            return Ok(None);
+            return None;
         }
 
         // Above the recovery point, an incomplete end is always a torn tail, so the evidence counts only up
@@ -41,25 +41,24 @@ impl Log {
         let reached = checkpointed.max(journaled_from(context).unwrap_or(Offset::ZERO));
         let former_end = self.truncation_markers.first().map_or(reached, |offset| offset.min(reached));
         if former_end <= context.log_start_offset {
-            return Ok(None);
+            return None;
         }
 
         let is_empty = self.active().size == 0 && self.active().base_offset <= context.log_start_offset;
         if !is_empty {
-            return Ok(Some(former_end));
+            return Some(former_end);
         }
 
         // A tiered log without local segments continues after its remote ones.
         if self.is_tiered() {
-            return Ok(None);
+            return None;
         }
 
         // The checkpoint goes by name, so it may be that of a deleted topic with the same name. Only the
-        // log's own files show that this log has ever had records.
-        let may_be_new = self.epochs.entries().is_empty()
-            && (context.may_have_lost_writes
-                || was_left_empty(&*self.disk, &self.dir, context.log_start_offset)?);
-        if may_be_new { Ok(None) } else { Ok(Some(former_end)) }
+        // log's own files show that this log has ever had records. A new log has no leader epoch on the disk,
+        // and has its first segment unless a power loss took it.
+        let is_as_created = context.may_have_lost_writes || (had_segments && !context.had_clean_shutdown);
+        if self.epochs.entries().is_empty() && is_as_created { None } else { Some(former_end) }
     }
 
     /// Returns the end of the offsets that a recovered log has lost after its last batch, if there are any.

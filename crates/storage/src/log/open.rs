@@ -17,7 +17,6 @@ use super::fence::FencedDisk;
 use super::flush::SyncState;
 use super::gap_evidence::GapEvidence;
 use super::kept_ranges::KeptRanges;
-use super::loss_marker::{ExpectedEnd, LEFT_EMPTY};
 use super::lost_end::LOST_ENDS_MAX;
 use super::nonblocking::Deferral;
 use super::recent_batches::RecentBatches;
@@ -30,7 +29,7 @@ use crate::config::LogConfig;
 use crate::error::{Operation, StorageError};
 use crate::io::{Disk, Entry, OpenMode};
 use crate::journal::JournaledBatches;
-use crate::layout::{FileKind, LEADER_EPOCH_CHECKPOINT, LOSS_MARKER, PARTITION_METADATA};
+use crate::layout::{FileKind, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA};
 use crate::leader_epochs::LeaderEpochs;
 use crate::partition_metadata::{self, PartitionMetadata};
 use crate::producer_state::ProducerStates;
@@ -120,9 +119,6 @@ impl Log {
 
         // An unused partition holds no file open.
         drop(file);
-
-        // Some file systems refuse this. The empty log then counts as emptied after a kill, which is safe.
-        let _ = log.disk.set_modified(&path, LEFT_EMPTY);
         segment.release();
         log.segments.push_back(segment);
 
@@ -149,7 +145,7 @@ impl Log {
         context: &OpenContext,
     ) -> Result<(Self, RecoveryReport), OpenError> {
         let extent = Extent::of(context);
-        let open = || Self::open_reading(Arc::clone(&disk), dir, Arc::clone(&config), context, extent, None);
+        let open = || Self::open_reading(Arc::clone(&disk), dir, Arc::clone(&config), context, extent);
 
         // A sole replica that has lost the end of its log seals the loss as a hole, and is then opened again.
         // See `lost_end`.
@@ -161,7 +157,7 @@ impl Log {
             };
             log.seal_lost_end(lost_end, context.now.wall)?;
         }
-        Self::open_reading(disk, dir, config, context, extent, None)
+        Self::open_reading(disk, dir, config, context, extent)
     }
 
     /// Truncates a redundant replica at a corrupt range that no batch follows, if its epochs are unknown.
@@ -200,15 +196,13 @@ impl Log {
         Ok(())
     }
 
-    /// Like [`Self::open`], but scans the given `extent`. With `expected_end`, a replay of the
-    /// journal that shows a loss adds the loss marker.
+    /// Like [`Self::open`], but scans the given `extent`.
     pub(super) fn open_reading(
         disk: Arc<dyn Disk>,
         dir: &Path,
         config: Arc<LogConfig>,
         context: &OpenContext,
         extent: Extent,
-        expected_end: Option<ExpectedEnd>,
     ) -> Result<(Self, RecoveryReport), OpenError> {
         let mut report = RecoveryReport::default();
         let mut entries = match disk.list(dir) {
@@ -222,7 +216,6 @@ impl Log {
         };
 
         crate::trash::remove_markers(&*disk, dir, entries.iter().map(|entry| entry.name.as_str()))?;
-        report.may_lack_records = entries.iter().any(|entry| entry.name == LOSS_MARKER);
 
         // A clean shutdown has synced the whole log, so no truncation needs a marker.
         let mut truncation_markers = TruncationMarkers::load(&entries, context.recovery_point);
@@ -240,7 +233,8 @@ impl Log {
         log.load_topic_id(context.topic_id)?;
         let mut has_lost_indexes = log.load_segments(files, context.now.wall)?;
         let epochs_are_known = log.load_epochs()?;
-        if log.segments.is_empty() {
+        let had_segments = !log.segments.is_empty();
+        if !had_segments {
             log.begin_at(context.log_start_offset, context.now.wall)?;
         }
         log.truncation_markers = truncation_markers;
@@ -262,7 +256,9 @@ impl Log {
         };
 
         // All further steps use these validated offsets instead of the caller's.
-        let validated = &log.validated_context(context, durable_to, checkpointed_start.max(marked_start))?;
+        let mut validated = log.validated_context(context, durable_to, checkpointed_start.max(marked_start));
+        validated.former_end = log.validated_former_end(&validated, had_segments);
+        let validated = &validated;
 
         // Scan the segments.
         has_lost_indexes |= log.suspect_holes(&entries, validated)?;
@@ -312,12 +308,7 @@ impl Log {
         if let Some(journaled) = validated.journaled.as_deref()
             && !has_bug(Bug::SkipJournalReplay)
         {
-            let shows_loss = match expected_end {
-                Some(expected) => !log.ends_at_truncation(expected, &report)?,
-                None => false,
-            };
-            report.bytes_replayed += log.replay(journaled, shows_loss, validated.now)?;
-            report.has_restored_lost_records = shows_loss && report.bytes_replayed > 0;
+            report.bytes_replayed += log.replay(journaled, validated.now)?;
             log.sync.set_recovery_point(durable_to.min(log.log_end_offset), segments_synced_to);
         }
 
@@ -335,7 +326,7 @@ impl Log {
         context: &OpenContext,
         durable_to: Offset,
         log_start_offset: Offset,
-    ) -> Result<OpenContext, StorageError> {
+    ) -> OpenContext {
         // The journal lists batches by directory name, so they may be those of an earlier topic of that name.
         let journaled = context
             .journaled
@@ -348,9 +339,7 @@ impl Log {
             None => durable_to,
         };
 
-        let mut validated = OpenContext { recovery_point, log_start_offset, journaled, ..context.clone() };
-        validated.former_end = self.validated_former_end(&validated)?;
-        Ok(validated)
+        OpenContext { recovery_point, log_start_offset, journaled, ..context.clone() }
     }
 
     /// Prepares a recovered log for appends, and brings its markers and seals up to date.

@@ -799,8 +799,6 @@ impl Log {
             self.truncation_markers.add(&*disk, &dir, bad.expected, context.recovery_point)?;
         }
 
-        let is_incomplete_batch = index + 1 == self.segments.len()
-            && matches!(bad.fault, BatchFault::Framing(BatchError::Incomplete { .. }));
         let mut size = u64::from(self.segments[index].size - bad.position);
         while self.segments.len() > index + 1 {
             let later = self.segments.pop_back().expect("a later segment exists");
@@ -833,7 +831,6 @@ impl Log {
             size,
             reason: bad.fault.to_string(),
             below_recovery_point,
-            is_incomplete_batch,
         });
         Ok(())
     }

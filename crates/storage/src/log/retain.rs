@@ -205,8 +205,13 @@ impl Log {
             dropped.push((base_offset, reason));
         }
 
-        self.mark_if_empty();
         Ok(Retained { dropped, unlink, awaited_copy_end })
+    }
+
+    /// Records the log start offset without a flush, so that an open after a kill does not take the deleted
+    /// segments for lost ones. A failure only causes a needless request to the other replicas.
+    pub fn mark_log_start(&self) {
+        let _ = super::log_start::create_marker(&*self.disk, &self.dir, self.log_start_offset);
     }
 
     /// Makes the active segment deletable if all its records are deleted, because the disk is full.

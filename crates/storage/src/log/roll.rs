@@ -41,7 +41,6 @@ impl Log {
     pub(super) fn roll_at(&mut self, base_offset: Offset, now: Timestamp) -> Result<(), StorageError> {
         // A crash must not restore the truncated tail in front of the new segment.
         self.sync_truncation()?;
-        self.unmark_as_empty(now);
         self.mark_roll(base_offset)?;
 
         let jitter_ms = self.draw_jitter_ms();

@@ -8,7 +8,6 @@ mod flipped_bits;
 mod flush;
 mod holes;
 mod inspect;
-mod loss_marker;
 mod nonblocking;
 mod open;
 mod power_loss;

@@ -85,7 +85,6 @@ impl Log {
             self.epochs.assign(epoch, offset);
         }
 
-        self.mark_if_empty();
         self.lacks_producers = true;
         self.complete_truncation().map(|()| unlink)
     }
@@ -204,10 +203,18 @@ impl Log {
             return Err(error);
         }
 
+        // Beside the old epochs, a segment that begins later would look like a log that has lost its start.
+        // That costs only a request to the other replicas, so a full disk need not prevent the restart.
+        let mut cleared = Ok(());
+        if offset > self.log_start_offset && !self.is_tiered() {
+            let written = self.epoch_checkpoint.write(&*self.disk, &self.dir, &[]);
+            cleared = written.or_else(|error| if error.is_transient() { Ok(()) } else { Err(error) });
+        }
+
         // A log must always have a segment, so the state is updated even if the file cannot be created.
         let mut segment = Segment::new(offset, now, jitter_ms);
         let created = self.disk.open(&segment.path(&self.dir, FileKind::Log), OpenMode::Truncate);
-        let error = created.map(|file| segment.set_file(&*self.disk, file)).err();
+        let error = cleared.and(created).map(|file| segment.set_file(&*self.disk, file)).err();
         self.segments.push_back(segment);
         self.sync.mark_dir_changed();
 
@@ -225,7 +232,6 @@ impl Log {
             return Err(error);
         }
 
-        self.mark_if_empty();
         self.disk.sync_dir(&self.dir).map(|()| unlink)
     }
 
@@ -247,6 +253,13 @@ impl Log {
     #[must_use]
     pub const fn has_unsynced_truncation(&self) -> bool {
         self.sync.has_unsynced_truncation()
+    }
+
+    /// Returns `true` if a crash may bring truncated batches back in the place of unsynced ones, because the
+    /// journal may still have them. That ends once the log is synced up to its former end.
+    #[must_use]
+    pub fn may_undo_truncation(&self) -> bool {
+        self.truncation_markers.first().is_some()
     }
 
     /// Syncs the active segment if it [has an unsynced truncation](Self::has_unsynced_truncation). Blocks on
@@ -273,14 +286,11 @@ impl Log {
     /// Prepares a truncation to `offset`: writes a marker for recovery if needed, and invalidates the cached
     /// state.
     fn begin_truncation(&mut self, offset: Offset) -> Result<(), StorageError> {
-        let recovery_point = self.sync.recovery_point();
-        if offset < recovery_point {
-            self.truncation_markers.add(&*self.disk, &self.dir, offset, recovery_point)?;
-        } else if offset < self.log_end_offset {
-            // Only the log check needs this marker, so a full disk must not prevent the truncation. Without
-            // the marker, the replica may give way to another one after a kill.
-            match self.truncation_markers.add(&*self.disk, &self.dir, offset, recovery_point) {
-                Err(error) if error.is_transient() => {}
+        if offset < self.log_end_offset {
+            match self.truncation_markers.add(&*self.disk, &self.dir, offset, self.log_end_offset) {
+                // Recovery needs the file only below the recovery point, so a full disk need not prevent
+                // the truncation.
+                Err(error) if error.is_transient() && offset >= self.sync.recovery_point() => {}
                 result => result?,
             }
         }

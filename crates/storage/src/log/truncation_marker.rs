@@ -6,8 +6,8 @@
 //! recovery scans from that offset. The first flush that passes that offset, and reaches the highest possible
 //! checkpoint, removes the marker.
 //!
-//! A marker also shows that the log was meant to end at its offset. The journal may still have the truncated
-//! batches, and their replay is then no sign that the log has lost records.
+//! The journal may still have the truncated batches. So a marker also stays until the log is synced up to its
+//! former end, from which on no replay can bring one of them back.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -27,8 +27,8 @@ pub(super) struct TruncationMarkers(Option<Arc<Mutex<Markers>>>);
 #[derive(Debug, Default)]
 struct Markers {
     offsets: BTreeSet<Offset>,
-    /// Upper bound of the offset that the recovery point checkpoint may hold.
-    checkpoint_max: Offset,
+    /// Upper bound of the truncated offsets that the recovery point checkpoint or the journal may cover.
+    former_end: Offset,
     /// Number of truncations. A flush that started before the last one does not cover the records written
     /// after it.
     generation: u32,
@@ -51,7 +51,7 @@ impl TruncationMarkers {
             return Self(None);
         }
 
-        let markers = Markers { offsets, checkpoint_max: recovery_point, generation: 0 };
+        let markers = Markers { offsets, former_end: recovery_point, generation: 0 };
         Self(Some(Arc::new(Mutex::new(markers))))
     }
 
@@ -60,28 +60,22 @@ impl TruncationMarkers {
         lock(self.0.as_ref()?).offsets.first().copied()
     }
 
-    /// Returns `true` if the log was truncated to `offset`, and may have had no record there since.
-    pub(super) fn contains(&self, offset: Offset) -> bool {
-        self.0.as_ref().is_some_and(|markers| lock(markers).offsets.contains(&offset))
-    }
-
-    /// Durably creates the marker for a truncation to `offset`. `recovery_point` is the value before the
-    /// truncation. Blocks on disk I/O.
+    /// Durably creates the marker for a truncation to `offset`. `former_end` is the offset up to which
+    /// the checkpoint or the journal may cover the truncated batches. Blocks on disk I/O.
     pub(super) fn add(
         &mut self,
         disk: &dyn Disk,
         dir: &Path,
         offset: Offset,
-        recovery_point: Offset,
+        former_end: Offset,
     ) -> Result<(), StorageError> {
         let mut markers = lock(self.0.get_or_insert_default());
         markers.generation += 1;
-        markers.checkpoint_max = markers.checkpoint_max.max(recovery_point);
+        markers.former_end = markers.former_end.max(former_end);
 
-        disk.open(&dir.join(truncation_marker_name(offset)), OpenMode::Create)?;
-
-        // The file exists even if the sync fails, and a flush removes only the markers that are listed.
+        // The file may exist even if a call fails, and a flush removes only the markers that are listed.
         markers.offsets.insert(offset);
+        disk.open(&dir.join(truncation_marker_name(offset)), OpenMode::Create)?;
         disk.sync_dir(dir)
     }
 
@@ -111,7 +105,7 @@ impl MarkerRemoval {
     pub(super) fn run(&self, disk: &dyn Disk, dir: &Path, synced_to: Offset) -> Result<(), StorageError> {
         let Some(markers) = &self.markers.0 else { return Ok(()) };
         let mut markers = lock(markers);
-        if synced_to < markers.checkpoint_max || self.generation != markers.generation {
+        if synced_to < markers.former_end || self.generation != markers.generation {
             return Ok(());
         }
 

@@ -67,7 +67,6 @@ impl Node {
 
         let incarnation = IncarnationFile {
             broker_epoch: self.broker_epoch,
-            successor: None,
             may_have_lost_writes: self.log_dirs.iter().any(|handle| handle.may_have_lost_writes),
         };
 
@@ -76,8 +75,8 @@ impl Node {
             .iter()
             .try_for_each(|handle| incarnation::write(&*self.disk, &handle.path, incarnation))
         {
-            tracing::warn!(%error, "failed to write the incarnation file; after a crash the controller will not trust this broker's replicas");
-            // A stale file would make a later process believe that this incarnation never opened its logs.
+            tracing::warn!(%error, "failed to write the incarnation file; after a crash, recovery will assume a power loss");
+            // A stale file may lack a power loss that this incarnation has found.
             self.remove_incarnation_files();
         }
     }

@@ -124,8 +124,8 @@ impl Node {
             return self.close_unscanned(unscanned, metadata_log);
         }
 
-        // Only a failure may have lost data. If logs were merely not recovered yet, the files stay, so that
-        // the replicas stay eligible leaders, as they do after a kill.
+        // Only a failure may have lost data. If logs were merely not recovered yet, the files stay, as they
+        // do after a kill.
         if self.stop_outcome == StopOutcome::Failed {
             self.remove_incarnation_files();
         }

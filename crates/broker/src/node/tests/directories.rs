@@ -171,11 +171,9 @@ fn partitions_of_directory_missing_at_startup_are_offline_until_it_returns() {
     assert_eq!(Harness::start(&disk, &setup(""), 3).leaders("orders"), [1, 1, 1, 1]);
 }
 
-/// A killed process leaves its writes in the page cache, so its replicas may keep leading as after a clean
-/// shutdown. Found by the simulator: with one broker killed, one without power and one unreachable, the
-/// broker that had lost data was elected.
+/// A killed process leaves its writes in the page cache.
 #[test]
-fn killed_broker_is_trusted_unless_machine_or_directory_failed() {
+fn killed_single_node_needs_no_unclean_election_unless_machine_or_directory_failed() {
     use CrashMode::{LoseUnsynced, ProcessKill};
     use LeaderRecoveryState::{Recovered, Recovering};
     for (crash_mode, has_failed, expected) in
@@ -441,4 +439,21 @@ fn directory_without_topic_id_is_adopted_only_if_broker_is_in_isr_or_elr() {
         assert_eq!(repair_topic_id(&disk, image, BrokerId(1), &name, replica_dir, true).unwrap(), is_ours);
         assert_eq!(disk.contents(&path).is_some(), is_ours);
     }
+}
+
+/// The next topic with the name of a deleted one would begin at its end, and report lost records.
+#[test]
+fn checkpoint_entry_without_directory_is_missing_replica_only_if_its_topic_exists() {
+    let disk = SimulatedDisk::new(0);
+    let mut harness = Harness::start(&disk, &setup(""), 1);
+    harness.create_topic("orders", 1);
+    drop(harness);
+    for path in ["/a/recovery-point-offset-checkpoint", "/a/replication-offset-checkpoint"] {
+        ottla_storage::io::replace_file(&disk, Path::new(path), b"0\n2\ndeleted 0 500\norders 0 7\n")
+            .unwrap();
+    }
+
+    let harness = Harness::boot_with(&disk, &setup(""), 2).unwrap();
+    let orders = ottla_protocol::types::TopicPartition::new("orders", 0);
+    assert_eq!(harness.booted.log_dirs[0].missing, [(orders, Offset(7))]);
 }

@@ -8,12 +8,14 @@ mod voters;
 
 use std::collections::BTreeMap;
 
+use ottla_metadata::controller::Outcome;
 use ottla_metadata::features::KRAFT_VERSION;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use ottla_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use ottla_protocol::messages::envelope_request::EnvelopeRequest;
 use ottla_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
+use ottla_protocol::messages::register_broker_record::RegisterBrokerRecord;
 use ottla_protocol::messages::unregister_controller_request::UnregisterControllerRequest;
 use ottla_protocol::types::{BrokerId, PartitionId};
 use ottla_storage::io::Operation;
@@ -24,6 +26,7 @@ use crate::message::NodeMessage;
 use crate::peer::PeerChannel;
 use crate::testkit::Cluster;
 use crate::testkit::node::{CLUSTER_ID, NodeHost};
+use crate::testkit::wire::PeerCall;
 const STATIC_VOTERS: &str = "controller.quorum.voters=1@localhost:2001,2@localhost:2002,3@localhost:2003\n";
 
 fn combined(id: i32) -> NodeSetup {
@@ -240,27 +243,13 @@ fn unresponsive_active_controller_does_not_expire_other_sessions() {
     });
 }
 
-/// Seeds 300718 and 301891 with three nodes and long think times: the broker reported an outdated previous
-/// epoch, and was removed from the ELR.
 #[test]
-fn broker_killed_during_registration_reuses_that_registration() {
-    for (crash_mode, is_reused) in [(CrashMode::ProcessKill, true), (CrashMode::LoseUnsynced, false)] {
-        let mut cluster = three_node_cluster();
-        let leader = cluster.leader().unwrap();
-        let id = leader % 3 + 1;
-        let epoch = |cluster: &Cluster| {
-            cluster.nodes[&leader].node.image().cluster.broker(BrokerId(id)).unwrap().epoch
-        };
-        let served = epoch(&cluster);
-        cluster.kill(id, Some(CrashMode::ProcessKill));
-        cluster.boot(id);
-        cluster.run_until("the restarted broker gets a new epoch", |cluster| epoch(cluster) != served);
-        let unused = epoch(&cluster);
-        cluster.kill(id, Some(crash_mode));
-        cluster.boot(id);
-        cluster.run_until("it is back", Cluster::is_every_broker_unfenced);
-        assert_eq!(epoch(&cluster) == unused, is_reused, "{crash_mode:?}");
-    }
+fn killed_broker_of_a_cluster_claims_no_clean_shutdown() {
+    let mut cluster = three_node_cluster();
+    let id = cluster.leader().unwrap() % 3 + 1;
+    cluster.kill(id, Some(CrashMode::ProcessKill));
+    cluster.boot(id);
+    assert_eq!(cluster.nodes[&id].booted.previous_broker_epoch, None);
 }
 
 /// Seed 61 with three nodes.
@@ -529,4 +518,40 @@ fn broker_validates_its_configs_before_forwarding() {
     mixed.resources.extend(incremental(&name, "log.roll.ms", "0").resources);
     let response = cluster.call(broker, &mixed, 1);
     assert!(response.responses.iter().all(|it| it.error_code == 42), "{response:?}");
+}
+
+#[test]
+fn new_active_controller_gives_a_session_to_broker_whose_registration_is_uncommitted() {
+    let mut harness = Harness::start(&SimulatedDisk::new(0), &setup(""), 1);
+    let now = harness.now;
+    let control = harness.node.control();
+    let registration = RegisterBrokerRecord { broker_id: 2, fenced: false, ..Default::default() };
+    let outcome = Outcome { records: vec![registration.into()], response: (), atomic: false };
+    assert!(control.append(outcome, now.wall).is_ok());
+
+    assert!(control.activate(now).is_ok());
+    assert!(!control.controller.image().cluster.broker(BrokerId(2)).unwrap().fenced);
+    assert_eq!(control.controller.fence_stale_broker(now.mono).response, None);
+}
+
+/// After a restore, the local log may reach the offset of the broker's registration without having it.
+#[test]
+fn broker_with_metadata_of_another_history_does_not_report_that_it_has_caught_up() {
+    let mut cluster = three_node_cluster();
+    let id = cluster.leader().unwrap() % 3 + 1;
+    let next_heartbeat = |cluster: &Cluster| {
+        let mut calls = cluster.requests_from(id).map(PeerCall::new);
+        let (call, body) = calls.find(|(call, _)| call.api_key == ApiKey::BrokerHeartbeat)?;
+        Some(BrokerHeartbeatRequest::decode(&mut Reader::new(&body), call.version).unwrap())
+    };
+    cluster.advance(Duration::from_secs(3));
+    cluster.run_until("no heartbeat is in flight", |cluster| next_heartbeat(cluster).is_none());
+
+    let node = &mut cluster.nodes.get_mut(&id).unwrap().node;
+    let epoch = node.image().cluster.broker(BrokerId(id)).unwrap().epoch.0;
+    let other_process = RegisterBrokerRecord { broker_id: id, broker_epoch: epoch - 1, ..Default::default() };
+    node.published = testkit::metadata::replay(node.image(), &[other_process.into()]).0;
+
+    cluster.run_until("the broker sends a heartbeat", |cluster| next_heartbeat(cluster).is_some());
+    assert_eq!(next_heartbeat(&cluster).unwrap().current_metadata_offset, epoch - 1);
 }

@@ -122,8 +122,8 @@ fn shard_that_fails_to_close_logs_makes_shutdown_unclean() {
 }
 
 #[test]
-fn only_failed_logs_end_eligibility_at_shutdown() {
-    for (outcome, stays_eligible) in [(StopOutcome::Unrecovered, true), (StopOutcome::Failed, false)] {
+fn only_failed_logs_remove_the_incarnation_file_at_shutdown() {
+    for (outcome, is_kept) in [(StopOutcome::Unrecovered, true), (StopOutcome::Failed, false)] {
         let mut harness = Harness::start(&SimulatedDisk::new(0), &setup(""), 1);
         harness.handle(NodeInput::Stop);
         for (shard, outcome) in [(ShardId(0), outcome), (ShardId(1), StopOutcome::Unrecovered)] {
@@ -132,7 +132,7 @@ fn only_failed_logs_end_eligibility_at_shutdown() {
         harness.run();
         assert!(matches!(harness.effects.last(), Some(NodeEffect::Stopped)));
         assert_eq!(harness.file("/b/.kafka_cleanshutdown"), None);
-        assert_eq!(harness.file("/b/.ottla_incarnation").is_some(), stays_eligible, "{outcome:?}");
+        assert_eq!(harness.file("/b/.ottla_incarnation").is_some(), is_kept, "{outcome:?}");
     }
 }
 

@@ -43,8 +43,6 @@ pub(crate) struct MarkTask {
     pub partition_dir: PathBuf,
     /// The recovery that the log needs first, if any.
     pub open: Option<OpenTask>,
-    /// `true` if the log must give way to other replicas once it is restored.
-    pub may_lack_records: bool,
     pub checkpoints: LogCheckpoints,
 }
 
@@ -56,9 +54,10 @@ pub(crate) struct OpenTask {
     pub context: OpenContext,
     /// `true` if a log that lacks synced records is closed again, so that the next start finds the same.
     pub closes_incomplete: bool,
-    /// The argument of [`Log::open_checked`], if another replica can lead instead. A log that may lack
-    /// records is then closed again too.
-    pub end_min: Option<Offset>,
+    /// An offset up to which the log was synced, even if the recovery point of `context` is lower.
+    pub synced_end: Offset,
+    /// The argument of [`Log::replicable_end`], which must reach `synced_end`.
+    pub high_watermark: Offset,
 }
 
 /// The result of a [`LogJob`].
@@ -84,8 +83,6 @@ pub(crate) struct Opened {
     pub log: Option<Box<Log>>,
     pub end_offset: Offset,
     pub report: RecoveryReport,
-    /// `true` if the log is empty after a crash, and the broker has not left it so.
-    pub may_be_emptied: bool,
 }
 
 /// The batches that replace a log's corrupt ranges.
@@ -159,23 +156,15 @@ impl LogJob {
 impl MarkTask {
     /// Recovers the log if necessary, syncs its directory, and creates the marker. Blocks on disk I/O.
     fn run(self, disk: &Arc<dyn Disk>) -> Result<(), StorageError> {
-        let mut may_lack_records = self.may_lack_records;
         match self.open.map(|task| task.run(Arc::clone(disk))) {
-            None => {}
-            Some(Ok(Opened { log, report, .. })) => {
-                may_lack_records |= report.may_lack_records;
-                if let Some(log) = log {
-                    log.close()?.run()?;
-                }
+            Some(Ok(Opened { log: Some(log), .. })) => {
+                log.close()?.run()?;
             }
             Some(Err(OpenError::Storage(error))) if !error.is_corruption() => return Err(error),
-            // The restore fails to open the log in the same way, and reports that.
-            Some(Err(_)) => may_lack_records = true,
+            // The restore finds the same loss, or fails to open the log in the same way, and reports that.
+            None | Some(Ok(_) | Err(_)) => {}
         }
 
-        if may_lack_records {
-            trash::add_loss_marker(&**disk, &self.partition_dir)?;
-        }
         trash::sync_and_mark(&**disk, &self.partition_dir, self.checkpoints)
     }
 }
@@ -183,49 +172,22 @@ impl MarkTask {
 impl OpenTask {
     /// Opens the log. Blocks on disk I/O.
     fn run(self, disk: Arc<dyn Disk>) -> Result<Opened, OpenError> {
-        // Recovery creates a missing segment, so the mark of an empty log must be read before it.
-        let OpenContext { had_clean_shutdown, log_start_offset, .. } = self.context;
-        let may_be_empty =
-            had_clean_shutdown || Log::was_left_empty(&*disk, &self.partition_dir, log_start_offset)?;
-
-        let (log, report) = if let Some(end_min) = self.end_min {
-            Log::open_checked(disk, &self.partition_dir, self.config, &self.context, end_min)?
-        } else {
-            Log::open(disk, &self.partition_dir, self.config, &self.context)?
-        };
-
+        let (log, mut report) = Log::open(disk, &self.partition_dir, self.config, &self.context)?;
         let end_offset = log.log_end_offset();
-        let may_be_emptied = end_offset <= log_start_offset && !may_be_empty;
+        report.lacks_synced_records |= log.replicable_end(self.high_watermark) < self.synced_end;
 
         // An incomplete log is closed again if the task says so, so that the next start finds the same.
         if report.lacks_synced_records && self.closes_incomplete {
             log.close_incomplete()?;
-            return Ok(Opened { log: None, end_offset, report, may_be_emptied });
+            return Ok(Opened { log: None, end_offset, report });
         }
-
-        // A log that may lack records stays closed, with its loss marker, if another replica can lead
-        // instead. Otherwise it is used as it is.
-        if report.may_lack_records {
-            if self.end_min.is_some() {
-                return Ok(Opened { log: None, end_offset, report, may_be_emptied });
-            }
-            log.remove_loss_marker()?;
-        }
-
-        // The log is accepted as it is. Apache Kafka may have left it empty, or it was a suspect before.
-        log.mark_if_empty();
-        Ok(Opened { log: Some(Box::new(log)), end_offset, report, may_be_emptied })
+        Ok(Opened { log: Some(Box::new(log)), end_offset, report })
     }
 
     /// Creates the log, whose directory must not exist. Does not sync.
     pub(crate) fn create(self, disk: Arc<dyn Disk>) -> Result<Opened, OpenError> {
         let OpenContext { topic_id, log_start_offset: start, now, seed, .. } = self.context;
         let log = Log::create(disk, &self.partition_dir, self.config, topic_id, start, now, seed)?;
-        Ok(Opened {
-            log: Some(Box::new(log)),
-            end_offset: start,
-            report: RecoveryReport::default(),
-            may_be_emptied: false,
-        })
+        Ok(Opened { log: Some(Box::new(log)), end_offset: start, report: RecoveryReport::default() })
     }
 }

@@ -315,14 +315,17 @@ impl LogManager {
     fn awaits_flush(&self, logs: &mut Logs<impl ManagedLog>, start: AwaitedStart) -> bool {
         let Some(partition) = logs.get_mut(&start.id) else { return false };
 
-        // On a full disk, the flush may need the space of these very files.
-        if self.is_reclaimed.get(partition.log_dir()) == Some(&true) {
-            return false;
-        }
+        let is_full = self.is_reclaimed.get(partition.log_dir()) == Some(&true);
 
         // A truncation may have lowered the log start offset since.
         let Some(log) = partition.log_if_open() else { return false };
-        log.log_start_checkpoint() < start.offset.min(log.log_start_offset())
+        let is_unflushed = log.log_start_checkpoint() < start.offset.min(log.log_start_offset());
+
+        // On a full disk, the flush may need the space of these very files.
+        if is_unflushed && is_full {
+            log.mark_log_start();
+        }
+        is_unflushed && !is_full
     }
 }
 

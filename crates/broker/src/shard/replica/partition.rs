@@ -728,12 +728,18 @@ impl Partition {
         }
     }
 
-    /// Returns `true` if acks=all writes wait for a local flush: the topic requires it, or no other replica
-    /// provides the durability.
+    /// Returns `true` if acks=all writes wait for a local flush: the topic requires it, no other replica
+    /// provides the durability, or the log was just truncated.
     fn waits_for_flush(&self) -> bool {
         let is_alone = self.replicas.as_ref().is_none_or(|replicas| replicas.has_sole_replica);
         let replica_count = self.replicas.as_ref().map_or(1, |replicas| replicas.count());
+
+        // A truncated batch that a crash brings back can have a higher epoch than the committed records that
+        // have replaced it. It would win an election by comparison, so those records must be on the disk.
+        let may_undo_truncation = matches!(&self.log, LogState::Open(log) if log.may_undo_truncation());
+
         self.topic_config.ack_waits_for_sync
+            || (!is_alone && may_undo_truncation)
             || (self.topic_config.syncs_two_copies && replica_count >= TWO_COPIES_REPLICA_COUNT_MIN)
             || (is_alone && self.topic_config.topic.ack_durability == AckDurability::Auto)
     }

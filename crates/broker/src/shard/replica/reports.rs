@@ -150,10 +150,10 @@ impl ReplicaManager {
                 replicas.push((id, directory));
             }
 
-            if partition.role().is_replaceable() {
-                tracing::info!(
+            if !partition.role().is_stranded() {
+                tracing::warn!(
                     partition = partition.name(),
-                    "log may lack records: another replica will lead"
+                    "log has lost records: it leaves the partition to the other replicas"
                 );
             } else {
                 tracing::error!(
@@ -194,8 +194,7 @@ impl ReplicaManager {
 
         match partition.standing() {
             Standing::ReportLost => return if_changed(DirectoryId::LOST),
-            Standing::GiveWay => return if_changed(DirectoryId::UNASSIGNED),
-            // An unreadable replica leaves the ISR and the ELR, as one that may lack records does.
+            // An unreadable replica leaves the ISR and the ELR, so that another one can lead.
             Standing::AwaitOperator(_) if role.is_electable() && role.is_replaceable() => {
                 return if_changed(DirectoryId::UNASSIGNED);
             }

@@ -91,7 +91,7 @@ impl Cluster {
         self.start_after(id, -1);
     }
 
-    /// Starts a broker that reports its previous epoch, as it does after a clean stop or a kill.
+    /// Starts a broker that reports its previous epoch, as it does after a clean stop.
     pub fn start_trusted(&mut self, id: i32) {
         self.start_after(id, self.broker_epoch(id));
     }

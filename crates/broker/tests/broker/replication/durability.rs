@@ -1,5 +1,5 @@
 //! A replica that lacks acknowledged records does not make the others truncate theirs
-//! (docs/design/durability.md#process-crashes, docs/design/durability.md#power-loss).
+//! (docs/design/durability.md#log-check, docs/design/durability.md#power-loss).
 
 use std::path::Path;
 
@@ -9,6 +9,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
+use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use ottla_protocol::messages::config_record::ConfigRecord;
 use ottla_protocol::messages::feature_level_record::FeatureLevelRecord;
 use ottla_storage::io::simulated::{CrashMode, Fault, FaultKind};
@@ -29,6 +30,30 @@ fn on_two_replicas(configs: &[(&str, &str)], scenario: impl Fn(&mut Cluster)) {
         acknowledged(&mut cluster, 1, &["b"]);
         scenario(&mut cluster);
     }
+}
+
+/// Like [`on_two_replicas`], with brokers that report their logs to the controller.
+fn on_two_reporting_replicas(configs: &[(&str, &str)], scenario: impl Fn(&mut Cluster)) {
+    for shard_count in [1, 3] {
+        let mut cluster = Cluster::new(3, shard_count, &[]);
+        cluster.ottla_version = Some(OTTLA_VERSION_LOG_REPORTS);
+        for id in [1, 2] {
+            cluster.stop(id);
+            cluster.start_trusted(id);
+        }
+
+        create(&mut cluster, &[1, 2], configs);
+        acknowledged(&mut cluster, 1, &["a"]);
+        acknowledged(&mut cluster, 1, &["b"]);
+        scenario(&mut cluster);
+    }
+}
+
+/// Kills both replicas. Broker 1 is the last leader, and has not synced its log for the smaller ISR.
+fn kill_both(cluster: &mut Cluster) {
+    cluster.kill(1, None);
+    take_down(cluster, 2);
+    cluster.fence(1);
 }
 
 fn take_down(cluster: &mut Cluster, id: i32) {
@@ -126,14 +151,7 @@ fn leader_syncs_when_isr_falls_below_minimum() {
 
 #[test]
 fn candidate_reports_its_log_although_the_first_open_has_failed() {
-    on_two_replicas(&[TWO_IN_SYNC], |cluster| {
-        cluster.ottla_version = Some(OTTLA_VERSION_LOG_REPORTS);
-        for id in [1, 2] {
-            cluster.stop(id);
-            cluster.start_trusted(id);
-            cluster.advance(seconds(12));
-        }
-
+    on_two_reporting_replicas(&[TWO_IN_SYNC], |cluster| {
         [1, 2].into_iter().for_each(|id| cluster.kill(id, None));
         [1, 2].into_iter().for_each(|id| cluster.fence(id));
         cluster.start(1);
@@ -191,75 +209,106 @@ fn eligible_replica_leads_if_journal_restores_its_removed_segment() {
 }
 
 #[test]
-fn eligible_replica_with_removed_log_gives_way_to_intact_one() {
+fn killed_replica_with_removed_log_loses_the_comparison() {
     // Without checkpoints, with a checkpointed high watermark, and with a checkpointed recovery point.
-    for (durability, age) in [("auto", 0), ("auto", 6), ("synced", 6)] {
+    for (durability, age) in [("auto", 0), ("auto", 6), ("synced", 0), ("synced", 6)] {
         for remove in REMOVALS {
-            on_two_replicas(&[TWO_IN_SYNC, ("ack.durability", durability)], |cluster| {
+            on_two_reporting_replicas(&[TWO_IN_SYNC, ("ack.durability", durability)], |cluster| {
                 cluster.advance(seconds(age));
-                cluster.kill(1, None);
-                take_down(cluster, 2);
-                cluster.fence(1);
+                kill_both(cluster);
                 remove(cluster.disk(1));
-                cluster.start_trusted(1);
+
+                cluster.start(1);
                 cluster.advance(seconds(1));
                 assert_eq!(state(cluster), "-1 / ");
-                cluster.start_trusted(2);
+                cluster.start(2);
                 assert_recovers(cluster, &["a", "b"]);
             });
         }
     }
 }
 
-/// Removes the segments of broker 1 after it has acknowledged the record `c`, which no checkpoint covers.
-#[track_caller]
-fn assert_gives_way_without_segments(cluster: &mut Cluster) {
-    acknowledged(cluster, 1, &["c"]);
-    cluster.kill(1, None);
-    take_down(cluster, 2);
-    cluster.fence(1);
-    let disk = cluster.disk(1);
-    let dir = Path::new(DIRECTORY);
-    for entry in disk.list(dir).unwrap().iter().filter(|entry| entry.name.ends_with(".log")) {
-        disk.remove_file(&dir.join(&entry.name)).unwrap();
+#[test]
+fn synced_replica_leads_without_the_other_unless_its_log_is_removed() {
+    for (is_removed, expected) in [(false, "2 / 2"), (true, "-1 / ")] {
+        on_two_reporting_replicas(&[TWO_IN_SYNC, ("ack.durability", "synced")], |cluster| {
+            cluster.advance(seconds(6));
+            kill_both(cluster);
+            cluster.disk(2).crash(CrashMode::LoseUnsynced);
+            if is_removed {
+                REMOVALS[0](cluster.disk(2));
+            }
+
+            cluster.start(2);
+            for _ in 0..12 {
+                cluster.advance(seconds(1));
+                cluster.controller().heartbeat(2, BrokerHeartbeatRequest::default());
+                let now = cluster.now.mono;
+                while cluster.controller().run(|controller, _| controller.run_periodic_tasks(now)) {}
+                cluster.publish();
+            }
+            assert_eq!(state(cluster), expected);
+        });
     }
-    // The first process recovers the log, and is killed before the controller has its report.
-    cluster.loses_assignments = true;
-    cluster.start_trusted(1);
-    cluster.advance(seconds(1));
-    take_down(cluster, 1);
-    cluster.loses_assignments = false;
-    cluster.start_trusted(1);
-    cluster.advance(seconds(1));
-    assert_eq!(state(cluster), "-1 / ");
-    cluster.start_trusted(2);
-    cluster.advance(seconds(12));
-    assert_eq!(state(cluster), "2 / 1,2");
-    // It has caught up, so it is trusted again.
-    acknowledged(cluster, 2, &["d"]);
-    [2, 1].into_iter().for_each(|id| take_down(cluster, id));
-    cluster.start_trusted(1);
-    cluster.advance(seconds(1));
-    assert_eq!(state(cluster), "1 / 1");
 }
 
 #[test]
-fn eligible_replica_gives_way_if_journal_restores_part_of_its_log() {
-    on_two_replicas(&[TWO_IN_SYNC], |cluster| {
-        // The leader syncs through the journal when the ISR shrinks.
-        take_down(cluster, 2);
-        cluster.start_trusted(2);
-        cluster.advance(seconds(12));
-        assert_gives_way_without_segments(cluster);
+fn shorter_log_loses_although_no_checkpoint_shows_its_loss() {
+    on_two_reporting_replicas(&[TWO_IN_SYNC], |cluster| {
+        kill_both(cluster);
+        cluster.disk(1).corrupt(Path::new(SEGMENT), |bytes| bytes.truncate(bytes.len() / 2));
+        [1, 2].into_iter().for_each(|id| cluster.start(id));
+        assert_recovers(cluster, &["a", "b"]);
     });
 }
 
 #[test]
-fn eligible_replica_gives_way_if_emptied_at_later_log_start_offset() {
+fn longer_log_loses_if_its_uncommitted_end_is_corrupt() {
+    on_two_reporting_replicas(&[TWO_IN_SYNC], |cluster| {
+        cluster.advance(seconds(6));
+        let committed_size = cluster.log(1, 0).len();
+        cluster.kill(2, None);
+        for value in ["x", "y"] {
+            let ticket = produce(cluster, 1, 1, &[value]);
+            assert!(produced(cluster, ticket).is_some_and(|(error, _)| error == 0));
+        }
+        cluster.kill(1, None);
+        [2, 1].into_iter().for_each(|id| cluster.fence(id));
+
+        // No replica could repair `x`, and no follower could get past it.
+        cluster.disk(1).corrupt(Path::new(SEGMENT), |bytes| bytes[committed_size + 65] ^= 1);
+        [1, 2].into_iter().for_each(|id| cluster.start(id));
+        assert_recovers(cluster, &["a", "b"]);
+    });
+}
+
+#[test]
+fn power_loss_does_not_bring_back_a_truncated_batch_in_the_place_of_an_acknowledged_one() {
     on_two_replicas(&[TWO_IN_SYNC], |cluster| {
-        assert_eq!(deletion::delete_before(cluster, 2), 0);
-        cluster.advance(seconds(70));
-        assert_gives_way_without_segments(cluster);
+        // Only broker 1 gets the record `x`, and syncs it through the journal when the ISR shrinks.
+        cluster.partition(1, 2);
+        cluster.advance(seconds(1));
+        let ticket = produce(cluster, 1, 1, &["x"]);
+        assert_eq!(produced(cluster, ticket), Some((0, 2)));
+        cluster.fence(2);
+        cluster.fence(1);
+        cluster.heal();
+
+        for id in [2, 1] {
+            cluster.controller().heartbeat(id, BrokerHeartbeatRequest::default());
+            cluster.publish();
+        }
+        assert_recovers(cluster, &["a", "b"]);
+
+        // The flush that follows a truncation is still running when the next record is acknowledged.
+        cluster.held_flushes = Some(Vec::new());
+        let ticket = produce(cluster, 2, -1, &["c"]);
+        cluster.advance(seconds(1));
+        assert_eq!(produced(cluster, ticket), None, "a replay would put `x` in the place of `c`");
+
+        cluster.release_flushes();
+        cluster.advance(seconds(1));
+        assert_eq!(produced(cluster, ticket), Some((0, 2)));
     });
 }
 
@@ -366,7 +415,7 @@ fn election_from_isr_makes_no_stray_copy() {
 fn elected_replica_with_removed_log_serves_nothing_until_controller_knows() {
     for remove in REMOVALS {
         on_two_replicas(&[TWO_IN_SYNC], |cluster| {
-            [2, 1].into_iter().for_each(|id| take_down(cluster, id));
+            [2, 1].into_iter().for_each(|id| cluster.stop(id));
             remove(cluster.disk(1));
             cluster.loses_assignments = true;
             [1, 2].into_iter().for_each(|id| cluster.start_trusted(id));
@@ -421,10 +470,7 @@ fn partition_gets_leader_if_no_replica_has_created_its_log() {
     [1, 2].into_iter().for_each(|id| cluster.kill(id, None));
     create(&mut cluster, &[1, 2], &[TWO_IN_SYNC]);
     [1, 2].into_iter().for_each(|id| cluster.fence(id));
-    // Both report their logs, each in the belief that the other one has records.
-    cluster.loses_assignments = true;
     [1, 2].into_iter().for_each(|id| cluster.start_trusted(id));
-    cluster.loses_assignments = false;
     cluster.advance(seconds(12));
     assert!(state(&mut cluster).ends_with("/ 1,2"), "{}", state(&mut cluster));
 }

@@ -102,7 +102,7 @@ fn last_replica_to_stop_repairs_its_last_batch() {
 }
 
 #[test]
-fn intact_replica_is_elected_before_one_with_a_corrupt_range() {
+fn last_eligible_replica_leads_with_a_corrupt_range_until_another_repairs_it() {
     let mut cluster = Cluster::new(3, 1, &[]);
     create(&mut cluster, &[1, 2], &[("min.insync.replicas", "2"), UNJOURNALED]);
     write(&mut cluster);
@@ -110,10 +110,10 @@ fn intact_replica_is_elected_before_one_with_a_corrupt_range() {
     cluster.fence(2);
     corrupt(&mut cluster, &[(1, 1)]);
     cluster.advance(seconds(6));
-    assert_eq!(state(&mut cluster), "-1 / ");
+    assert_eq!(state(&mut cluster), "1 / 1");
     cluster.start_trusted(2);
     cluster.advance(seconds(12));
-    assert_eq!(state(&mut cluster), "2 / 1,2");
+    assert_eq!(state(&mut cluster), "1 / 1,2");
     assert_equal_logs(&cluster, &[1, 2]);
 }
 

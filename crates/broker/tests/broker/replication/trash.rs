@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use ottla_broker::shard::ShardInput;
+use ottla_metadata::features::OTTLA_VERSION_LOG_REPORTS;
 use ottla_metadata::image::ConfigResource;
 use ottla_metadata::testkit::topic;
 use ottla_metadata::trash::{RESTORE_KEY, RETENTION_MS};
@@ -21,12 +22,7 @@ const CONTROLLER: i32 = 0;
 fn with_trash(scenario: impl Fn(&mut Cluster, TopicId)) {
     for shard_count in [1, 3] {
         let mut cluster = Cluster::new(3, shard_count, &[]);
-        cluster.ottla_version = Some(1);
-        for broker in 1..=3 {
-            cluster.kill(broker, None);
-            cluster.start_trusted(broker);
-        }
-        cluster.controller().store_config(&ConfigResource::cluster_default(), RETENTION_MS, Some("3600000"));
+        enable_trash(&mut cluster);
 
         create(&mut cluster, &[1, 2, 3], &[("min.insync.replicas", "2")]);
         acknowledged(&mut cluster, 1, &["a"]);
@@ -35,6 +31,15 @@ fn with_trash(scenario: impl Fn(&mut Cluster, TopicId)) {
         let id = cluster.id(0).topic_id;
         scenario(&mut cluster, id);
     }
+}
+
+fn enable_trash(cluster: &mut Cluster) {
+    cluster.ottla_version = Some(OTTLA_VERSION_LOG_REPORTS);
+    for broker in 1..=3 {
+        cluster.kill(broker, None);
+        cluster.start_trusted(broker);
+    }
+    cluster.controller().store_config(&ConfigResource::cluster_default(), RETENTION_MS, Some("3600000"));
 }
 
 fn delete(cluster: &mut Cluster) {
@@ -284,4 +289,23 @@ fn leader_whose_directory_is_from_earlier_stay_in_trash_does_not_lead() {
         assert_eq!(read(cluster, 2), ["a", "b", "c"]);
         assert_equal_logs(cluster, &[1, 2, 3]);
     });
+}
+
+#[test]
+fn empty_tiered_leader_aborts_its_old_transaction_once_it_knows_the_remote_segments() {
+    let cluster = &mut tiered::tiered_cluster(1, &[1], &[]);
+    enable_trash(cluster);
+    cluster.advance(seconds(2));
+    let mut producer = transactions::begin(cluster);
+    producer.add(cluster, 2);
+    producer.write(cluster, "a");
+    assert_eq!(deletion::delete_before(cluster, 1), 0);
+    cluster.advance(seconds(2));
+
+    let id = cluster.id(0).topic_id;
+    delete(cluster);
+    restore(cluster, id);
+    cluster.advance(seconds(5));
+    let data = fetch(cluster, 1, 1);
+    assert_eq!((data.error_code, data.high_watermark), (0, 2));
 }

@@ -98,15 +98,25 @@ impl PartitionChange<'_> {
 
     /// Returns the candidate that the reports allow to lead, if there is one.
     pub(super) fn elected_by_comparison(&self) -> Option<BrokerId> {
-        // A member of the ELR has every committed record, and no candidate is known to have as many.
-        let [last_leader] = *self.partition.last_known_elr else { return None };
-        if !self.compares_logs() || !self.elr.is_empty() {
+        if !self.compares_logs() {
             return None;
         }
 
-        let leader = self.candidates.winner(last_leader, self.is_acceptable_leader)?;
-        if leader != last_leader {
-            reach("a longer log is elected instead of the last leader");
+        // A member of the ELR has every committed record, so it may have more than all candidates.
+        let mut leader = None;
+        if self.elr.is_empty() {
+            leader = self.candidates.best_of_all(self.is_acceptable_leader);
+        }
+
+        // A disk that was rolled back to a snapshot looks intact. So even a complete log leads only after the
+        // others have had the time to report.
+        if leader.is_none() && matches!(self.election, Election::Overdue | Election::Unclean) {
+            leader = self.candidates.best_complete(self.is_acceptable_leader);
+        }
+
+        let leader = leader?;
+        if self.partition.last_known_elr != [leader] {
+            reach("another log is elected instead of the last leader");
         }
         Some(leader)
     }
@@ -119,7 +129,7 @@ impl PartitionChange<'_> {
         match self.election {
             Election::Unclean => true,
             Election::UncleanAfterComparison => !self.compares_logs() || !has_online_candidate(),
-            Election::Preferred | Election::Online => false,
+            Election::Preferred | Election::Online | Election::Overdue => false,
         }
     }
 
@@ -134,6 +144,13 @@ impl PartitionChange<'_> {
         let commits_alone = self.required_isr_size() <= 1;
         if commits_alone || has_accepted_loss {
             self.candidates = Candidates::default();
+        } else if is_unclean {
+            // The election empties the ELR, but its members still have every committed record.
+            let candidate = |&id: &BrokerId| Candidate { id, condition: LogCondition::Intact, report: None };
+            self.candidates.members.extend(self.elr.iter().map(candidate));
+            self.candidates
+                .members
+                .sort_by_key(|member| self.replicas.iter().position(|id| *id == member.id));
         }
 
         // The other candidates stay, because the new leader may lose power before they have joined the ISR.

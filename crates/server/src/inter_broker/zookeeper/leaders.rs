@@ -1,7 +1,7 @@
 //! The check that a node with missing or outdated logs cannot be elected.
 //!
 //! A leader without its log would make the other replicas truncate theirs. The log check
-//! (docs/design/durability.md#process-crashes) cannot prevent that if the node is the last member of an ISR,
+//! (docs/design/durability.md#log-check) cannot prevent that if the node is the last member of an ISR,
 //! or if its disk was restored together with its checkpoints. Such a node therefore starts only when it has
 //! left the ISRs of its replicated partitions.
 

@@ -643,27 +643,6 @@ fn split_hole_is_repaired_as_two_segments() {
 }
 
 #[test]
-fn replica_may_lack_records_if_recovery_drops_whole_batch() {
-    for is_zeroed in [false, true] {
-        let mut log = written();
-        log.log = None;
-        log.open.on_corruption = OnCorruption::Keep { redundant: None };
-        log.open.may_have_lost_writes = false;
-        if is_zeroed {
-            log.disk.corrupt(&segment(12), |bytes| bytes[batch_size()..].fill(0));
-        } else {
-            lose(&log, 12, Loss::CutTo(2 * batch_size() - 1));
-        }
-
-        let config = Arc::clone(&log.config);
-        let (opened, report) =
-            Log::open_checked(log.disk.shared(), Path::new(DIR), config, &log.open, Offset::ZERO).unwrap();
-        assert_eq!(opened.log_end_offset(), Offset(14));
-        assert_eq!(report.may_lack_records, is_zeroed);
-    }
-}
-
-#[test]
 fn zeros_that_no_lost_write_explains_cost_no_later_batch() {
     // A synced segment after a power loss, and a header in the active one after a kill.
     for (base_offset, size, may_have_lost_writes, end) in
@@ -701,4 +680,62 @@ fn copy_with_seals_from_before_compaction_has_no_hole() {
 
     assert_eq!(log.reopen().unwrap().corrupt_range_count, 0);
     assert_eq!(log.records_from(0).len(), 6);
+}
+
+#[test]
+fn tiered_log_knows_the_producers_of_remote_records_after_losing_its_first_segment() {
+    let mut config = small_segments(10_000);
+    config.tiering = Some(TieringConfig { local_retention_bytes: Some(0), ..TieringConfig::default() });
+    let mut log = Fixture::new(config);
+    log.open.on_corruption = OnCorruption::KeepAll;
+
+    let remote = idempotent(7, 0, 0, 2);
+    for bytes in [&remote, &batch(0, &["a", "b"]), &batch(0, &["c", "d"])] {
+        log.append(bytes);
+        log.log().roll(Timestamp(0)).unwrap();
+    }
+    log.flush();
+    log.restart_cleanly();
+    let retained = log.log().apply_retention(Offset(6), Offset(2), usize::MAX, Timestamp(0)).unwrap();
+    assert_eq!(retained.dropped.len(), 1);
+
+    // The snapshot at 2 is lost too. Without a recovery point, the scan begins at the hole.
+    lose(&log, 2, Loss::AllFiles);
+    log.open.recovery_point = Offset::ZERO;
+    log.open.had_clean_shutdown = false;
+    log.reopen().unwrap();
+
+    assert_eq!(holes(&mut log), [(2, 4)]);
+    assert_eq!(log.append(&remote), 0, "the retry is a duplicate");
+}
+
+#[test]
+fn marked_log_start_explains_the_segments_that_retention_has_unlinked_before_a_flush() {
+    for (is_marked, expected) in [(true, vec![]), (false, vec![(0, 8)])] {
+        let mut log = written();
+        log.open.on_corruption = OnCorruption::Keep { redundant: None };
+        log.log().advance_log_start_offset(Offset(8));
+        let retained = log.log().delete_old_segments(Offset(16), at(0).wall).unwrap();
+        if is_marked {
+            log.log().mark_log_start();
+        }
+        retained.unlink.run(&log.disk).unwrap();
+
+        log.disk.crash(CrashMode::ProcessKill);
+        log.reopen().unwrap();
+        assert_eq!(holes(&mut log), expected);
+    }
+}
+
+#[test]
+fn follower_that_has_restarted_at_its_leaders_log_start_suspects_no_hole_after_a_kill() {
+    let mut log = written();
+    log.open.on_corruption = OnCorruption::Keep { redundant: None };
+    let unlink = log.log().truncate_fully_and_start_at(Offset(30), None, at(0).wall).unwrap();
+    unlink.run(&log.disk).unwrap();
+
+    log.disk.crash(CrashMode::ProcessKill);
+    log.reopen().unwrap();
+    assert_eq!(holes(&mut log), []);
+    assert_eq!(log.log().log_start_offset(), Offset(30));
 }

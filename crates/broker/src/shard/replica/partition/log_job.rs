@@ -18,7 +18,7 @@ use ottla_metadata::topic_name::is_internal;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::marks::reach;
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::{TopicId, TopicPartition};
+use ottla_protocol::types::{Offset, TopicId, TopicPartition};
 use ottla_replication::standing::{Evidence, Reason, Standing};
 use ottla_storage::io::Disk;
 use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName};
@@ -137,7 +137,8 @@ impl Partition {
             config,
             context: open.clone(),
             closes_incomplete: false,
-            end_min: None,
+            synced_end: Offset::ZERO,
+            high_watermark: self.high_watermark,
         };
 
         let closed = LogState::Closed { partition_dir, open, is_new: false };
@@ -223,7 +224,7 @@ impl Partition {
     fn may_open_log(&self) -> bool {
         match self.standing() {
             Standing::Unchecked | Standing::Serve => !self.has_log_job() && !self.lacks_remote_storage(),
-            Standing::GiveWay | Standing::ReportLost | Standing::AwaitOperator(_) => false,
+            Standing::ReportLost | Standing::AwaitOperator(_) => false,
         }
     }
 
@@ -250,7 +251,8 @@ impl Partition {
             config: Arc::clone(&self.topic_config.log),
             context: OpenContext { now, on_corruption, leader_epoch_max, ..open.clone() },
             closes_incomplete: self.standing() == Standing::Unchecked,
-            end_min: self.end_min(open),
+            synced_end: self.synced_end(open),
+            high_watermark: self.high_watermark,
         })
     }
 
@@ -288,7 +290,7 @@ impl Partition {
 
     /// Begins to use a log that was opened with the checkpoints in `open`, unless it must be quarantined.
     fn accept_log(&mut self, open: &OpenContext, opened: Opened, now: Monotonic) {
-        let Opened { log, end_offset, report, may_be_emptied } = opened;
+        let Opened { log, end_offset, report } = opened;
 
         // Scanned segments are normal after a crash; log only truncations and rebuilt files.
         if (RecoveryReport { segments_scanned: 0, ..report.clone() }) != RecoveryReport::default() {
@@ -312,10 +314,7 @@ impl Partition {
 
         mark_recovery(&report);
         self.note_condition(Self::condition_in(&report));
-        if may_be_emptied {
-            self.note_condition(LogCondition::Unknown);
-        }
-        self.set_evidence(Self::evidence_in(&report));
+        self.set_evidence(if report.lacks_synced_records { Evidence::LacksSynced } else { Evidence::Intact });
         if self.standing() != Standing::Serve {
             return;
         }
@@ -325,7 +324,7 @@ impl Partition {
 
         // Any loss is accepted from here on, so that a later change of the role does not close the log.
         self.set_evidence(Evidence::Intact);
-        self.report_incomplete_restore(&log, &report);
+        self.report_incomplete_restore(&log);
         if let Some(offset) = self.cleaned_up_to {
             log.restore_cleaned_up_to(offset);
         }
@@ -416,8 +415,5 @@ fn mark_recovery(report: &RecoveryReport) {
     }
     if report.lacks_synced_records {
         reach("recovery misses synced records");
-    }
-    if report.may_lack_records {
-        reach("the log check suspects a loss");
     }
 }

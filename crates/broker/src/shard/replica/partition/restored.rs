@@ -1,8 +1,8 @@
 //! A replica of a topic that has come back from the trash (docs/design/storage.md#trash).
 
+use ottla_metadata::image::LogCondition;
 use ottla_protocol::types::LeaderEpoch;
 use ottla_storage::log::{Log, LogFence};
-use ottla_storage::recovery::RecoveryReport;
 
 use super::{LogState, Partition};
 use crate::log_event::LogEvent;
@@ -54,14 +54,16 @@ impl Partition {
 
     /// Reports a log that is put to use although it may lack records from before the deletion, if no other
     /// replica can have them.
-    pub(super) fn report_incomplete_restore(&mut self, log: &Log, report: &RecoveryReport) {
+    pub(super) fn report_incomplete_restore(&mut self, log: &Log) {
+        let is_damaged =
+            self.condition() != LogCondition::Intact || log.log_end_offset() < self.high_watermark;
         let Some(restored) = &mut self.restored else { return };
         let was_missing = std::mem::take(&mut restored.is_missing);
 
         // A log with records from after the restore has been in use before, so this is not the time of its
         // loss.
         let has_later_records = log.leader_epochs().iter().any(|entry| entry.epoch >= restored.epoch);
-        if !(was_missing || report.may_lack_records) || has_later_records || self.role().is_replaceable() {
+        if !(was_missing || is_damaged) || has_later_records || self.role().is_replaceable() {
             return;
         }
 

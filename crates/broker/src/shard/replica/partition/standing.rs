@@ -89,25 +89,41 @@ impl Partition {
             Standing::at_start(role)
         };
 
-        if is_new {
-            let was_synced = recovery_point > Offset::ZERO;
-            self.set_evidence(Evidence::DirectoryMissing { was_synced });
-            self.note_condition(if was_synced { LogCondition::Lost } else { LogCondition::Unknown });
+        if !is_new {
+            return;
+        }
+
+        // A replica that is missing from the trash has lost its checkpoints too. It had records, unless the
+        // topic was empty, so it leaves the partition to another replica if there is one.
+        let is_missing_from_trash = self.may_lack_restored_records() && role.is_replaceable();
+        if recovery_point > Offset::ZERO || is_missing_from_trash {
+            self.set_evidence(Evidence::LacksSynced);
+            self.note_condition(LogCondition::Lost);
+        } else {
+            self.set_evidence(Evidence::Intact);
+            self.note_condition(LogCondition::Unknown);
         }
     }
 
-    /// Returns the offset that the log must reach when it is opened, or `None` if it is not checked or has no
-    /// other replica to give way to.
-    pub(super) fn end_min(&self, open: &OpenContext) -> Option<Offset> {
-        if self.standing() != Standing::Unchecked || !self.role().is_replaceable() {
-            return None;
+    /// Returns the offset that a log must reach to lead instead of another replica, without a comparison.
+    ///
+    /// Such a log was synced as a whole, by a clean stop or for the trash.
+    pub(super) fn synced_end(&self, open: &OpenContext) -> Offset {
+        let role = self.role();
+        if self.standing() != Standing::Unchecked || !role.is_electable() || !role.is_replaceable() {
+            return Offset::ZERO;
         }
 
         // A follower learns the high watermark late, so it may have stopped with committed records above its
         // own.
         let end_at_stop =
             if open.had_clean_shutdown { self.decision.recovery_point_at_stop } else { Offset::ZERO };
-        Some(self.high_watermark.max(end_at_stop))
+        self.high_watermark.max(end_at_stop)
+    }
+
+    /// Returns the worst state in which this process has found the log.
+    pub(super) fn condition(&self) -> LogCondition {
+        self.decision.condition
     }
 
     /// Records a sign that the log may lack synced records.
@@ -144,8 +160,8 @@ impl Partition {
         };
 
         // A leader's epoch is in the cache before its first batch, but counts only for a log without batches.
-        let end_offset = log.log_end_offset();
-        let is_empty = end_offset <= log.local_log_start_offset();
+        let end_offset = log.replicable_end(self.high_watermark);
+        let is_empty = log.log_end_offset() <= log.local_log_start_offset();
         let last_epoch = if is_empty { log.latest_epoch() } else { log.epoch_at(end_offset.plus(-1)) };
         let report = LogReport {
             last_epoch: last_epoch.unwrap_or(LeaderEpoch::UNKNOWN),
@@ -154,17 +170,6 @@ impl Partition {
             has_holes: !log.corrupt_ranges().is_empty(),
         };
         Some((condition, report))
-    }
-
-    /// Returns the evidence in the report of opening the log.
-    pub(super) fn evidence_in(report: &RecoveryReport) -> Evidence {
-        if report.lacks_synced_records {
-            Evidence::LacksSynced
-        } else if report.may_lack_records {
-            Evidence::MayLackRecords
-        } else {
-            Evidence::Intact
-        }
     }
 }
 
@@ -182,7 +187,7 @@ pub(crate) fn role_of(registration: &PartitionRegistration, local: BrokerId) -> 
         Membership::Isr
     } else if registration.elr.contains(&local) {
         Membership::Elr
-    } else if registration.last_known_elr.contains(&local) {
+    } else if registration.last_known_elr.contains(&local) || registration.candidates.get(local).is_some() {
         Membership::LastKnownElr
     } else {
         Membership::None
@@ -194,9 +199,10 @@ pub(crate) fn role_of(registration: &PartitionRegistration, local: BrokerId) -> 
         Some(_) => Directory::Known,
     };
 
+    let candidates = registration.candidates.members.iter().map(|candidate| &candidate.id);
     let successor = if registration.successor_of(local).is_some() {
         Successor::Electable
-    } else if registration.last_known_elr.iter().any(|id| *id != local) {
+    } else if registration.last_known_elr.iter().chain(candidates).any(|id| *id != local) {
         Successor::LastKnown
     } else {
         Successor::None

@@ -9,7 +9,7 @@ use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::TopicImage;
 use ottla_metadata::trash::TrashEntry;
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::{PartitionId, TopicId, TopicPartition};
+use ottla_protocol::types::{Offset, PartitionId, TopicId, TopicPartition};
 use ottla_replication::standing::Standing;
 use ottla_storage::StorageError;
 use ottla_storage::journal::JournaledBatches;
@@ -90,8 +90,6 @@ struct Unmarked {
     journaled: Option<Arc<JournaledBatches>>,
     /// `true` if a power loss may have torn the log, and no recovery has run since.
     may_be_torn: bool,
-    /// `true` if the controller may rely on records that the log has lost.
-    may_lack_records: bool,
     /// `true` if the log has never been used, and so has no directory yet.
     is_new: bool,
 }
@@ -191,11 +189,8 @@ impl Trash {
             set_aside(cx, own_dir.clone());
         }
 
-        // The loss marker makes the replica give way to another one, so it must exist before the rename.
         let unmarked = replica.unmarked.clone().unwrap_or_default();
-        let marked =
-            if unmarked.may_lack_records { trash::add_loss_marker(&*cx.disk, &replica.path) } else { Ok(()) };
-        match marked.and_then(|()| cx.disk.rename(&replica.path, &own_dir)) {
+        match cx.disk.rename(&replica.path, &own_dir) {
             Ok(()) => Some(Taken { replica, is_renamed: true, error: None }),
             // Opening a log that was never used creates it.
             Err(error) if error.is_not_found() && unmarked.is_new => {
@@ -377,18 +372,9 @@ impl Trash {
         let mut unmarked = None;
         if !dir.is_marked {
             self.due.insert(id);
-
-            // A disk that was restored from a snapshot looks intact to the broker. Only the controller knows
-            // that the broker has registered after an unclean shutdown since the deletion.
-            let entry = cx.image.trash.get(id.topic_id);
-            let is_unclean = state.may_have_lost_writes
-                || entry.is_some_and(|entry| cx.image.trash.was_unclean_since(cx.identity.node_id, entry));
             unmarked = Some(Unmarked {
                 journaled: logs.journaled_batches(id, log_dir, dir.name()),
                 may_be_torn: state.may_have_lost_writes,
-                // The controller has removed such a broker from the ISRs of live topics, but not from those
-                // of the topics in the trash. So the replica itself must give way after a restore.
-                may_lack_records: is_unclean && registration.replicas.len() > 1,
                 is_new: false,
             });
         }
@@ -446,18 +432,12 @@ impl Trash {
                 config: Arc::clone(&config.log),
                 context,
                 closes_incomplete: !is_sole,
-                // Recovery removes the signs that records may be lost, such as a torn tail. With a minimum
-                // end, it leaves a loss marker in their place.
-                end_min: (!is_sole && !unmarked.is_new).then_some(replica.checkpoints.high_watermark),
+                synced_end: Offset::ZERO,
+                high_watermark: replica.checkpoints.high_watermark,
             });
         }
 
-        Some(MarkTask {
-            partition_dir: replica.path.clone(),
-            open,
-            may_lack_records: unmarked.may_lack_records,
-            checkpoints: replica.checkpoints,
-        })
+        Some(MarkTask { partition_dir: replica.path.clone(), open, checkpoints: replica.checkpoints })
     }
 
     /// Handles the result of the job that has synced and marked a replica's directory.
@@ -511,8 +491,7 @@ struct ClosedDir {
 /// directory. `own_dir` is the directory unless the log knows another.
 fn take_directory(partition: &mut Partition, own_dir: PathBuf) -> Option<ClosedDir> {
     let is_intact = partition.standing() == Standing::Serve && !partition.may_lack_restored_records();
-    let may_lack_records = !matches!(partition.standing(), Standing::Serve | Standing::Unchecked);
-    let mut unmarked = Unmarked { may_lack_records, ..Unmarked::default() };
+    let mut unmarked = Unmarked::default();
     let mut checkpoints = LogCheckpoints {
         high_watermark: partition.high_watermark(),
         cleaned_up_to: partition.cleaned_up_to(),
