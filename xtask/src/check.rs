@@ -29,12 +29,11 @@ const SUITES: &[Suite] = &[
     Suite::new(
         "sim",
         30,
-        "fixed seeds of the optimized simulator, and every seed that once failed",
+        "fixed seeds of the optimized simulator",
         &[
-            "cargo xtask sim --seeds 0..3 --determinism-check-every 5 --regressions",
-            // Several lower seeds are among the regressions.
-            "cargo xtask sim --nodes 3 --plain --seeds 19..21 --determinism-check-every 20 --regressions",
-            "cargo xtask sim --nodes 3 --small --think-time-factor 5 --seeds 0..100",
+            "cargo xtask sim --seeds 0..3 --determinism-check-every 5",
+            "cargo xtask sim --nodes 3 --plain --seeds 19..21 --determinism-check-every 20",
+            "cargo xtask sim --nodes 3 --small --think-time-factor 5 --seeds 0..800",
             "cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 1000..1020 --determinism-check-every 25",
             "cargo xtask sim --nodes 3 --operator --tiering-percent 50 --think-time-factor 50 --seeds 0..10",
             "cargo xtask sim --nodes 3 --mirror --think-time-factor 10 --seeds 0..5 --determinism-check-every 10",

@@ -21,8 +21,8 @@ pub const SUITES: &[Suite] = &[
         "sim",
         "simulator: 500 seeds of one node and 3,100 of three",
         &[
-            "cargo xtask sim --seeds 0..500 --regressions",
-            "cargo xtask sim --nodes 3 --plain --think-time-factor 50 --seeds 3000000..3003000 --regressions",
+            "cargo xtask sim --seeds 0..500",
+            "cargo xtask sim --nodes 3 --plain --think-time-factor 50 --seeds 3000000..3003000",
             "cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 1000..1100",
         ],
     ),

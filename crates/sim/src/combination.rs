@@ -26,8 +26,7 @@ const FEATURES: [(&[Clients], u64); 6] = [
 /// Returns `options` with the features that `seed` draws. A part that `options` disables stays disabled.
 pub fn draw(options: RunOptions, seed: u64) -> RunOptions {
     let mut random = Random::new(seed ^ COMBINATION_STREAM);
-    // A run with a mirror has no table, so a seed that must have one draws no mirror.
-    let has_mirror = random.chance(MIRROR_PERMILLE) && options.table_percent < 100;
+    let has_mirror = random.chance(MIRROR_PERMILLE);
     let has_operator = random.chance(OPERATOR_PERMILLE);
 
     let mut kinds = Clients::ALL.to_vec();

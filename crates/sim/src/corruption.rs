@@ -1,15 +1,18 @@
-//! Faults that corrupt the log of one replica: a flipped bit, and a removed or emptied segment.
+//! Faults that corrupt the log of one replica: a flipped bit, a lost or misplaced sector, and a removed or
+//! emptied segment.
 //!
 //! A consumer reads the offsets from that replica. It must get no corrupt batch
 //! (docs/design/recovery.md#verified-reads), and skip no record. The broker must repair its log without an
 //! operator (docs/design/recovery.md#corrupt-ranges), and no record may lose its last intact copy meanwhile.
+//! A single node has no source for a repair, so its operator puts the bytes back from a backup.
 
 use std::fmt;
 use std::ops::Range;
 use std::path::PathBuf;
 
 use ottla_broker::shard::ReplicaStatus;
-use ottla_protocol::record::batches;
+use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
+use ottla_protocol::record::{BatchView, batches};
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::io::Disk;
 use ottla_storage::io::simulated::CrashMode;
@@ -29,6 +32,8 @@ mod choice;
 const BASE_OFFSET: Range<usize> = 0..8;
 /// Position of the leader epoch in a batch.
 const LEADER_EPOCH: Range<usize> = 12..16;
+/// Size of a disk's sector in bytes.
+const SECTOR_SIZE: usize = 512;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -37,6 +42,11 @@ enum Kind {
         byte: usize,
         bit: usize,
     },
+    /// The sector at the position `start` of the segment gets the bytes at `source`, or zeros.
+    BadSector {
+        start: usize,
+        source: Option<usize>,
+    },
     EmptiedSegment,
     /// The segment's `.log` file is removed.
     RemovedSegment,
@@ -44,7 +54,7 @@ enum Kind {
     RemovedSegmentFiles,
 }
 
-/// Committed batches that are corrupt on one replica, or will be when its node next starts.
+/// Batches that are corrupt on one replica, or will be when its node next starts.
 pub struct Corruption {
     kind: Kind,
     machine: usize,
@@ -57,15 +67,21 @@ pub struct Corruption {
     offsets: Range<Offset>,
     /// The bytes of the batches before the fault.
     intact: Vec<u8>,
+    /// Those bytes after the fault, or `None` if it removes them.
+    damaged: Option<Vec<u8>>,
+    /// Whether the batches were committed before the fault. Others may be truncated instead of repaired.
+    is_committed: bool,
     /// Whether the broker must detect the fault if it happens while the broker runs.
     is_detectable_online: bool,
     is_applied: bool,
+    /// Whether the operator of a single node restores the bytes before its next start.
+    is_backup_ready: bool,
 }
 
 impl World {
-    /// Starts a `fault` on a node, if it has a suitable log. All replicas must be in sync.
+    /// Starts a `fault` on a node, if it has a suitable log.
     pub(crate) fn begin_corruption(&mut self, index: usize, fault: ClusterFault) {
-        // Many draws are unsuitable, for example because the batch is not committed, so try several.
+        // Many draws are unsuitable, for example because no broker can detect them, so try several.
         let Some(corruption) = (0..20).find_map(|_| self.choose_corruption(index, fault)) else { return };
         let is_immediate = corruption.is_detectable_online && self.sim.chance(700);
         self.corruption = Some(corruption);
@@ -85,13 +101,19 @@ impl World {
             self.crash(index, CrashMode::ProcessKill, self.sim.range(10 * MS, 3 * SECOND));
         }
 
-        self.sim.after(self.sim.range(5 * SECOND, 15 * SECOND), Event::Repair);
+        self.sim.after(self.sim.fault_duration(5 * SECOND, 15 * SECOND), Event::Repair);
     }
 
     /// Applies the corruption that is planned for this node, if there is one and its batches still exist.
     pub(crate) fn maybe_corrupt(&mut self, index: usize) {
         let Some(corruption) = &mut self.corruption else { return };
         let machine = &mut self.machines[index];
+        if corruption.is_applied && self.sim.nodes() == 1 && corruption.is_backup_ready {
+            self.sim.log(|| format!("the operator restores the segment: {corruption}"));
+            corruption.undo(machine);
+            self.corruption = None;
+            return self.context.history().count("segments restored from a backup", 1);
+        }
         if corruption.machine != index || corruption.is_applied || !corruption.can_apply(machine) {
             return;
         }
@@ -109,6 +131,7 @@ impl World {
                 "batches corrupted in internal topics"
             }
             Kind::BitFlip { .. } => "batches corrupted",
+            Kind::BadSector { .. } => "sectors corrupted",
             Kind::EmptiedSegment => "segments emptied",
             Kind::RemovedSegment | Kind::RemovedSegmentFiles => "segments removed",
         };
@@ -125,41 +148,62 @@ impl World {
     /// Checks that a response, to a client or a follower, does not contain the corrupt batch.
     pub(crate) fn check_not_corrupt(&self, response: &[u8]) {
         let Some(corruption) = &self.corruption else { return };
-        let Kind::BitFlip { byte, .. } = corruption.kind else { return };
-        if !corruption.is_applied || response.len() < corruption.intact.len() {
+        let Some(damaged) = &corruption.damaged else { return };
+        if !corruption.is_applied {
             return;
         }
 
-        // With another base offset, a batch can look like one that was sent twice. With another epoch, a
-        // marker can look like that of another partition. The comparison of the logs covers both cases.
-        let is_marker =
-            batches(&corruption.intact).flatten().any(|batch| batch.header().attributes.is_control());
-        if BASE_OFFSET.contains(&byte) || (is_marker && LEADER_EPOCH.contains(&byte)) {
-            return;
-        }
+        for (position, intact) in corruption.batches() {
+            let corrupt = &damaged[position..position + intact.bytes().len()];
+            let Some(byte) = corrupt.iter().zip(intact.bytes()).rposition(|(one, other)| one != other) else {
+                continue;
+            };
 
-        let Some(corrupt) = corruption.flipped_batch() else { return };
-        if response.windows(corrupt.len()).any(|bytes| bytes[byte] == corrupt[byte] && bytes == corrupt) {
-            self.context.history().fail("no corrupt batch is served", corruption.to_string());
+            // With another base offset, a batch can look like one that was sent twice. With another epoch, a
+            // marker can look like that of another partition. The comparison of the logs covers both cases.
+            let is_marker = intact.header().attributes.is_control();
+            if BASE_OFFSET.contains(&byte) || (is_marker && LEADER_EPOCH.contains(&byte)) {
+                continue;
+            }
+
+            // Without its header, the batch may equal zeros or other bytes that a response has for a good reason.
+            let header_end = corruption.position + position + RECORD_BATCH_OVERHEAD;
+            if matches!(corruption.kind, Kind::BadSector { start, .. } if start < header_end) {
+                continue;
+            }
+
+            if response.windows(corrupt.len()).any(|bytes| bytes[byte] == corrupt[byte] && bytes == corrupt) {
+                self.context.history().fail("no corrupt batch is served", corruption.to_string());
+            }
         }
     }
 
     /// Ends the fault once the broker has repaired its log, and reads the offsets again otherwise.
     pub(crate) fn check_repair(&mut self) {
-        self.check_copies();
-        let Some(corruption) = self.corruption.take().filter(|corruption| corruption.is_applied) else {
+        // The last copy of a single node's damaged records is the backup.
+        if self.sim.nodes() > 1 || self.corruption.is_none() {
+            self.check_copies();
+        }
+
+        let Some(mut corruption) = self.corruption.take().filter(|corruption| corruption.is_applied) else {
             return;
         };
         let machine = &mut self.machines[corruption.machine];
 
-        // No fetch can find a flipped bit below the log start offset, but the checkers would read it.
-        // Applying the corruption a second time flips the bit back.
+        if self.sim.nodes() == 1 {
+            corruption.is_backup_ready = true;
+            machine.stop(&self.sim);
+            self.corruption = Some(corruption);
+            return self.sim.after(SECOND, Event::Repair);
+        }
+
+        // No fetch can find damaged bytes below the log start offset, but the checkers would read them.
         let is_expired = corruption
             .status(machine)
             .is_some_and(|status| status.log_start_offset >= corruption.offsets.end);
-        if is_expired && corruption.is_flipped(machine) && corruption.reported(machine).is_empty() {
-            self.sim.log(|| format!("the bit flips back, because its batch has expired: {corruption}"));
-            return corruption.apply(machine);
+        if is_expired && corruption.is_damaged(machine) && corruption.reported(machine).is_empty() {
+            self.sim.log(|| format!("the damage is undone, because its batches have expired: {corruption}"));
+            return corruption.undo(machine);
         }
 
         let state = corruption.describe(machine);
@@ -172,7 +216,7 @@ impl World {
         let offsets = corruption.offsets.clone();
         workload::probe(&self.context, &corruption.topic, corruption.partition, corruption.machine, offsets);
         self.corruption = Some(corruption);
-        self.sim.after(5 * SECOND, Event::Repair);
+        self.sim.after(self.sim.shortened(5 * SECOND), Event::Repair);
     }
 
     /// Returns `true` if a log of this node is corrupt, or is about to be.
@@ -204,12 +248,14 @@ impl World {
         if !corruption.reported(machine).is_empty() {
             return Some("the broker reports a corrupt range");
         }
-        if corruption.is_flipped(machine) {
-            return Some("the broker has not noticed the bit");
+        if corruption.is_damaged(machine) {
+            return Some("the broker has not noticed the damage");
         }
 
         // Only the topics that keep all their records must have the batches again.
-        if !workload::permanent_topics(&self.sim).iter().any(|(topic, _)| *topic == corruption.topic) {
+        let is_permanent =
+            workload::permanent_topics(&self.sim).iter().any(|(topic, _)| *topic == corruption.topic);
+        if !is_permanent || !corruption.is_committed {
             return None;
         }
 
@@ -233,12 +279,12 @@ impl Corruption {
     }
 
     fn can_apply(&self, machine: &Machine) -> bool {
-        if let Kind::BitFlip { .. } = self.kind {
+        if self.damaged.is_some() {
             return self.is_on(machine, &self.intact);
         }
 
         // After a kill, nothing shows that a log had records above its checkpoints
-        // (docs/design/durability.md#process-crashes).
+        // (docs/design/durability.md#log-check).
         let dir = self.dir(machine);
         let is_active = machine.segment_names(&dir).last() == Some(&self.segment);
         let has_stopped_cleanly = machine.disk.contents(&dir.with_file_name(CLEAN_SHUTDOWN)).is_some();
@@ -250,14 +296,37 @@ impl Corruption {
         let dir = self.dir(machine);
         let path = dir.join(&self.segment);
         match self.kind {
-            Kind::BitFlip { byte, bit } => {
-                machine.disk.flip_bit(&path, ((self.position + byte) * 8 + bit) as u64)
+            Kind::BitFlip { .. } | Kind::BadSector { .. } => {
+                self.overwrite(machine, self.damaged.as_deref().expect("these kinds keep the file"));
             }
             Kind::EmptiedSegment => machine.disk.corrupt(&path, Vec::clear),
             Kind::RemovedSegment => self.remove_files(machine, &self.segment),
             Kind::RemovedSegmentFiles => self.remove_files(machine, self.segment.trim_end_matches("log")),
         }
         machine.disk.evict();
+    }
+
+    /// Puts the intact bytes back, if the disk has the damaged ones.
+    fn undo(&self, machine: &Machine) {
+        if self.is_damaged(machine) {
+            self.overwrite(machine, &self.intact);
+            machine.disk.evict();
+        }
+    }
+
+    fn overwrite(&self, machine: &Machine, batches: &[u8]) {
+        let range = self.position..self.position + batches.len();
+        let path = self.dir(machine).join(&self.segment);
+        machine.disk.corrupt(&path, |bytes| bytes[range].copy_from_slice(batches));
+    }
+
+    /// Returns the intact batches, each with its position in [`Self::intact`].
+    fn batches(&self) -> impl Iterator<Item = (usize, BatchView<'_>)> {
+        batches(&self.intact).flatten().scan(0, |next, batch| {
+            let position = *next;
+            *next += batch.bytes().len();
+            Some((position, batch))
+        })
     }
 
     /// Removes the replica's files whose names start with `prefix`. The broker must be down.
@@ -288,16 +357,8 @@ impl Corruption {
         all.filter(|(partition, _)| *partition == self.partition).map(|(_, offsets)| offsets).collect()
     }
 
-    /// Returns the bytes of the batch after its bit flip.
-    fn flipped_batch(&self) -> Option<Vec<u8>> {
-        let Kind::BitFlip { byte, bit } = self.kind else { return None };
-        let mut bytes = self.intact.clone();
-        bytes[byte] ^= 1 << bit;
-        Some(bytes)
-    }
-
-    fn is_flipped(&self, machine: &Machine) -> bool {
-        self.flipped_batch().is_some_and(|batch| self.is_on(machine, &batch))
+    fn is_damaged(&self, machine: &Machine) -> bool {
+        self.damaged.as_ref().is_some_and(|damaged| self.is_on(machine, damaged))
     }
 
     /// Returns `true` if the disk has these bytes at the batch's position.

@@ -115,8 +115,6 @@ pub enum Event {
     ChangeFeature,
     /// The next step of the operator who makes mistakes is due.
     Operate,
-    /// The next check for partitions that need an unclean election is due.
-    ElectAfterLostLogs,
     /// A fault of the object store or a check of tiered storage is due.
     Tiering(TieringEvent),
     /// The run enters its next phase.

@@ -63,6 +63,8 @@ pub enum ClusterFault {
     Replacement,
     /// A bit flips in the log of one replica.
     BitFlip,
+    /// A sector of one replica's log reads as zeros, or has the bytes of another sector.
+    BadSector,
     /// A segment of one replica is removed or emptied while the broker is down.
     LostSegment,
     /// A bit flips in the metadata log or the newest snapshot of one node.
@@ -100,8 +102,9 @@ const ALL: [ClusterFault; 12] = [
 
 impl ClusterFault {
     /// The kinds that `--force` accepts.
-    const FORCIBLE: [Self; 7] = [
+    const FORCIBLE: [Self; 8] = [
         Self::BitFlip,
+        Self::BadSector,
         Self::LostSegment,
         Self::MetadataFlip,
         Self::LowSpace,
@@ -151,6 +154,7 @@ impl ClusterFault {
                 | Self::FullDisk
                 | Self::DiskError
                 | Self::BitFlip
+                | Self::BadSector
                 | Self::LostSegment
                 | Self::MetadataFlip
                 | Self::Outage
@@ -177,6 +181,7 @@ impl ClusterFault {
             Self::KillAll => "kill -9 of all",
             Self::Replacement => "replacement",
             Self::BitFlip => "bit flip",
+            Self::BadSector => "bad sector",
             Self::LostSegment => "lost segment",
             Self::MetadataFlip => "metadata flip",
             Self::LowSpace => "low space",
@@ -327,7 +332,9 @@ impl World {
                 }
             }
             ClusterFault::Partition => self.partition_network(index),
-            ClusterFault::BitFlip | ClusterFault::LostSegment => self.begin_corruption(index, cluster_fault),
+            ClusterFault::BitFlip | ClusterFault::BadSector | ClusterFault::LostSegment => {
+                self.begin_corruption(index, cluster_fault)
+            }
             ClusterFault::MetadataFlip => self.begin_metadata_flip(index),
             ClusterFault::LowSpace => self.begin_low_space(index),
             ClusterFault::Drain => self.begin_drain(index),
@@ -356,11 +363,18 @@ impl World {
         if cluster_fault == ClusterFault::Mistake && !self.may_make_mistake(index) {
             cluster_fault = ClusterFault::ColdCache;
         }
-        if cluster_fault == ClusterFault::MetadataFlip && !self.may_flip_metadata() {
+        if cluster_fault == ClusterFault::MetadataFlip
+            && (self.machines.len() == 1 || !self.may_flip_metadata())
+        {
             cluster_fault = ClusterFault::Kill;
         }
-        let corrupts = matches!(cluster_fault, ClusterFault::BitFlip | ClusterFault::LostSegment);
-        if corrupts && (self.unhealthy_reason().is_some() || self.has_corruption(index)) {
+        let corrupts = matches!(
+            cluster_fault,
+            ClusterFault::BitFlip | ClusterFault::BadSector | ClusterFault::LostSegment
+        );
+        if corrupts
+            && (self.corruption.is_some() || self.metadata_flip.is_some() || self.has_corruption(index))
+        {
             cluster_fault = ClusterFault::Kill;
         }
 

@@ -68,8 +68,21 @@ pub enum Phase {
     Disaster,
 }
 
+/// A source of draws that has its own generator, so that one more draw of another source changes none of its
+/// own. Each client task and each connection has a generator too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Stream {
+    /// The latencies of the jobs of the node with this index.
+    Disk(usize),
+    /// The seeds of that node's processes, and the delays of their threads.
+    Process(usize),
+    /// The generators of the connections from the first node to the second.
+    Links(usize, usize),
+}
+
 struct Task {
     name: String,
+    random: Random,
     future: Pin<Box<dyn Future<Output = ()>>>,
 }
 
@@ -77,7 +90,12 @@ struct Task {
 pub struct Kernel {
     now: Cell<u64>,
     queue: RefCell<EventQueue>,
+    seed: u64,
+    /// The generator of the running task or fault, and otherwise that of the run's setup and operator.
     random: RefCell<Random>,
+    streams: RefCell<BTreeMap<Stream, Random>>,
+    /// The number of tasks that each name has had.
+    task_counts: RefCell<BTreeMap<String, u64>>,
     phase: Cell<Phase>,
     tasks: RefCell<BTreeMap<TaskId, Task>>,
     next_task: Cell<TaskId>,
@@ -136,7 +154,10 @@ impl Kernel {
             trash: TrashConfig::choose(seed),
             now: Cell::new(SECOND),
             queue: RefCell::default(),
+            seed,
             random: RefCell::new(Random::new(seed)),
+            streams: RefCell::default(),
+            task_counts: RefCell::default(),
             phase: Cell::new(Phase::Faults),
             tasks: RefCell::default(),
             next_task: Cell::new(0),
@@ -234,6 +255,12 @@ impl Kernel {
         draw(&mut self.random.borrow_mut())
     }
 
+    /// Draws from the generator of `stream`.
+    pub fn draw<T>(&self, stream: Stream, draw: impl FnOnce(&mut Random) -> T) -> T {
+        let mut streams = self.streams.borrow_mut();
+        draw(streams.entry(stream).or_insert_with(|| Random::named(self.seed, &format!("{stream:?}"))))
+    }
+
     /// Runs `act` with `random` in place of the kernel's generator.
     pub fn with_random(&self, random: Random, act: impl FnOnce()) {
         let usual = self.random.replace(random);
@@ -315,7 +342,14 @@ impl Kernel {
     pub fn spawn(&self, name: impl Into<String>, future: impl Future<Output = ()> + 'static) {
         let id = self.next_task.get();
         self.next_task.set(id + 1);
-        self.tasks.borrow_mut().insert(id, Task { name: name.into(), future: Box::pin(future) });
+
+        let name: String = name.into();
+        let mut counts = self.task_counts.borrow_mut();
+        let count = counts.entry(name.clone()).or_default();
+        *count += 1;
+        let random = Random::named(self.seed, &format!("{name} #{count}"));
+
+        self.tasks.borrow_mut().insert(id, Task { name, random, future: Box::pin(future) });
         self.ready.borrow_mut().push_back(id);
     }
 
@@ -332,7 +366,10 @@ impl Kernel {
             // The task leaves the map while it is polled, because it may spawn other tasks.
             let Some(mut task) = self.tasks.borrow_mut().remove(&id) else { continue };
             self.current.set(id);
+            std::mem::swap(&mut task.random, &mut self.random.borrow_mut());
             let is_done = task.future.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready();
+            std::mem::swap(&mut task.random, &mut self.random.borrow_mut());
+
             if !is_done {
                 self.tasks.borrow_mut().insert(id, task);
             }

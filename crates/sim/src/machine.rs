@@ -26,10 +26,11 @@ use ottla_storage::remote::RemoteStorage;
 use crate::clocks::COMMON_ERROR_MAX;
 use crate::event::Event;
 use crate::feature_change::ELR_FEATURE;
-use crate::kernel::{CLOCK_RATE_ERROR, MS, Sim};
+use crate::kernel::{CLOCK_RATE_ERROR, MS, Sim, Stream};
 use crate::moves::Volumes;
 use crate::network::{ADMIN_USER, ListenerId, NODE_USER};
 use crate::process::{Message, Process};
+use crate::random::Random;
 use crate::tiering::Tiering;
 
 /// Wall-clock time at the start of every run, in milliseconds.
@@ -169,7 +170,7 @@ impl Machine {
     /// Creates a machine with an empty disk.
     #[must_use]
     pub fn new(index: usize, sim: &Sim, cluster_config: ClusterConfig) -> Self {
-        let disk = SimulatedDisk::new(sim.random(crate::random::Random::next_u64));
+        let disk = SimulatedDisk::new(sim.random(Random::next_u64));
 
         // A new disk has no faults, so these calls cannot fail.
         for log_dir in log_dirs(sim) {
@@ -289,10 +290,10 @@ impl Machine {
             },
         };
 
-        let seed = || sim.random(crate::random::Random::next_u64);
+        let mut random = Random::new(sim.draw(Stream::Process(self.index), Random::next_u64));
         self.disk.shared().files().set_limit(FILES_MAX);
-        let booted =
-            Node::boot(self.disk.shared(), &setup, now, seed()).map_err(|error| error.to_string())?;
+        let booted = Node::boot(self.disk.shared(), &setup, now, random.next_u64())
+            .map_err(|error| error.to_string())?;
 
         let factory = ShardFactory {
             shard_count: self.shard_count,
@@ -329,7 +330,7 @@ impl Machine {
 
         // In a cluster, each node's monotonic clock runs at a slightly different rate.
         if sim.nodes() > 1 {
-            process.clock_rate = sim.range(1000 - CLOCK_RATE_ERROR, 1000 + CLOCK_RATE_ERROR);
+            process.clock_rate = random.range(1000 - CLOCK_RATE_ERROR, 1000 + CLOCK_RATE_ERROR);
         }
 
         process.start(sim);
@@ -547,7 +548,7 @@ fn format_disk(index: usize, disk: &SimulatedDisk, sim: &Sim, cluster_config: Cl
         ignore_formatted: false,
     };
 
-    let seed = sim.random(crate::random::Random::next_u64);
+    let seed = sim.random(Random::next_u64);
     let formatted = format::format(&disk.shared(), &options, Timestamp(EPOCH), seed);
     let (.., directory_id) = formatted.expect("a new disk has no faults").directories[0];
     directory_id.0
@@ -570,7 +571,7 @@ impl ShardFactory {
     /// Creates a shard, which opens its logs. Errors: the reason why that failed.
     pub fn make(&self, sim: &Sim, id: u16, start: &BrokerStart, now: Now) -> Result<Shard, String> {
         let node_id: BrokerId = self.identity.node_id;
-        let seed = sim.random(crate::random::Random::next_u64);
+        let seed = sim.draw(Stream::Process(node_id.0 as usize - 1), Random::next_u64);
         let setup = ShardSetup {
             // The simulated shards have few replicas, so half of them get a small step size. Otherwise a
             // periodic task would always visit all replicas in one step.

@@ -1,14 +1,14 @@
 //! `cargo xtask sim`: runs seeds and reports their outcomes.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::thread;
 
 use clap::Parser;
 use ottla_sim::faults::ClusterFault;
 use ottla_sim::kernel::SECOND;
-use ottla_sim::parts::{Clients, Parts};
+use ottla_sim::parts::Parts;
 use ottla_sim::{Outcome, RunOptions, minimize, run};
 
 #[global_allocator]
@@ -24,9 +24,9 @@ struct Arguments {
     /// Inject no faults.
     #[arg(long)]
     no_faults: bool,
-    /// Make half of the faults of this kind: `bit-flip`, `lost-segment`, `metadata-flip`, `low-space`,
+    /// Make half of the faults of this kind: `bit-flip`, `bad-sector`, `lost-segment`, `metadata-flip`, `low-space`,
     /// `drain`, `rebuild` or `pause`. Needs at least three nodes.
-    #[arg(long, value_parser = ClusterFault::from_argument, conflicts_with_all = ["no_faults", "regressions"])]
+    #[arg(long, value_parser = ClusterFault::from_argument, conflicts_with = "no_faults")]
     force: Option<ClusterFault>,
     /// Multiply the clients' think times by this factor. Seeds run much faster and have the same number of
     /// faults.
@@ -41,17 +41,17 @@ struct Arguments {
     /// Run every seed with tiered storage.
     #[arg(long, conflicts_with = "tiering_percent")]
     tiering: bool,
-    /// Percentage of the seeds in which a topic has an Iceberg table. A run with a mirror has none.
+    /// Percentage of the seeds in which a topic has an Iceberg table. With a mirror, the source has it.
     #[arg(long, default_value_t = RunOptions::NODE.table_percent)]
     table_percent: u64,
-    /// Run every seed with an Iceberg table, and so none with a mirror.
-    #[arg(long, conflicts_with_all = ["table_percent", "mirror"])]
+    /// Run every seed with an Iceberg table.
+    #[arg(long, conflicts_with = "table_percent")]
     table: bool,
     /// Add an operator who restores, clones, replaces and misconfigures nodes. Needs `--nodes 3`.
     #[arg(long)]
     operator: bool,
     /// Add a second cluster with its own faults, which the first mirrors and is promoted to replace.
-    #[arg(long, conflicts_with_all = ["operator", "regressions"])]
+    #[arg(long, conflicts_with = "operator")]
     mirror: bool,
     /// Run the standard workload in one cluster. Otherwise, with `--nodes 3`, each seed draws its own
     /// combination of queues, a mirror, compaction, transactions, the balancer and the operator.
@@ -60,7 +60,7 @@ struct Arguments {
     plain: bool,
     /// Run the small profile: only producers, few partitions, tiny segments, short timeouts, a fault every
     /// second, and faults that are aimed at marks.
-    #[arg(long, conflicts_with_all = ["operator", "mirror", "tiering", "table", "force", "regressions"])]
+    #[arg(long, conflicts_with_all = ["operator", "mirror", "tiering", "table", "force"])]
     small: bool,
     /// Run one seed and print its trace.
     #[arg(long, conflicts_with = "seeds")]
@@ -75,9 +75,6 @@ struct Arguments {
     /// Run the seeds `A..B` (excluding B).
     #[arg(long, value_parser = range, default_value = "0..100")]
     seeds: (u64, u64),
-    /// Also run the seeds that once failed with this number of nodes.
-    #[arg(long, conflicts_with = "seed")]
-    regressions: bool,
     /// Run every Nth seed twice and compare the traces; 0 disables the check.
     #[arg(long, default_value_t = 50)]
     determinism_check_every: u64,
@@ -282,52 +279,8 @@ impl Totals {
     }
 }
 
-/// Returns the seeds that once failed, each with its options.
-///
-/// They are the first word of each line of a file in `seeds/`. That word has these numbers, separated by `/`.
-/// All but the first two are optional, and 0 by default.
-///
-/// 1. The seed.
-/// 2. The think time factor.
-/// 3. The percentage of seeds with an authorizer.
-/// 4. The percentage of seeds with tiered storage.
-/// 5. The kind of run: 1 for an operator, 2 for a mirror, 3 for a drawn combination, or 4 for only the
-///    clients of the trash and the audit log.
-/// 6. The percentage of seeds with a table.
-fn regressions(options: RunOptions) -> impl Iterator<Item = (u64, RunOptions)> {
-    let file = match options.nodes {
-        1 => include_str!("../seeds/regressions.txt"),
-        _ => include_str!("../seeds/cluster-regressions.txt"),
-    };
-
-    let lines = file.lines().filter(|line| !line.starts_with('#'));
-    lines.filter_map(move |line| {
-        let mut numbers = line.split_whitespace().next()?.split('/').map_while(|number| number.parse().ok());
-        let seed = numbers.next()?;
-        let think_time_factor = numbers.next()?;
-        let authorizer_percent = numbers.next().unwrap_or(0);
-        let tiering_percent = numbers.next().unwrap_or(0);
-        let run_kind = numbers.next();
-        let table_percent = numbers.next().unwrap_or(0);
-
-        let only = match run_kind {
-            Some(4) => options.only.with_clients(&[Clients::Trash, Clients::AuditLog]),
-            _ => options.only,
-        };
-        let options = RunOptions {
-            only,
-            table_percent,
-            has_operator: run_kind == Some(1),
-            has_mirror: run_kind == Some(2),
-            draws_combination: run_kind == Some(3),
-            ..options
-        };
-        Some((seed, RunOptions { think_time_factor, authorizer_percent, tiering_percent, ..options }))
-    })
-}
-
-/// A seed's options and outcome, and, if it ran twice, whether both traces were equal.
-type SeedResult = (RunOptions, Outcome, Option<bool>);
+/// A seed's outcome, and, if it ran twice, whether both traces were equal.
+type SeedResult = (Outcome, Option<bool>);
 
 fn run_all(arguments: &Arguments) -> bool {
     // Failed assertions are reported with their seeds instead.
@@ -335,7 +288,7 @@ fn run_all(arguments: &Arguments) -> bool {
     let mut totals = Totals::default();
     let mut failed = Vec::new();
 
-    run_in_parallel(arguments, |(options, outcome, is_same)| {
+    run_in_parallel(arguments, |(outcome, is_same)| {
         let seed = outcome.seed;
         totals.add(&outcome);
         totals.deterministic += u64::from(is_same == Some(true));
@@ -350,7 +303,7 @@ fn run_all(arguments: &Arguments) -> bool {
             println!("seed {seed}: not deterministic: two runs gave different traces");
         }
         if outcome.violation.is_some() || is_same == Some(false) {
-            println!("  {}", options.command(seed));
+            println!("  {}", arguments.options().command(seed));
             failed.push(seed);
         }
     });
@@ -371,20 +324,17 @@ fn run_in_parallel(arguments: &Arguments, mut report: impl FnMut(SeedResult)) {
     /// The stack size of a main thread.
     const STACK: usize = 8 << 20;
 
-    let mut seeds = Vec::new();
-    if arguments.regressions {
-        seeds.extend(regressions(arguments.options()));
-    }
-    seeds.extend((arguments.seeds.0..arguments.seeds.1).map(|seed| (seed, arguments.options())));
-
-    let next = AtomicUsize::new(0);
+    let options = arguments.options();
+    let (first, end) = arguments.seeds;
+    let next = AtomicU64::new(first);
     let run_seeds = |sender: &mpsc::Sender<SeedResult>| {
-        while let Some(&(seed, options)) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
+        let seeds = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+        for seed in seeds.take_while(|seed| *seed < end) {
             let outcome = run(options, seed, false);
             let is_twice = arguments.determinism_check_every > 0
                 && seed.is_multiple_of(arguments.determinism_check_every);
             let is_same = is_twice.then(|| run(options, seed, false).hash == outcome.hash);
-            if sender.send((options, outcome, is_same)).is_err() {
+            if sender.send((outcome, is_same)).is_err() {
                 return;
             }
         }

@@ -16,7 +16,8 @@ use ottla_broker::request::ConnectionId;
 use ottla_protocol::api::ApiKey;
 
 use crate::event::Event;
-use crate::kernel::{CLOCK_RATE_ERROR, Kernel, MICRO, MS, SECOND, Sim, TaskId};
+use crate::kernel::{CLOCK_RATE_ERROR, Kernel, MICRO, MS, SECOND, Sim, Stream, TaskId};
+use crate::random::Random;
 
 /// The network address of all clients. A node's address is its index.
 pub const CLIENTS: usize = usize::MAX;
@@ -116,6 +117,8 @@ pub struct Link {
     pub server: Option<(u64, ConnectionId)>,
     /// Whether the machine refused the connection because no process was listening.
     pub is_refused: bool,
+    /// Draws the latencies.
+    random: Random,
     slots: BTreeMap<i32, Rc<RefCell<Slot>>>,
     is_open: bool,
     /// Whether all further requests are dropped.
@@ -137,6 +140,18 @@ pub enum NetworkConditions {
     Slow,
     /// Mostly low latency, but some messages take many seconds and some requests are duplicated.
     Unreliable,
+}
+
+impl NetworkConditions {
+    /// Draws the latency of one message.
+    const fn delay(self, random: &mut Random) -> u64 {
+        match self {
+            Self::Normal => random.range(50 * MICRO, MS),
+            Self::Slow => random.range(MS, 300 * MS),
+            Self::Unreliable if random.chance(20) => random.range(SECOND, 40 * SECOND),
+            Self::Unreliable => random.range(50 * MICRO, 20 * MS),
+        }
+    }
 }
 
 /// All connections.
@@ -252,6 +267,11 @@ impl Kernel {
         machine: usize,
         listener_id: ListenerId,
     ) -> LinkId {
+        let random = match caller {
+            Caller::Client => self.random(Random::split),
+            Caller::Node { machine: from, .. } => self.draw(Stream::Links(from, machine), Random::split),
+        };
+
         let mut network = self.network.borrow_mut();
         let id = network.next;
         network.next += 1;
@@ -262,6 +282,7 @@ impl Kernel {
             listener_id,
             server: None,
             is_refused: false,
+            random,
             slots: BTreeMap::new(),
             is_open: true,
             drops_requests: false,
@@ -308,16 +329,6 @@ impl Kernel {
     #[must_use]
     pub fn is_open(&self, id: LinkId) -> bool {
         self.network.borrow().links.get(&id).is_some_and(|link| link.is_open)
-    }
-
-    fn delay(&self) -> u64 {
-        let conditions = self.network.borrow().conditions;
-        self.random(|random| match conditions {
-            NetworkConditions::Normal => random.range(50 * MICRO, MS),
-            NetworkConditions::Slow => random.range(MS, 300 * MS),
-            NetworkConditions::Unreliable if random.chance(20) => random.range(SECOND, 40 * SECOND),
-            NetworkConditions::Unreliable => random.range(50 * MICRO, 20 * MS),
-        })
     }
 
     /// Sends a request. The returned future resolves to the response with this correlation id.
@@ -367,11 +378,12 @@ impl Kernel {
     /// Schedules the arrival of a request. Returns the destination node, or `None` if the connection is
     /// closed.
     pub fn post(&self, id: LinkId, frame: Frame) -> Option<usize> {
-        let delay = self.delay();
         let now = self.now();
 
         let mut network = self.network.borrow_mut();
+        let conditions = network.conditions;
         let link = network.links.get_mut(&id).filter(|link| link.is_open)?;
+        let delay = conditions.delay(&mut link.random);
 
         // A request never overtakes an earlier one of its connection.
         link.request_at = link.request_at.max(now + delay);
@@ -408,10 +420,11 @@ impl Kernel {
 
     /// Sends a response.
     pub fn respond(&self, id: LinkId, bytes: Vec<u8>) {
-        let delay = self.delay();
         let now = self.now();
         let mut network = self.network.borrow_mut();
+        let conditions = network.conditions;
         let Some(link) = network.links.get_mut(&id).filter(|link| link.is_open) else { return };
+        let delay = conditions.delay(&mut link.random);
 
         link.response_at = link.response_at.max(now + delay);
         let delay = link.response_at - now;

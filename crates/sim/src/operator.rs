@@ -28,7 +28,7 @@ use crate::event::Event;
 use crate::kernel::{MS, Phase, SECOND};
 use crate::machine::{Machine, VOTERS_MAX};
 use crate::network::Caller;
-use crate::unclean_elections::has_lost_last_leader;
+use crate::unclean_elections::needs_operator;
 use crate::world::World;
 
 mod copies;
@@ -177,10 +177,10 @@ impl World {
     }
 
     /// Elects a leader for each partition whose last eligible replica was on a disk that the operator has
-    /// taken away. The others have given way to it only if their logs were empty.
+    /// taken away.
     fn elect_stranded_leaders(&self) {
         if self.sim.phase() == Phase::Finishing {
-            self.elect_uncleanly(|state| state.last_known_elr.is_empty() || has_lost_last_leader(state));
+            self.elect_uncleanly(needs_operator);
         }
     }
 

@@ -24,7 +24,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};
 use ottla_storage::leader_epochs::EpochEntry;
 
 use crate::event::{Event, Work};
-use crate::kernel::{MICRO, Sim};
+use crate::kernel::{MICRO, Sim, Stream};
 use crate::machine::ShardFactory;
 use crate::network::{Frame, LinkId, ListenerId};
 use crate::peers::Peers;
@@ -240,7 +240,7 @@ impl Process {
     /// Adds a message to a thread's inbox and schedules the thread.
     pub fn send_message(&mut self, sim: &Sim, thread: usize, message: Message) {
         self.threads[thread].inbox.push_back(message);
-        let delay = sim.range(MICRO, 60 * MICRO);
+        let delay = sim.draw(Stream::Process(self.machine), |random| random.range(MICRO, 60 * MICRO));
         self.schedule(sim, thread, sim.now() + delay);
     }
 
@@ -619,7 +619,7 @@ impl Process {
     }
 
     fn run_job(&self, sim: &Sim, work: Work) {
-        let delay = sim.range(5 * MICRO, 500 * MICRO);
+        let delay = sim.draw(Stream::Disk(self.machine), |random| random.range(5 * MICRO, 500 * MICRO));
         let machine = self.machine;
         let incarnation = self.incarnation;
         if work.is_remote() {

@@ -12,6 +12,12 @@ impl Random {
         Self(ottla_protocol::random::Random::new(state))
     }
 
+    /// Creates the generator that `name` has in the run `seed`.
+    #[must_use]
+    pub fn named(seed: u64, name: &str) -> Self {
+        Self::new(Self::new(seed).next_u64() ^ u64::from(crc32c::crc32c(name.as_bytes())))
+    }
+
     /// Splits off an independent generator: draws from one do not affect the other.
     #[must_use]
     pub const fn split(&mut self) -> Self {

@@ -8,10 +8,11 @@ use crate::world::RunOptions;
 /// Selects the generator of the scenario, so that it does not shift the kernel's draws.
 const SCENARIO_STREAM: u64 = 0x5ce2 << 32;
 
-const CORRUPTION_FAULTS: [ClusterFault; 2] = [ClusterFault::BitFlip, ClusterFault::LostSegment];
+const CORRUPTION_FAULTS: [ClusterFault; 3] =
+    [ClusterFault::BitFlip, ClusterFault::BadSector, ClusterFault::LostSegment];
 const MOVE_FAULTS: [ClusterFault; 3] = [ClusterFault::LowSpace, ClusterFault::Drain, ClusterFault::Rebuild];
 
-/// The features of one run. A cluster of fewer than three nodes has none.
+/// The features of one run. A cluster of fewer than three nodes has only corruption.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Scenario {
     /// Whether logs are corrupted. The workload then has a compacted topic, and values full of zeros.
@@ -32,15 +33,15 @@ impl Scenario {
     /// Draws the scenario of a seed. It has the features that a forced fault needs.
     #[must_use]
     pub fn choose(seed: u64, options: RunOptions) -> Self {
-        if options.nodes < VOTERS_MAX {
-            return Self::default();
-        }
-
         let mut random = Random::new(seed ^ SCENARIO_STREAM);
         let is_forced =
             |kinds: &[ClusterFault]| options.forced_fault.is_some_and(|kind| kinds.contains(&kind));
         let has_corruption = random.chance(250) || is_forced(&CORRUPTION_FAULTS);
-        let has_moves = (random.chance(250) && !options.has_mirror) || is_forced(&MOVE_FAULTS);
+        if options.nodes < VOTERS_MAX {
+            return Self { has_corruption: has_corruption && options.nodes == 1, ..Self::default() };
+        }
+
+        let has_moves = random.chance(250) || is_forced(&MOVE_FAULTS);
         let has_second_log_dir = random.chance(500) && has_moves;
         let has_long_fetch_wait = random.chance(400);
         let has_new_mounts = random.chance(400);
@@ -55,8 +56,8 @@ impl Scenario {
             has_two_copies,
         };
         if options.is_small {
-            // Corruption waits for a healthy cluster, and moves take long.
-            return Self { has_new_mounts, has_two_copies, ..Self::default() };
+            // Moves take long.
+            return Self { has_corruption, has_new_mounts, has_two_copies, ..Self::default() };
         }
         drawn
     }
@@ -65,7 +66,7 @@ impl Scenario {
     pub(crate) fn add_faults(self, kinds: &mut Vec<ClusterFault>) {
         let count = kinds.len();
         if self.has_corruption {
-            kinds.extend(CORRUPTION_FAULTS.repeat(count.div_ceil(2)));
+            kinds.extend(CORRUPTION_FAULTS.repeat(count.div_ceil(3)));
             kinds.extend([ClusterFault::MetadataFlip].repeat(count.div_ceil(3)));
         }
         if self.has_moves {

@@ -23,7 +23,12 @@ pub fn run(options: RunOptions, seed: u64, is_verbose: bool) -> Outcome {
         authorizer_percent: if target.sim.has_authorizer { 100 } else { 0 },
         has_operator: false,
         has_mirror: false,
-        only: options.only.with_clients(&[Clients::Producers, Clients::Transactions, Clients::Archive]),
+        only: options.only.with_clients(&[
+            Clients::Producers,
+            Clients::Transactions,
+            Clients::Archive,
+            Clients::Table,
+        ]),
         ..options
     };
     let source = World::new(source_options, seed ^ SOURCE_STREAM, is_verbose);

@@ -1,30 +1,16 @@
-//! The unclean elections that an operator holds after the faults have ended.
+//! The unclean elections with which the operator ends the outages that its mistakes have caused.
 //!
-//! A partition whose last leader has lost synced records stays offline on purpose
-//! (docs/design/durability.md#election-by-comparison). No checker is relaxed for its election, so the winner
-//! must have every acknowledged record.
+//! No checker is relaxed for such an election, so the winner must have every acknowledged record.
 
 use ottla_metadata::image::{Candidate, LogCondition, PartitionRegistration};
 use ottla_protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
 
-use crate::event::Event;
-use crate::kernel::SECOND;
 use crate::world::World;
 
 /// The `election_type` of an unclean election.
 pub(crate) const UNCLEAN: i8 = 1;
 
 impl World {
-    /// Elects a leader for each partition that waits only for an operator, and schedules the next check.
-    pub(crate) fn elect_after_lost_logs(&self) {
-        self.sim.after(SECOND, Event::ElectAfterLostLogs);
-
-        let is_known = |it: &Candidate| it.report.is_some() || it.condition == LogCondition::Lost;
-        self.elect_uncleanly(|state| {
-            has_lost_last_leader(state) && state.candidates.members.iter().all(is_known)
-        });
-    }
-
     /// Requests an unclean election for each partition that has no eligible replica and `is_selected`.
     pub(crate) fn elect_uncleanly(&self, is_selected: impl Fn(&PartitionRegistration) -> bool) {
         let Some(image) = self.newest_image() else { return };
@@ -48,9 +34,10 @@ impl World {
     }
 }
 
-/// Returns `true` if the partition's last leader has reported that it lacks synced records.
-pub(crate) fn has_lost_last_leader(state: &PartitionRegistration) -> bool {
-    // A report of the directory `LOST` also removes the broker from `last_known_elr`.
-    let mut lost = state.candidates.members.iter().filter(|it| it.condition == LogCondition::Lost);
-    lost.any(|it| state.last_known_elr.iter().all(|id| *id == it.id))
+/// Returns `true` if a partition without eligible replicas has none left to wait for.
+pub(crate) fn needs_operator(state: &PartitionRegistration) -> bool {
+    let candidates = &state.candidates.members;
+    let is_lost = |candidate: &Candidate| candidate.condition == LogCondition::Lost;
+    let has_ended = candidates.iter().all(|candidate| candidate.report.is_some() || is_lost(candidate));
+    has_ended && (state.last_known_elr.is_empty() || candidates.iter().any(is_lost))
 }

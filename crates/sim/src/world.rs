@@ -14,7 +14,7 @@ use crate::faults::ClusterFault;
 use crate::feature_change::FeatureChange;
 use crate::history::{ClientContext, History, Violation};
 use crate::invariants::InvariantChecker;
-use crate::kernel::{Kernel, MICRO, MS, Phase, SECOND, Sim};
+use crate::kernel::{Kernel, MICRO, MS, Phase, SECOND, Sim, Stream};
 use crate::machine::{ClusterConfig, DesiredState, Machine, Quorum, VOTERS_MAX, log_dirs};
 use crate::marks::Marks;
 use crate::metadata_flip::MetadataFlip;
@@ -101,7 +101,7 @@ pub struct RunOptions {
     pub authorizer_percent: u64,
     /// Percentage of the seeds that run with tiered storage.
     pub tiering_percent: u64,
-    /// Percentage of the seeds in which a topic has an Iceberg table. A run with a mirror has none.
+    /// Percentage of the seeds in which a topic has an Iceberg table. With a mirror, the source has it.
     pub table_percent: u64,
     /// Whether an operator makes mistakes, in a cluster of three nodes.
     pub has_operator: bool,
@@ -320,14 +320,6 @@ impl World {
         if sim.tiering.is_some() && has_second_copy {
             // A replica that has lost its log starts from the remote tier.
             fault_kinds.extend([ClusterFault::RemovedReplica; 2]);
-        }
-        if log_dirs(sim).len() > 1 {
-            // The broker would keep running with offline replicas, and no simulated operator repairs those.
-            for kind in &mut fault_kinds {
-                if matches!(kind, ClusterFault::DiskError | ClusterFault::FullDisk) {
-                    *kind = ClusterFault::Kill;
-                }
-            }
         }
         sim.scenario.add_faults(&mut fault_kinds);
 
@@ -551,7 +543,6 @@ impl World {
             Event::Repair => self.check_repair(),
             Event::RepairMetadata => self.check_metadata_repair(),
             Event::Operate => self.operate(),
-            Event::ElectAfterLostLogs => self.elect_after_lost_logs(),
             Event::ChangeFeature => self.change_feature(),
             Event::NextPhase => match sim.phase() {
                 Phase::Faults => {
@@ -559,12 +550,7 @@ impl World {
                     self.heal();
                     sim.after(sim.shortened(15 * SECOND), Event::NextPhase);
                 }
-                _ => {
-                    sim.enter(Phase::Finishing);
-                    if self.machines.len() > 1 && !sim.has_operator {
-                        self.elect_after_lost_logs();
-                    }
-                }
+                _ => sim.enter(Phase::Finishing),
             },
         }
     }
@@ -805,7 +791,7 @@ impl World {
             }
         };
 
-        let mut delay = sim.range(20 * MICRO, machine.disk_delay);
+        let mut delay = sim.draw(Stream::Disk(index), |random| random.range(20 * MICRO, machine.disk_delay));
         if let Some(store) = store {
             delay += store.take_elapsed().as_nanos() as u64 + self.store_latency();
         }
@@ -955,7 +941,13 @@ impl World {
             FaultEnd::DiskFull(index) => {
                 let machine = &mut self.machines[index];
                 machine.disk.set_capacity(u64::MAX);
+                let had_fault = machine.has_disk_fault;
                 machine.has_disk_fault = machine.disk.has_faults();
+
+                // A broker keeps running with a failed second directory, until its operator reboots the node.
+                if had_fault && !machine.has_disk_fault && log_dirs(&self.sim).len() > 1 {
+                    self.crash(index, CrashMode::LoseUnsynced, SECOND);
+                }
             }
             FaultEnd::LowSpace(index) => self.machines[index].end_low_space(),
             FaultEnd::SlowDisk(index) => self.machines[index].disk_delay = 2 * MS,

@@ -6,10 +6,10 @@ use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
 use ottla_protocol::record::{BatchHeader, batches};
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
-use super::{BASE_OFFSET, Corruption, Kind, LEADER_EPOCH};
+use super::{BASE_OFFSET, Corruption, Kind, LEADER_EPOCH, SECTOR_SIZE};
 use crate::faults::ClusterFault;
 use crate::kernel::Kernel;
-use crate::workload::{ARCHIVE, DRAFTS, PARCELS, PROFILES, ZEROS_SIZE, may_have_gaps};
+use crate::workload::{ARCHIVE, DRAFTS, EVENTS, PARCELS, PROFILES, ZEROS_SIZE, may_have_gaps};
 use crate::world::World;
 
 /// Number of leader epochs that may begin between the choice of a batch and the start of its broker.
@@ -33,17 +33,20 @@ struct Target {
 
 impl World {
     /// Draws a corruption of any replica of a node. Returns `None` if the draw has no intact copy on the
-    /// other replicas, or is one that no broker can detect.
+    /// other replicas or in a backup, or is one that no broker can detect.
     pub(super) fn choose_corruption(&self, index: usize, fault: ClusterFault) -> Option<Corruption> {
         let sim = &self.sim;
         let machine = &self.machines[index];
-        let image = self.checker.committed_image()?;
+        let is_alone = sim.nodes() == 1;
+        let image = if is_alone { sim.image.borrow().clone() } else { self.checker.committed_image()? };
 
         // Draw a replica. One with a higher weight is listed more often.
         let mut replicas = Vec::new();
         for status in machine.process.as_ref()?.replica_statuses() {
             let Some(topic) = image.topics.by_id(status.partition.topic_id) else { continue };
             let weight = match &*topic.name {
+                // The other clients of a single node would stop at the range until the backup is restored.
+                name if is_alone => usize::from(name == EVENTS),
                 PARCELS | PROFILES => 4,
                 // The check of the repair finds a replica by its name, which other topics take in between.
                 DRAFTS => 0,
@@ -56,7 +59,8 @@ impl World {
         // Disabling tiered storage discards records that only some of the replicas still have.
         let may_discard =
             topic == ARCHIVE && sim.tiering.as_ref().is_some_and(|tiering| tiering.config.disables);
-        if may_discard || image.topics.partition(status.partition)?.isr.len() < 2 {
+        let has_copy = is_alone || image.topics.partition(status.partition)?.isr.len() >= 2;
+        if may_discard || !has_copy {
             return None;
         }
 
@@ -71,24 +75,41 @@ impl World {
             return None;
         }
 
-        // Draw the batches, and reject them unless they are committed and their corruption can be detected.
-        let target =
-            if fault == ClusterFault::BitFlip { choose_bit(sim, &log) } else { choose_segment(sim, &log) };
+        // Draw the batches, and reject them unless their corruption can be detected.
+        let target = match fault {
+            ClusterFault::BitFlip => choose_bit(sim, &log),
+            ClusterFault::BadSector => choose_sector(sim, &log),
+            _ if is_alone => return None,
+            _ => choose_segment(sim, &log),
+        };
         let first = &log[target.batches.start];
         let last = &log[target.batches.end - 1];
         let offsets = first.header.base_offset..last.header.next_offset();
-        let is_committed = status.log_start_offset < offsets.end && offsets.end <= status.high_watermark;
+        let is_committed = offsets.end <= status.high_watermark;
 
         // Both are known gaps of docs/design/recovery.md#verified-reads.
         let is_undetectable = (may_have_gaps && target.stays_in_gap(&log))
             || target.keeps_epochs_in_order(&log, status.leader_epoch);
-        if !is_committed || is_undetectable {
+        if offsets.end <= status.log_start_offset || is_undetectable {
+            return None;
+        }
+
+        // A sole replica truncates an invalid end of its log as a torn tail, and no backup can undo that.
+        let is_closed = first.segment + 1 < names.len();
+        if is_alone && !is_closed {
+            return None;
+        }
+
+        let contents = &segments[first.segment];
+        let intact = contents[first.bytes.start..last.bytes.end].to_vec();
+        let damaged = target.kind.damage(contents, first.bytes.start..last.bytes.end);
+        if damaged.as_ref() == Some(&intact) {
             return None;
         }
 
         // An append and the cleaner bring pages into the cache, and sampling the cache cannot detect that
         // (docs/design/recovery.md#verified-reads).
-        let is_closed = first.segment + 1 < names.len();
+        let is_detectable_online = damaged.is_some() && is_closed && !may_have_gaps;
         Some(Corruption {
             kind: target.kind,
             machine: index,
@@ -97,10 +118,32 @@ impl World {
             segment: names[first.segment].clone(),
             position: first.bytes.start,
             offsets,
-            intact: segments[first.segment][first.bytes.start..last.bytes.end].to_vec(),
-            is_detectable_online: fault == ClusterFault::BitFlip && is_closed && !may_have_gaps,
+            intact,
+            damaged,
+            is_committed,
+            is_detectable_online,
             is_applied: false,
+            is_backup_ready: false,
         })
+    }
+}
+
+impl Kind {
+    /// Returns the bytes that the `batches` of a segment have after the fault, or `None` if it removes them.
+    fn damage(self, segment: &[u8], batches: Range<usize>) -> Option<Vec<u8>> {
+        let mut damaged = segment.to_vec();
+        match self {
+            Self::BitFlip { byte, bit } => damaged[batches.start + byte] ^= 1 << bit,
+            Self::BadSector { start, source } => {
+                let end = segment.len().min(start + SECTOR_SIZE);
+                let other = source.map_or(&[][..], |source| &segment[source..]);
+                for (index, byte) in damaged[start..end].iter_mut().enumerate() {
+                    *byte = other.get(index).copied().unwrap_or(0);
+                }
+            }
+            Self::EmptiedSegment | Self::RemovedSegment | Self::RemovedSegmentFiles => return None,
+        }
+        Some(damaged[batches].to_vec())
     }
 }
 
@@ -175,6 +218,19 @@ fn choose_bit(sim: &Kernel, log: &[Stored]) -> Target {
         _ => sim.index(log[index].bytes.len()),
     };
     Target { kind: Kind::BitFlip { byte, bit: sim.index(8) }, batches: index..index + 1 }
+}
+
+/// Draws any sector of a log, which is lost or gets the bytes of another sector of its segment.
+fn choose_sector(sim: &Kernel, log: &[Stored]) -> Target {
+    let segment = segment_of(log, sim.index(log.len()));
+    let sector_count = log[segment.end - 1].bytes.end.div_ceil(SECTOR_SIZE);
+    let start = sim.index(sector_count) * SECTOR_SIZE;
+    let source = if sim.chance(500) { Some(sim.index(sector_count) * SECTOR_SIZE) } else { None };
+
+    let stored = &log[segment.clone()];
+    let first = stored.partition_point(|batch| batch.bytes.end <= start);
+    let end = stored.partition_point(|batch| batch.bytes.start < start + SECTOR_SIZE);
+    Target { kind: Kind::BadSector { start, source }, batches: segment.start + first..segment.start + end }
 }
 
 /// Draws any segment of a log. It prefers those in the middle, whose loss leaves a hole.
