@@ -1,9 +1,9 @@
 //! The decision whether a replica's log may be used. docs/design/replicas.md has it as a table.
 //!
 //! A broker that stopped cleanly stays in the ELR. If its partition directory or its segments were removed
-//! meanwhile, it would be elected, and the intact replicas would truncate their logs to match. So such a log is
-//! quarantined: it stays closed, and serves neither clients nor followers, until the metadata shows that the
-//! controller has been notified with AssignReplicasToDirs (docs/design/durability.md#log-check).
+//! meanwhile, it would be elected, and the intact replicas would truncate their logs to match. So such a log
+//! is quarantined: it stays closed, and serves neither clients nor followers, until the metadata shows that
+//! the controller has been notified with AssignReplicasToDirs (docs/design/durability.md#log-check).
 //!
 //! ```text
 //!   the disk ─────► Evidence ──┐
@@ -24,6 +24,8 @@ pub enum Evidence {
     Unopened,
     /// The log shows no loss, or it has been put to use despite one.
     Intact,
+    /// The log or its newest segment is missing, and no checkpoint shows whether it had records.
+    Missing,
     /// The log ends below an offset up to which it was synced, or it is missing and had synced records.
     LacksSynced,
     /// The log cannot be accessed at all.
@@ -52,6 +54,8 @@ pub enum Standing {
     Unchecked,
     /// The log may be opened, read and written. An open log has no other standing.
     Serve,
+    /// The log is missing, and stays closed until the controller has made the replica a candidate.
+    ReportMissing,
     /// The log lacks synced records, and stays closed even if the partition is offline as a result.
     ReportLost,
     /// The replica is offline.
@@ -71,7 +75,7 @@ impl Standing {
     /// Returns `true` if the log lacks records and stays closed until the controller no longer relies on it.
     #[must_use]
     pub const fn is_quarantined(self) -> bool {
-        matches!(self, Self::ReportLost)
+        matches!(self, Self::ReportMissing | Self::ReportLost)
     }
 }
 
@@ -84,7 +88,7 @@ pub fn standing(previous: Standing, evidence: Evidence, role: Role) -> Standing 
 
     // A check that has ended never resumes. A replica that becomes electable again has either caught up with
     // a leader, or was chosen by a controller that knew of the loss.
-    let is_in_check = matches!(previous, Standing::Unchecked | Standing::ReportLost);
+    let is_in_check = previous == Standing::Unchecked || previous.is_quarantined();
     if is_in_check && let Some(standing) = continue_check(evidence, role) {
         return standing;
     }
@@ -96,6 +100,10 @@ pub fn standing(previous: Standing, evidence: Evidence, role: Role) -> Standing 
 fn continue_check(evidence: Evidence, role: Role) -> Option<Standing> {
     match evidence {
         Evidence::Unopened => role.is_trusted().then_some(Standing::Unchecked),
+        Evidence::Missing => {
+            let leads_uncompared = role.is_trusted() && role.is_electable();
+            (leads_uncompared && role.is_replaceable()).then_some(Standing::ReportMissing)
+        }
         Evidence::LacksSynced => {
             let is_leaving_isr = role.membership == Membership::Isr && role.is_replaceable();
 

@@ -166,7 +166,8 @@ impl World {
                 continue;
             }
 
-            // Without its header, the batch may equal zeros or other bytes that a response has for a good reason.
+            // Without its header, the batch may equal zeros or other bytes that a response has for a good
+            // reason.
             let header_end = corruption.position + position + RECORD_BATCH_OVERHEAD;
             if matches!(corruption.kind, Kind::BadSector { start, .. } if start < header_end) {
                 continue;

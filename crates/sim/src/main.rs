@@ -24,8 +24,8 @@ struct Arguments {
     /// Inject no faults.
     #[arg(long)]
     no_faults: bool,
-    /// Make half of the faults of this kind: `bit-flip`, `bad-sector`, `lost-segment`, `metadata-flip`, `low-space`,
-    /// `drain`, `rebuild` or `pause`. Needs at least three nodes.
+    /// Make half of the faults of this kind: `bit-flip`, `bad-sector`, `lost-segment`, `metadata-flip`,
+    /// `low-space`, `drain`, `rebuild` or `pause`. Needs at least three nodes.
     #[arg(long, value_parser = ClusterFault::from_argument, conflicts_with = "no_faults")]
     force: Option<ClusterFault>,
     /// Multiply the clients' think times by this factor. Seeds run much faster and have the same number of

@@ -256,7 +256,10 @@ fn check_no_loss_after_kill(
         let (log, report) = Log::open(disk.shared(), Path::new(DIR), Arc::clone(config), &context)
             .unwrap_or_else(|error| panic!("{name}: {error}"));
 
-        let has_loss = report.lacks_synced_records || report.lacks_newest_segments || report.started_over;
+        // A log that was truncated below its start offset restarts there, and has had no record to lose.
+        let has_records = guarantee.batches.iter().any(|batch| last_offset(batch) >= guarantee.deleted_to);
+        let is_emptied = report.started_over && has_records;
+        let has_loss = report.lacks_synced_records || report.lacks_newest_segments || is_emptied;
         assert!(!has_loss, "{name}, {on_corruption:?}: {report:?}");
         assert!(log.corrupt_ranges().is_empty(), "{name}, {on_corruption:?}: {:?}", log.corrupt_ranges());
     }

@@ -228,21 +228,19 @@ impl Controller {
         if has_bug(Bug::TrustUncleanReplicas) {
             return Vec::new();
         }
-        let has_reported = |partition: &PartitionRegistration| {
-            partition.candidates.get(id).is_some_and(|candidate| candidate.report.is_some())
-        };
+        let is_candidate = |partition: &PartitionRegistration| partition.candidates.get(id).is_some();
         let restart = BrokerTransition { restarted: Some(id), ..Default::default() };
 
         // This applies even if ELR is disabled, because an ELR from before that can still elect a leader.
         if !is_clean && (self.latest.features.is_elr_enabled() || !has_bug(Bug::AbandonElr)) {
             let transition = BrokerTransition { unclean_shutdown: Some(id), ..restart };
             return self.leader_and_isr_updates(transition, |_, partition| {
-                partition.isr.contains(&id) || partition.elr.contains(&id) || has_reported(partition)
+                partition.isr.contains(&id) || partition.elr.contains(&id) || is_candidate(partition)
             });
         }
         let transition = BrokerTransition { removed: Some(id), ..restart };
         self.leader_and_isr_updates(transition, |_, partition| {
-            partition.isr.contains(&id) || has_reported(partition)
+            partition.isr.contains(&id) || is_candidate(partition)
         })
     }
 

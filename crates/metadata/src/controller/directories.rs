@@ -139,7 +139,7 @@ impl Controller {
         let is_dir_online =
             self.latest.cluster.broker(id).is_some_and(|broker| broker.has_online_dir(directory));
 
-        // A broker withdraws a replica's assignment if it cannot open the log
+        // A broker withdraws a replica's assignment if the log is missing or fails to open
         // (docs/design/durability.md#log-check). The replica then leaves the ISR and ELR if another
         // replica is electable or a candidate. The last one stays, so that the partition can get a leader.
         let is_withdrawn = directory == DirectoryId::UNASSIGNED && partition.directory(id) != Some(directory);

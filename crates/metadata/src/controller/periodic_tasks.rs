@@ -160,7 +160,7 @@ impl Controller {
     }
 
     /// Returns elections for the partitions whose [`COMPARISON_WAIT`] has passed. Once there are none, it
-    /// starts the wait of all others that are synced or allow an unclean election. O(partitions).
+    /// starts the wait of all others that have a complete log or allow an unclean election. O(partitions).
     fn end_overdue_comparisons(&mut self, now: Monotonic) -> Vec<MetadataRecord> {
         let layers = self.layers();
         let allows_loss =
@@ -180,15 +180,18 @@ impl Controller {
         }
 
         // Without an online replica there is nothing to elect. The return of one starts a new wait.
-        let is_waiting = |partition: &PartitionRegistration| {
+        let is_waiting = |topic: &Arc<TopicImage>, partition: &PartitionRegistration| {
             let is_online =
-                |id: &BrokerId| self.latest.cluster.is_active(*id) && self.has_online_replica(partition, *id);
-            partition.compares_logs() && partition.replicas.iter().any(is_online)
+                |id: BrokerId| self.latest.cluster.is_active(id) && self.has_online_replica(partition, id);
+            if !partition.compares_logs() || !partition.replicas.iter().copied().any(is_online) {
+                return false;
+            }
+            partition.candidates.best_complete(&is_online).is_some() || allows_loss(topic)
         };
         let mut waiting = Vec::new();
         for topic in self.latest.topics.iter() {
             for (index, partition) in &topic.partitions {
-                if is_waiting(partition) && (partition.candidates.was_synced || allows_loss(topic)) {
+                if is_waiting(topic, partition) {
                     waiting.push(PartitionId { topic_id: topic.id, partition: *index });
                 }
             }

@@ -12,7 +12,10 @@ pub enum LogCondition {
     /// Nothing suggests that a synced record is missing.
     #[default]
     Intact,
-    /// Synced records may be missing. For example, the log was emptied, or its directory is a copy.
+    /// The broker has restarted before it has reported. An earlier process may have erased the signs of a
+    /// loss.
+    Unverified,
+    /// Synced records may be missing. For example, the log is missing, or its directory is a copy.
     Unknown,
     /// Synced records are missing.
     Lost,
@@ -22,7 +25,12 @@ impl LogCondition {
     /// Returns the number that stands for the condition in messages.
     #[must_use]
     pub const fn value(self) -> i8 {
-        self as i8
+        match self {
+            Self::Intact => 0,
+            Self::Unknown => 1,
+            Self::Lost => 2,
+            Self::Unverified => 3,
+        }
     }
 
     /// Returns the condition for a number of [`Self::value`]. Any other number is [`Self::Unknown`].
@@ -31,6 +39,7 @@ impl LogCondition {
         match value {
             0 => Self::Intact,
             2 => Self::Lost,
+            3 => Self::Unverified,
             _ => Self::Unknown,
         }
     }
@@ -108,8 +117,8 @@ impl Candidates {
         }
     }
 
-    /// Returns the best candidate if all have reported, or `None` if the election must wait. Requires an empty
-    /// ELR.
+    /// Returns the best candidate if all have reported, or `None` if the election must wait. Requires an
+    /// empty ELR.
     pub fn best_of_all(&self, can_lead: &dyn Fn(BrokerId) -> bool) -> Option<BrokerId> {
         if self.members.iter().any(|candidate| candidate.report.is_none()) {
             return None;
@@ -117,8 +126,9 @@ impl Candidates {
 
         // If one log has lost synced records and all others are in doubt, a replica that is no candidate may
         // have the most.
-        let has = |condition| self.members.iter().any(|candidate| candidate.condition == condition);
-        if has(LogCondition::Lost) && !has(LogCondition::Intact) {
+        let mut conditions = self.members.iter().map(|candidate| candidate.condition);
+        let are_all_damaged = conditions.clone().all(|condition| condition >= LogCondition::Unknown);
+        if are_all_damaged && conditions.any(|condition| condition == LogCondition::Lost) {
             return None;
         }
 
@@ -126,11 +136,14 @@ impl Candidates {
         best(self.ranked().filter(|log| log.rank == rank_max && can_lead(log.id)))
     }
 
-    /// Returns the best candidate that is known to have every committed record, whatever the others have.
+    /// Returns the best candidate that is known to have every committed record, whatever those that are
+    /// offline have.
     ///
     /// No crash undoes a synced commit. So an undamaged log is complete, and so is any log of a higher rank.
     pub fn best_complete(&self, can_lead: &dyn Fn(BrokerId) -> bool) -> Option<BrokerId> {
-        if !self.was_synced {
+        // A disk that was rolled back looks undamaged, so a report that is on its way is worth the wait.
+        let is_reporting = |candidate: &Candidate| candidate.report.is_none() && can_lead(candidate.id);
+        if !self.was_synced || self.members.iter().any(is_reporting) {
             return None;
         }
 

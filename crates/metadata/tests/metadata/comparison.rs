@@ -221,6 +221,33 @@ fn doubt_outlasts_a_second_start_that_finds_no_sign_of_the_loss() {
 }
 
 #[test]
+fn candidate_that_has_restarted_before_its_report_does_not_lead_alone() {
+    let mut cluster = Cluster::after_outage("auto");
+    cluster.start(2);
+    cluster.start_with(2, cluster.broker_epoch(2));
+    cluster.report(2, 0, 10);
+    cluster.advance(11, &[2]);
+    assert_eq!(cluster.leader(), -1);
+
+    cluster.start(1);
+    cluster.report_with(1, 0, 5, with_condition(LogCondition::Lost));
+    assert_eq!(cluster.leader(), 2);
+}
+
+#[test]
+fn synced_candidate_waits_for_the_report_of_one_that_is_online() {
+    let mut cluster = Cluster::after_outage("auto");
+    [1, 2].into_iter().for_each(|id| cluster.start(id));
+    cluster.report(2, 0, 10);
+    cluster.advance(20, &[1, 2]);
+    assert_eq!(cluster.leader(), -1);
+
+    cluster.fence(1);
+    cluster.advance(11, &[2]);
+    assert_eq!(cluster.leader(), 2);
+}
+
+#[test]
 fn synced_candidate_gives_the_others_a_short_time_because_its_disk_may_be_a_snapshot() {
     let mut cluster = Cluster::after_outage("auto");
     cluster.start(2);
@@ -241,10 +268,11 @@ fn member_of_the_elr_can_still_lead_after_a_synced_candidate_has_passed_it() {
     cluster.advance(11, &[2]);
     assert_eq!(cluster.leader(), 2);
 
-    cluster.fence(2);
+    // The new leader loses its disk.
+    cluster.start(2);
     cluster.start_with(1, cluster.broker_epoch(1));
+    cluster.report_with(2, -1, 0, with_condition(LogCondition::Lost));
     cluster.report(1, 0, 10);
-    cluster.advance(11, &[1]);
     assert_eq!(cluster.leader(), 1);
 }
 

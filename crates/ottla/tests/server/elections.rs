@@ -10,8 +10,7 @@ use crate::backups::remedy;
 const RECORDS: &str = "early\nlate\n";
 
 /// Returns a cluster in which the brokers 4 and 5 have crashed with the only current replicas of `orders`.
-/// They cannot prove that they have lost nothing, as after a start in a new container. The leader 4 has lost
-/// power.
+/// Without syncs, the leader 4 has lost its last record.
 async fn after_outage(durability: &str) -> Cluster {
     let mut cluster = Cluster::start([node(), node(), node(), node(), node()]).await;
     cluster.create("orders", &format!("--replica-assignment 4:3:5 -c ack.durability={durability}")).await;
@@ -25,7 +24,6 @@ async fn after_outage(durability: &str) -> Cluster {
 
     for index in [4, 3] {
         cluster.nodes[index].stop(Signal::KILL).await;
-        let _ = fs::remove_file(cluster.nodes[index].path("data/.ottla_incarnation"));
         cluster.wait_for_partitions("orders", |partition| partition.isr.len() == index - 3).await;
     }
     if durability == "replicated" {
@@ -67,10 +65,8 @@ async fn remedy_elects_the_best_log_without_the_missing_broker() {
 }
 
 #[tokio::test]
-async fn synced_last_leader_leads_without_the_other_candidate() {
+async fn synced_candidate_leads_without_the_last_leader() {
     let mut cluster = after_outage("auto").await;
     cluster.nodes[4].start().await;
-    cluster.nodes[4].stop(Signal::TERM).await;
-    cluster.nodes[3].start().await;
     assert_all_records(&cluster, 2).await;
 }

@@ -28,10 +28,12 @@ fn all_roles() -> Vec<Role> {
 }
 
 fn all_inputs() -> Vec<(Standing, Evidence, Role)> {
-    let mut standings = vec![Standing::Unchecked, Standing::Serve, Standing::ReportLost];
+    let mut standings =
+        vec![Standing::Unchecked, Standing::Serve, Standing::ReportMissing, Standing::ReportLost];
     standings.extend(REASONS.map(Standing::AwaitOperator));
 
-    let mut all_evidence = vec![Evidence::Unopened, Evidence::Intact, Evidence::LacksSynced];
+    let mut all_evidence =
+        vec![Evidence::Unopened, Evidence::Intact, Evidence::Missing, Evidence::LacksSynced];
     all_evidence.extend(REASONS.map(Evidence::Inaccessible));
 
     let mut inputs = Vec::new();
@@ -61,7 +63,9 @@ fn is_variant(value: &dyn Debug, term: &str) -> bool {
 
 fn is_standing(standing: Standing, term: &str) -> bool {
     match term {
-        "in check" => matches!(standing, Standing::Unchecked | Standing::ReportLost),
+        "in check" => {
+            matches!(standing, Standing::Unchecked | Standing::ReportMissing | Standing::ReportLost)
+        }
         _ => is_variant(&standing, term),
     }
 }
@@ -69,6 +73,7 @@ fn is_standing(standing: Standing, term: &str) -> bool {
 fn is_role(role: Role, term: &str) -> bool {
     match term {
         "in the ISR" => role.membership == Membership::Isr,
+        "electable" => role.is_electable(),
         "trusted" => role.is_trusted(),
         "replaceable" => role.is_replaceable(),
         "stranded" => role.is_stranded(),

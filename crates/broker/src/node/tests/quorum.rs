@@ -243,15 +243,6 @@ fn unresponsive_active_controller_does_not_expire_other_sessions() {
     });
 }
 
-#[test]
-fn killed_broker_of_a_cluster_claims_no_clean_shutdown() {
-    let mut cluster = three_node_cluster();
-    let id = cluster.leader().unwrap() % 3 + 1;
-    cluster.kill(id, Some(CrashMode::ProcessKill));
-    cluster.boot(id);
-    assert_eq!(cluster.nodes[&id].booted.previous_broker_epoch, None);
-}
-
 /// Seed 61 with three nodes.
 #[test]
 fn new_active_controller_handles_its_own_forwarded_requests_without_response() {

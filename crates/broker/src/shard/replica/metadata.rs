@@ -183,7 +183,8 @@ impl ReplicaManager {
 
                 if let Some(epoch) = cx.image.trash.restored_epoch_of(id) {
                     let is_missing = matches!(partition.log_state(), LogState::Closed { is_new: true, .. });
-                    partition.set_restored(Restored { epoch, is_missing }, self.trash.job_of(id));
+                    partition
+                        .set_restored(Restored { epoch, is_missing, doubt: None }, self.trash.job_of(id));
                 }
                 if partition.lacks_remote_storage() {
                     report_missing_remote_storage(&partition);

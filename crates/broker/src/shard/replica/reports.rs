@@ -153,7 +153,7 @@ impl ReplicaManager {
             if !partition.role().is_stranded() {
                 tracing::warn!(
                     partition = partition.name(),
-                    "log has lost records: it leaves the partition to the other replicas"
+                    "log lacks records or files: it leaves the partition to the other replicas"
                 );
             } else {
                 tracing::error!(
@@ -194,6 +194,7 @@ impl ReplicaManager {
 
         match partition.standing() {
             Standing::ReportLost => return if_changed(DirectoryId::LOST),
+            Standing::ReportMissing => return if_changed(DirectoryId::UNASSIGNED),
             // An unreadable replica leaves the ISR and the ELR, so that another one can lead.
             Standing::AwaitOperator(_) if role.is_electable() && role.is_replaceable() => {
                 return if_changed(DirectoryId::UNASSIGNED);

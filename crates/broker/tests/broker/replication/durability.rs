@@ -14,6 +14,7 @@ use ottla_protocol::messages::config_record::ConfigRecord;
 use ottla_protocol::messages::feature_level_record::FeatureLevelRecord;
 use ottla_storage::io::simulated::{CrashMode, Fault, FaultKind};
 use ottla_storage::io::{Disk, OpenMode};
+use ottla_storage::layout::{HIGH_WATERMARK_CHECKPOINT, RECOVERY_POINT_CHECKPOINT};
 
 use super::*;
 
@@ -253,6 +254,23 @@ fn synced_replica_leads_without_the_other_unless_its_log_is_removed() {
 }
 
 #[test]
+fn stopped_replica_without_its_log_and_checkpoints_joins_the_comparison() {
+    on_two_reporting_replicas(&[TWO_IN_SYNC], |cluster| {
+        [2, 1].into_iter().for_each(|id| cluster.stop(id));
+        REMOVALS[0](cluster.disk(1));
+        for name in [RECOVERY_POINT_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT] {
+            cluster.disk(1).remove_file(&Path::new("/data").join(name)).unwrap();
+        }
+
+        cluster.start_trusted(1);
+        cluster.advance(seconds(1));
+        assert_eq!(state(cluster), "-1 / ");
+        cluster.start_trusted(2);
+        assert_recovers(cluster, &["a", "b"]);
+    });
+}
+
+#[test]
 fn shorter_log_loses_although_no_checkpoint_shows_its_loss() {
     on_two_reporting_replicas(&[TWO_IN_SYNC], |cluster| {
         kill_both(cluster);
@@ -454,7 +472,7 @@ fn only_eligible_replica_does_not_lead_without_its_synced_records() {
 }
 
 #[test]
-fn eligible_replica_that_was_never_written_does_not_give_way() {
+fn eligible_replica_that_was_never_written_leads() {
     let mut cluster = Cluster::new(2, 1, &[]);
     create(&mut cluster, &[1, 2], &[TWO_IN_SYNC]);
     cluster.advance(seconds(1));

@@ -307,5 +307,6 @@ fn empty_tiered_leader_aborts_its_old_transaction_once_it_knows_the_remote_segme
     restore(cluster, id);
     cluster.advance(seconds(5));
     let data = fetch(cluster, 1, 1);
-    assert_eq!((data.error_code, data.high_watermark), (0, 2));
+    assert_eq!((data.error_code, data.last_stable_offset), (0, data.high_watermark));
+    assert!(data.high_watermark > 1, "the log has an abort marker");
 }

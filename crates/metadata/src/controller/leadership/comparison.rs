@@ -30,9 +30,14 @@ impl PartitionChange<'_> {
         }
     }
 
+    /// Voids the report of the candidate `id`, whose broker has restarted.
     pub(super) fn forget_report(&mut self, id: BrokerId) {
         for candidate in self.candidates.members.iter_mut().filter(|candidate| candidate.id == id) {
-            candidate.report = None;
+            // Only the previous process knew whether it had found the log missing, and had begun to refill
+            // it.
+            if candidate.report.take().is_none() {
+                candidate.condition = candidate.condition.max(LogCondition::Unverified);
+            }
         }
     }
 
@@ -180,7 +185,14 @@ impl Controller {
         overrides: &ConfigMap,
         partition: &PartitionRegistration,
     ) -> bool {
-        if overrides.get(ACK_DURABILITY).is_some_and(|value| &**value == "synced") {
+        let cluster_default = self.latest.configs.get_or_empty(&ConfigResource::cluster_default());
+        let is_set_to_sync = |id: &BrokerId| {
+            let own = self.latest.configs.get_or_empty(&ConfigResource::broker(*id));
+            let value =
+                [overrides, &own, &cluster_default].into_iter().find_map(|map| map.get(ACK_DURABILITY));
+            value.is_some_and(|value| &**value == "synced")
+        };
+        if partition.replicas.iter().all(is_set_to_sync) {
             return true;
         }
 

@@ -224,7 +224,7 @@ impl Partition {
     fn may_open_log(&self) -> bool {
         match self.standing() {
             Standing::Unchecked | Standing::Serve => !self.has_log_job() && !self.lacks_remote_storage(),
-            Standing::ReportLost | Standing::AwaitOperator(_) => false,
+            Standing::ReportMissing | Standing::ReportLost | Standing::AwaitOperator(_) => false,
         }
     }
 
@@ -314,7 +314,7 @@ impl Partition {
 
         mark_recovery(&report);
         self.note_condition(Self::condition_in(&report));
-        self.set_evidence(if report.lacks_synced_records { Evidence::LacksSynced } else { Evidence::Intact });
+        self.set_evidence(Self::evidence_in(&report));
         if self.standing() != Standing::Serve {
             return;
         }
@@ -324,7 +324,7 @@ impl Partition {
 
         // Any loss is accepted from here on, so that a later change of the role does not close the log.
         self.set_evidence(Evidence::Intact);
-        self.report_incomplete_restore(&log);
+        self.note_restored_log(&log);
         if let Some(offset) = self.cleaned_up_to {
             log.restore_cleaned_up_to(offset);
         }
@@ -336,6 +336,7 @@ impl Partition {
         }
 
         self.install_log(log, now);
+        self.report_incomplete_restore();
     }
 
     /// Makes `log` the partition's open log, and brings the partition's offsets into its range.

@@ -1,6 +1,7 @@
 //! A replica of a topic that has come back from the trash (docs/design/storage.md#trash).
 
 use ottla_metadata::image::LogCondition;
+use ottla_protocol::role::Leadership;
 use ottla_protocol::types::LeaderEpoch;
 use ottla_storage::log::{Log, LogFence};
 
@@ -14,6 +15,8 @@ pub(crate) struct Restored {
     pub epoch: LeaderEpoch,
     /// `true` if the replica has found no directory, until its log is created.
     pub is_missing: bool,
+    /// The reason for which the opened log may lack records, until the partition has a leader.
+    pub doubt: Option<&'static str>,
 }
 
 impl Partition {
@@ -52,9 +55,8 @@ impl Partition {
             || log.epoch_at(first_offset).is_none_or(|epoch| epoch < restored.epoch)
     }
 
-    /// Reports a log that is put to use although it may lack records from before the deletion, if no other
-    /// replica can have them.
-    pub(super) fn report_incomplete_restore(&mut self, log: &Log) {
+    /// Records whether a log that is put to use may lack records from before the deletion.
+    pub(super) fn note_restored_log(&mut self, log: &Log) {
         let is_damaged =
             self.condition() != LogCondition::Intact || log.log_end_offset() < self.high_watermark;
         let Some(restored) = &mut self.restored else { return };
@@ -62,17 +64,35 @@ impl Partition {
 
         // A log with records from after the restore has been in use before, so this is not the time of its
         // loss.
-        let has_later_records = log.leader_epochs().iter().any(|entry| entry.epoch >= restored.epoch);
-        if !(was_missing || is_damaged) || has_later_records || self.role().is_replaceable() {
+        if log.leader_epochs().iter().any(|entry| entry.epoch >= restored.epoch) {
+            return;
+        }
+
+        if was_missing {
+            restored.doubt =
+                Some("the last eligible replica was missing when the topic came back from the trash");
+        } else if is_damaged {
+            restored.doubt = Some(
+                "the last eligible replica may have lost its newest records before the topic came back from the trash",
+            );
+        }
+    }
+
+    /// Reports a doubtful log once it leads. The doubt ends with any
+    /// election, because a follower gets the leader's records.
+    pub(super) fn report_incomplete_restore(&mut self) {
+        let role = self.role();
+        let (Some(restored), LogState::Open(log)) = (&mut self.restored, &self.log) else { return };
+        if role.leadership == Leadership::None {
+            return;
+        }
+
+        let Some(cause) = restored.doubt.take() else { return };
+        if role.leadership == Leadership::Other {
             return;
         }
 
         let end_offset = log.log_end_offset();
-        let cause = if was_missing {
-            "the last eligible replica was missing when the topic came back from the trash"
-        } else {
-            "the last eligible replica may have lost its newest records before the topic came back from the trash"
-        };
         tracing::error!(
             event = LogEvent::LostRecords(self.failed_read(Some(end_offset), &cause)).as_field(),
             partition = self.name(),

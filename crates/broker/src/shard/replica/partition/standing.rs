@@ -64,6 +64,7 @@ impl Partition {
     pub fn set_role(&mut self, role: Role) {
         self.decision.role = role;
         self.decision.decide();
+        self.report_incomplete_restore();
     }
 
     /// Applies new facts about the log, which replace the earlier ones.
@@ -93,14 +94,11 @@ impl Partition {
             return;
         }
 
-        // A replica that is missing from the trash has lost its checkpoints too. It had records, unless the
-        // topic was empty, so it leaves the partition to another replica if there is one.
-        let is_missing_from_trash = self.may_lack_restored_records() && role.is_replaceable();
-        if recovery_point > Offset::ZERO || is_missing_from_trash {
+        if recovery_point > Offset::ZERO {
             self.set_evidence(Evidence::LacksSynced);
             self.note_condition(LogCondition::Lost);
         } else {
-            self.set_evidence(Evidence::Intact);
+            self.set_evidence(Evidence::Missing);
             self.note_condition(LogCondition::Unknown);
         }
     }
@@ -140,6 +138,17 @@ impl Partition {
             LogCondition::Unknown
         } else {
             LogCondition::Intact
+        }
+    }
+
+    /// Returns the evidence in the report of opening the log.
+    pub(super) fn evidence_in(report: &RecoveryReport) -> Evidence {
+        if report.lacks_synced_records {
+            Evidence::LacksSynced
+        } else if report.lacks_newest_segments {
+            Evidence::Missing
+        } else {
+            Evidence::Intact
         }
     }
 
