@@ -197,8 +197,9 @@ impl Controller {
             }
         }
 
-        self.tasks.comparison =
-            Schedule { is_needed: !waiting.is_empty(), not_before: now + COMPARISON_WAIT };
+        // The fencing of a candidate that has not reported changes no partition, but can end a wait.
+        let is_needed = self.has_partition(PartitionRegistration::compares_logs);
+        self.tasks.comparison = Schedule { is_needed, not_before: now + COMPARISON_WAIT };
         self.overdue_comparisons = waiting;
         Vec::new()
     }

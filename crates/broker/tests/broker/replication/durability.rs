@@ -57,6 +57,14 @@ fn kill_both(cluster: &mut Cluster) {
     cluster.fence(1);
 }
 
+/// Stops both replicas cleanly. Broker 1 is the last leader.
+fn stop_both(cluster: &mut Cluster) {
+    for id in [2, 1] {
+        cluster.stop(id);
+        cluster.fence(id);
+    }
+}
+
 fn take_down(cluster: &mut Cluster, id: i32) {
     cluster.kill(id, None);
     cluster.fence(id);
@@ -256,7 +264,7 @@ fn synced_replica_leads_without_the_other_unless_its_log_is_removed() {
 #[test]
 fn stopped_replica_without_its_log_and_checkpoints_joins_the_comparison() {
     on_two_reporting_replicas(&[TWO_IN_SYNC], |cluster| {
-        [2, 1].into_iter().for_each(|id| cluster.stop(id));
+        stop_both(cluster);
         REMOVALS[0](cluster.disk(1));
         for name in [RECOVERY_POINT_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT] {
             cluster.disk(1).remove_file(&Path::new("/data").join(name)).unwrap();
@@ -433,7 +441,7 @@ fn election_from_isr_makes_no_stray_copy() {
 fn elected_replica_with_removed_log_serves_nothing_until_controller_knows() {
     for remove in REMOVALS {
         on_two_replicas(&[TWO_IN_SYNC], |cluster| {
-            [2, 1].into_iter().for_each(|id| cluster.stop(id));
+            stop_both(cluster);
             remove(cluster.disk(1));
             cluster.loses_assignments = true;
             [1, 2].into_iter().for_each(|id| cluster.start_trusted(id));
