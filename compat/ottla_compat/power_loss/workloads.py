@@ -308,8 +308,8 @@ class LogStartOffsets(Registers):
         offset = produce(connection, self.TOPIC, {partition: wire.batch([bytes(500)] * 2)})[partition] + 1
         topics = [{"Name": self.TOPIC, "Partitions": [{"PartitionIndex": partition, "Offset": offset}]}]
 
-        # Until it is acknowledged, a DeleteRecords may have taken effect only for whole segments, as in Kafka.
-        # The last batch may have begun a segment.
+        # Until it is acknowledged, a DeleteRecords may have taken effect only for whole segments, as in
+        # Kafka. The last batch may have begun a segment.
         self.allowed[partition].add(offset - 1)
         self.assign(
             partition,

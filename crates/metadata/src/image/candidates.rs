@@ -159,7 +159,7 @@ impl Candidates {
     pub fn best_reported(&self, can_lead: &dyn Fn(BrokerId) -> bool) -> Option<BrokerId> {
         let available = || self.ranked().filter(|it| can_lead(it.id));
         let has_records =
-            |it: Ranked| it.condition == LogCondition::Intact && it.rank.end_offset > Offset::ZERO;
+            |it: Ranked| it.condition <= LogCondition::Unverified && it.rank.end_offset > Offset::ZERO;
         if available().any(has_records) { best(available()) } else { None }
     }
 

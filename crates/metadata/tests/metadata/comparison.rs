@@ -345,9 +345,9 @@ fn member_of_the_elr_that_cannot_open_its_log_joins_the_comparison() {
 #[test]
 fn unclean_election_takes_the_best_report_and_waits_for_no_other() {
     let mut cluster = Cluster::after_outage("replicated");
-    cluster.start(3);
-    cluster.start(2);
+    [3, 2, 2].into_iter().for_each(|id| cluster.start(id));
     cluster.report(2, 0, 10);
+    assert_eq!(cluster.partition().candidates.best_reported(&|_| true), Some(BrokerId(2)));
     cluster.advance(10, &[2, 3]);
     assert_eq!(cluster.leader(), -1);
 
