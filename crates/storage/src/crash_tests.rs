@@ -161,6 +161,11 @@ impl Run {
                 self.begin();
                 let end = self.log.log().log_end_offset();
                 let retained = self.log.log().apply_retention(end, end, usize::MAX, at(0).wall).unwrap();
+
+                // A broker unlinks the files only once the new log start offset is flushed or marked.
+                if !retained.unlink.is_empty() && !self.log.log().is_log_start_known() {
+                    self.log.log().mark_log_start();
+                }
                 retained.unlink.run(&*self.log.disk.shared()).unwrap();
             }
             Step::Roll => {
@@ -168,6 +173,10 @@ impl Run {
                 self.log.log().roll(at(0).wall).unwrap();
             }
             Step::Restart => {
+                // A broker writes its checkpoints before a clean start removes the truncation markers.
+                let end = self.log.log().log_end_offset().0;
+                self.guarantee.high_watermark = end;
+                self.guarantee.recovery_point = self.guarantee.recovery_point.min(end);
                 self.begin();
                 self.log.restart_cleanly();
                 self.guarantee.durable = self.log.log().log_end_offset().0;
