@@ -168,9 +168,7 @@ impl InvariantChecker {
     /// a false report that another replica repairs, or one in a log that is not read again.
     fn check_corrupt_ranges(&self, index: usize, process: &Process, history: &mut History) {
         for (partition, offsets) in process.corrupt_offsets() {
-            // A misplaced sector can hold a copy of a later batch. The bytes after that copy have no offsets.
-            let start = if offsets.is_empty() { Offset::ZERO } else { offsets.start };
-            let batches = (index, partition, start)..(index, partition, offsets.end);
+            let batches = (index, partition, offsets.start)..(index, partition, offsets.end);
             if self.damaged_batches.range(batches).next().is_none() {
                 let topic =
                     process.image().topics.by_id(partition.topic_id).map_or("deleted", |topic| &*topic.name);

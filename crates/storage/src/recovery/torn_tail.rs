@@ -22,6 +22,8 @@ use crate::segment::is_in_range;
 
 /// Minimum size in bytes of a page of the page cache.
 const PAGE_SIZE_MIN: u32 = 4096;
+/// Maximum size in bytes of consecutive valid batches that count as misplaced. It is the largest sector.
+const MISPLACED_SIZE_MAX: u32 = 4096;
 
 /// The first valid batch after an invalid one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +85,55 @@ impl Search<'_> {
             None if reaches_beyond && self.may_be_torn => None,
             None => found,
         };
+
+        // A batch that begins exactly where the invalid one ends is in its place.
+        let is_in_place =
+            |next: &NextValidBatch| batch.as_ref().is_some_and(|batch| batch.end() == next.position);
+        let next_valid = match next_valid {
+            Some(next) if !is_in_place(&next) => Some(self.find_contradiction(next)?.unwrap_or(next)),
+            other => other,
+        };
         Ok(Damage { batch, next_valid })
+    }
+
+    /// Returns the valid batch that shows `found` to be a copy in a misplaced sector, if there is one.
+    ///
+    /// For example, after invalid bytes come a batch at 90, more invalid bytes, and a batch at 12. If the log
+    /// resumed at 90, it would pass over all intact batches from 12 to 90.
+    fn find_contradiction(&self, found: NextValidBatch) -> Result<Option<NextValidBatch>, StorageError> {
+        let limit = found.position.saturating_add(MISPLACED_SIZE_MAX).min(self.size);
+        let Some(last_copy) = self.last_valid_batch(found.position, limit)? else { return Ok(None) };
+        if last_copy.end >= limit {
+            return Ok(None);
+        }
+
+        // A header after the copies is a copy too, which the sector's end has cut off. So the originals may
+        // begin before its declared end.
+        let after = self.try_each_position(last_copy.end + 1, false)?;
+        let Some(after) = after.filter(|after| after.base_offset <= last_copy.base_offset) else {
+            return Ok(None);
+        };
+
+        // Unlike the originals, batches inside a value of a torn batch do not reach that end.
+        let declared_size =
+            self.plausible_header(last_copy.end)?.map_or(0, |header| header.size_bytes as u32);
+        let declared_end = last_copy.end.saturating_add(declared_size).min(self.size);
+        let reached = self.last_valid_batch(after.position, declared_end)?;
+        let is_in_value = reached.is_some_and(|batch| batch.end < declared_end);
+        if is_in_value { Ok(None) } else { Ok(Some(after)) }
+    }
+
+    /// Returns the last of the consecutive valid batches that begin in `position..limit`.
+    fn last_valid_batch(&self, mut position: u32, limit: u32) -> Result<Option<ValidBatch>, StorageError> {
+        let mut crc_budget = u64::MAX;
+        let mut last = None;
+        while position < limit
+            && let Some(batch) = self.valid_batch(position, &mut crc_budget)?
+        {
+            position = batch.end;
+            last = Some(batch);
+        }
+        Ok(last)
     }
 
     /// Returns `true` if a lost write explains the unsynced `damage`, which ends at the position `end`. For

@@ -107,6 +107,38 @@ fn flipped_bit_costs_only_its_batch_until_another_replica_provides_it() {
     }
 }
 
+/// The log resumed at the copy, so the intact batches up to its original were unreadable, or truncated.
+#[test]
+fn misplaced_sector_with_a_whole_later_batch_costs_only_the_batches_that_it_overwrites() {
+    let size = batch_size();
+    let written = || {
+        let mut log = Fixture::new(LogConfig::default());
+        log.open.on_corruption = OnCorruption::Keep { redundant: None };
+        (0..12).for_each(|index| _ = log.append(&batch(index, &["some value", "b"])));
+        log.restart_cleanly();
+        log
+    };
+
+    for (copied, is_crash) in [(4, false), (8, false), (8, true), (11, false), (11, true)] {
+        let mut log = written();
+        log.disk.corrupt(&log.path(FIRST), |bytes| {
+            bytes[size..4 * size].fill(0xAB);
+            let end = bytes.len().min((copied + 2) * size - 10);
+            bytes.copy_within(copied * size..end, 2 * size + 5);
+        });
+        log.disk.evict();
+        log.open.had_clean_shutdown = !is_crash;
+        log.open.recovery_point = Offset(if is_crash { 23 } else { 24 });
+        log.reopen().unwrap();
+
+        assert_eq!(unreadable(&mut log), [2, 3, 4, 5, 6, 7], "batch {copied}, after a crash: {is_crash}");
+        assert_eq!(log.log().corrupt_ranges().len(), 1);
+        let mut intact = written();
+        patch(&mut log, Some(&mut intact));
+        assert_eq!(log.records_from(0), intact.records_from(0));
+    }
+}
+
 /// Builds a log whose batches of two records begin at `base_offsets`, as after a compaction. The first five
 /// are in one segment.
 fn with_gaps(base_offsets: &[i64]) -> Fixture {
