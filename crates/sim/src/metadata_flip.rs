@@ -123,7 +123,11 @@ impl World {
             // If the node has started since the flip and serves with the batch, its start has missed the
             // corruption.
             if machine.incarnations > batch.incarnations {
-                self.context.history().fail("a start finds a corrupt metadata log", flip.to_string());
+                let describe =
+                    |name: &String| format!("{name}:{}", machine.disk.size_of(&Path::new(DIR).join(name)));
+                let files: Vec<_> = machine.disk.names(Path::new(DIR)).iter().map(describe).collect();
+                let detail = format!("{flip}; it has [{}]", files.join(" "));
+                self.context.history().fail("a start finds a corrupt metadata log", detail);
             }
 
             // Without the scrubber, only a fetch or a start reads the batch.

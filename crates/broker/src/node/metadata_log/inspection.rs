@@ -83,6 +83,7 @@ impl Inspection {
             quorum_epoch,
             committed: committed.offset,
             snapshot_end: snapshots.newest().map_or(Offset::ZERO, |name| name.offset),
+            snapshot_epoch: snapshots.newest().map(|name| LeaderEpoch(name.epoch)),
         };
 
         Ok(Self {

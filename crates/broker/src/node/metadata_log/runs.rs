@@ -27,6 +27,8 @@ pub(super) struct Expected {
     pub(super) committed: Offset,
     /// The end offset of the snapshot that the log continues.
     pub(super) snapshot_end: Offset,
+    /// The epoch of that snapshot's last record, if it is known.
+    pub(super) snapshot_epoch: Option<LeaderEpoch>,
 }
 
 /// A range of intact bytes in one segment. Each segment starts with an empty one.
@@ -181,13 +183,21 @@ fn is_intact(span: &Span, run: &Run, next: Option<&Span>, expected: &Expected) -
     next.is_none_or(|next| next.batch_count == 1) && has_recorded_epoch(span, expected)
 }
 
-/// Returns `false` if the leader epoch checkpoint contradicts the epoch of `span`.
+/// Returns `false` if the leader epoch checkpoint or the snapshot contradicts the epoch of `span`.
 fn has_recorded_epoch(span: &Span, expected: &Expected) -> bool {
     // The checkpoint may be outdated for uncommitted records of the current epoch. A follower may have
     // truncated its log, appended these, and crashed before the sync that updates the checkpoint.
     let start = span.offsets.start;
     if start >= expected.committed && span.epoch == expected.quorum_epoch {
         return true;
+    }
+
+    // The checkpoint begins at the log start offset, which may be the end of the snapshot.
+    if span.offsets.end == expected.snapshot_end
+        && span.offsets.end <= expected.committed
+        && let Some(epoch) = expected.snapshot_epoch
+    {
+        return span.epoch == epoch;
     }
 
     let recorded = if span.starts_epoch {
@@ -197,4 +207,32 @@ fn has_recorded_epoch(span: &Span, expected: &Expected) -> bool {
         expected.epochs.epoch_at(start)
     };
     recorded.is_none_or(|epoch| epoch == span.epoch)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn snapshot_checks_the_epoch_of_a_single_batch_below_the_log_start() {
+        let expected = Expected {
+            epochs: LeaderEpochs::new(Vec::new()),
+            quorum_epoch: LeaderEpoch(3),
+            committed: Offset(20),
+            snapshot_end: Offset(20),
+            snapshot_epoch: Some(LeaderEpoch(2)),
+        };
+        let is_accepted = |epoch| {
+            let offsets = Offset(10)..Offset(20);
+            let span = Span {
+                offsets,
+                epoch: LeaderEpoch(epoch),
+                starts_epoch: false,
+                batch_count: 1,
+                voters: None,
+            };
+            is_intact(&span, &Run::new(Offset(10)), None, &expected)
+        };
+        assert_eq!([0, 2, 3, 1 << 25].map(is_accepted), [false, true, false, false]);
+    }
 }

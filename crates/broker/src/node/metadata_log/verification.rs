@@ -151,6 +151,7 @@ impl MetadataLog {
             quorum_epoch: self.quorum.epoch(),
             committed: self.high_watermark().min(self.log.recovery_point()),
             snapshot_end: files.log_start_offset,
+            snapshot_epoch: None,
         };
         let task = VerifyTask { disk: Arc::clone(&self.disk), dir: self.dir.clone(), files, expected };
         self.jobs.push_back(QuorumJob::Verify(task));
