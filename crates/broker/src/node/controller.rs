@@ -31,7 +31,7 @@ use ottla_metadata::controller::{
 };
 use ottla_metadata::delta::{DeltaError, MetadataChanges, MetadataDelta};
 use ottla_metadata::features::supported_features;
-use ottla_metadata::image::{AclsImage, MetadataImage, Provenance, ScramImage};
+use ottla_metadata::image::{AclsImage, LeaderRecoveryState, MetadataImage, Provenance, ScramImage};
 use ottla_metadata::record::MetadataRecord;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::Message;
@@ -616,19 +616,21 @@ fn deleted_topic(record: &MetadataRecord) -> Option<TopicId> {
     }
 }
 
-/// Returns `true` if `record` elects a leader that is in neither the ISR nor the ELR of `image`.
+/// Returns `true` if `record` elects a leader that is in neither the ISR nor the ELR of `image`, unless a
+/// comparison has proven its log complete.
 /// Source: Kafka `PartitionRegistration.electionWasClean`.
 fn is_unclean_election(image: &MetadataImage, record: &MetadataRecord) -> bool {
     let MetadataRecord::PartitionChange(change) = record else { return false };
     let id = PartitionId { topic_id: TopicId(change.topic_id), partition: change.partition_id };
     let leader = BrokerId(change.leader);
+    let Some(before) = image.topics.partition(id) else { return false };
+    let recovery_state =
+        LeaderRecoveryState::from_value(change.leader_recovery_state).unwrap_or(before.leader_recovery_state);
 
     leader.0 >= 0
-        && change.isr.as_deref() == Some(&[leader.0])
-        && image
-            .topics
-            .partition(id)
-            .is_some_and(|before| !before.isr.contains(&leader) && !before.elr.contains(&leader))
+        && recovery_state == LeaderRecoveryState::Recovering
+        && !before.isr.contains(&leader)
+        && !before.elr.contains(&leader)
 }
 
 /// Calls `decide` with the context of a forwarded request that has full access and no quota.

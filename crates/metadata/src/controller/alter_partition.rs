@@ -14,7 +14,9 @@ use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicId};
 
 use super::{Controller, Outcome, RequestContext};
-use crate::image::{BrokerEpoch, LeaderRecoveryState, PartitionRegistration, TopicImage, merge_partition};
+use crate::image::{
+    BrokerEpoch, LeaderRecoveryState, LogCondition, PartitionRegistration, TopicImage, merge_partition,
+};
 
 /// A member of the ISR that a leader proposes.
 struct ProposedMember {
@@ -81,7 +83,12 @@ impl Controller {
         let is_acceptable =
             |id: BrokerId| self.latest.cluster.is_active(id) && self.has_online_replica(partition, id);
         let mut change = self.partition_change(topic.id, index, partition, min_isr, &is_acceptable);
-        change.set_election(self.automatic_election(topic, &layers));
+        if isr.is_empty() {
+            // The leader becomes a candidate. An unclean election must wait for the reports.
+            change.set_unclean_shutdown(leader, LogCondition::Intact);
+        } else {
+            change.set_election(self.automatic_election(topic, &layers));
+        }
         change.set_isr(isr.into_iter().map(|member| member.id).collect());
         change.set_recovery_state(recovery);
         let Some(record) = change.build() else { return Ok(PartitionRegistration::clone(partition)) };
@@ -107,7 +114,16 @@ impl Controller {
         isr: &[ProposedMember],
         recovery: LeaderRecoveryState,
     ) -> Result<(), ErrorCode> {
-        if isr.is_empty() {
+        // The last member of the ISR may leave if no follower can join it
+        // (docs/design/recovery.md#corrupt-ranges).
+        let can_lead =
+            |id: BrokerId| self.latest.cluster.is_active(id) && self.has_online_replica(partition, id);
+        let may_be_empty = || {
+            self.latest.features.is_elr_enabled()
+                && self.can_compare_logs(partition)
+                && partition.has_standby(can_lead)
+        };
+        if isr.is_empty() && !may_be_empty() {
             return Err(ErrorCode::INVALID_REQUEST);
         }
         for (index, member) in isr.iter().enumerate() {

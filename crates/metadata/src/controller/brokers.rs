@@ -46,6 +46,26 @@ enum BrokerState {
     ShutdownNow,
 }
 
+/// The end of a broker's previous incarnation, as its disk shows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LastStop {
+    Clean,
+    Crash,
+    /// The disk shows the clean stop of an earlier incarnation, so it lacks what the later ones have written.
+    RolledBack,
+}
+
+impl LastStop {
+    /// A broker that has shut down cleanly reports the epoch that it had then, as `previous`.
+    fn of(registered: Option<BrokerEpoch>, previous: BrokerEpoch) -> Self {
+        match registered {
+            Some(epoch) if epoch == previous => Self::Clean,
+            Some(epoch) if previous != BrokerEpoch::UNKNOWN && previous < epoch => Self::RolledBack,
+            _ => Self::Crash,
+        }
+    }
+}
+
 impl Controller {
     /// Handles a BrokerRegistration request. `next_offset` is the offset that the first record of the outcome
     /// will get.
@@ -140,18 +160,18 @@ impl Controller {
             record.in_controlled_shutdown = broker.in_controlled_shutdown;
             record.broker_epoch = broker.epoch.0;
         } else {
-            // A broker that shut down cleanly reports the epoch that it had then.
-            let is_clean = existing.is_some_and(|broker| broker.epoch.0 == request.previous_broker_epoch);
+            let registered_epoch = existing.map(|broker| broker.epoch);
+            let last_stop = LastStop::of(registered_epoch, BrokerEpoch(request.previous_broker_epoch));
             records = if existing.is_none() && self.latest.is_zookeeper_rollback_enabled() {
                 self.takeover_records(id)
             } else {
-                self.shutdown_records(id, is_clean)
+                self.shutdown_records(id, last_stop)
             };
             record.broker_epoch = next_offset.0;
 
             // The records above do not change the partitions in the trash, so a later restore of a topic
             // needs its own record that this broker may have lost data.
-            if !is_clean && !self.latest.trash.is_empty() {
+            if last_stop != LastStop::Clean && !self.latest.trash.is_empty() {
                 records.push(crate::trash::unclean_broker_record(id, BrokerEpoch(record.broker_epoch)));
             }
         }
@@ -224,7 +244,7 @@ impl Controller {
 
     /// Returns the records that remove a broker's previous incarnation from all ISRs and, after an unclean
     /// shutdown, from all ELRs.
-    fn shutdown_records(&self, id: BrokerId, is_clean: bool) -> Vec<MetadataRecord> {
+    fn shutdown_records(&self, id: BrokerId, last_stop: LastStop) -> Vec<MetadataRecord> {
         if has_bug(Bug::TrustUncleanReplicas) {
             return Vec::new();
         }
@@ -232,8 +252,10 @@ impl Controller {
         let restart = BrokerTransition { restarted: Some(id), ..Default::default() };
 
         // This applies even if ELR is disabled, because an ELR from before that can still elect a leader.
+        let is_clean = last_stop == LastStop::Clean;
         if !is_clean && (self.latest.features.is_elr_enabled() || !has_bug(Bug::AbandonElr)) {
-            let transition = BrokerTransition { unclean_shutdown: Some(id), ..restart };
+            let is_rolled_back = last_stop == LastStop::RolledBack;
+            let transition = BrokerTransition { unclean_shutdown: Some(id), is_rolled_back, ..restart };
             return self.leader_and_isr_updates(transition, |_, partition| {
                 partition.isr.contains(&id) || partition.elr.contains(&id) || is_candidate(partition)
             });

@@ -46,6 +46,8 @@ pub(super) struct BrokerTransition {
     /// A broker that restarted after an unclean shutdown, or is being unregistered. It leaves the ISRs and
     /// ELRs and cannot lead.
     pub(super) unclean_shutdown: Option<BrokerId>,
+    /// `true` if that broker has started on a disk that an earlier incarnation had left.
+    pub(super) is_rolled_back: bool,
     /// A broker that is being unregistered. No election waits for its logs.
     pub(super) unregistered: Option<BrokerId>,
     /// A broker whose new process registers. Its logs may have changed since it has reported them.
@@ -91,7 +93,7 @@ pub(super) struct PartitionChange<'a> {
 struct Elected {
     /// The leader, which may be the current one, or `BrokerId::NONE`.
     leader: BrokerId,
-    /// Whether the leader may lack committed records.
+    /// Whether the leader is in neither the ISR nor the ELR.
     is_unclean: bool,
 }
 
@@ -276,7 +278,6 @@ impl PartitionChange<'_> {
             return clean(leader);
         }
 
-        // The election counts as unclean, because no candidate is known to have every committed record.
         if let Some(leader) = self.elected_by_comparison() {
             return Elected { leader, is_unclean: true };
         }
@@ -311,6 +312,7 @@ impl PartitionChange<'_> {
             return;
         }
 
+        let may_lose_records = is_unclean && !self.candidates.is_proven_complete(leader);
         self.end_comparison(leader, is_unclean);
 
         // A leader from the ELR becomes the only member of the ISR.
@@ -331,9 +333,11 @@ impl PartitionChange<'_> {
         record.leader = leader.0;
         if is_unclean {
             record.isr = Some(vec![leader.0]);
-            if self.partition.leader_recovery_state != LeaderRecoveryState::Recovering {
-                record.leader_recovery_state = LeaderRecoveryState::Recovering.value();
-            }
+        }
+
+        // This state is what makes the brokers count and log an election as unclean.
+        if may_lose_records && self.partition.leader_recovery_state != LeaderRecoveryState::Recovering {
+            record.leader_recovery_state = LeaderRecoveryState::Recovering.value();
         }
     }
 
@@ -447,7 +451,11 @@ impl Controller {
                 let is_acceptable = |id: BrokerId| is_up(id) && self.has_online_replica(partition, id);
                 let mut change = self.partition_change(topic.id, *index, partition, min_isr, &is_acceptable);
                 change.election = election;
-                change.unclean_shutdown = transition.unclean_shutdown;
+                if let Some(id) = transition.unclean_shutdown {
+                    let condition =
+                        if transition.is_rolled_back { LogCondition::Unknown } else { LogCondition::Intact };
+                    change.set_unclean_shutdown(id, condition);
+                }
                 change.isr.retain(|id| !is_lost(*id));
                 if let Some(id) = transition.unregistered {
                     change.forget_candidate(id);

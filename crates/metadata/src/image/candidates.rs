@@ -97,6 +97,12 @@ struct Ranked {
     has_holes: bool,
 }
 
+impl Ranked {
+    fn is_undamaged(&self) -> bool {
+        self.condition == LogCondition::Intact && !self.has_holes && self.rank.reaches_high_watermark
+    }
+}
+
 impl Candidates {
     /// Returns the candidate on the broker `id`.
     #[must_use]
@@ -147,11 +153,18 @@ impl Candidates {
             return None;
         }
 
-        let is_undamaged = |log: &Ranked| {
-            log.condition == LogCondition::Intact && !log.has_holes && log.rank.reaches_high_watermark
-        };
-        let rank_min = self.ranked().filter(is_undamaged).map(|log| log.rank).max()?;
+        let rank_min = self.ranked().filter(Ranked::is_undamaged).map(|log| log.rank).max()?;
         best(self.ranked().filter(|log| log.rank >= rank_min && can_lead(log.id)))
+    }
+
+    /// Returns `true` if the reports prove that the log of `id` has every committed record.
+    ///
+    /// That needs two undamaged logs, because a single one may be on a disk that was rolled back.
+    #[must_use]
+    pub fn is_proven_complete(&self, id: BrokerId) -> bool {
+        let Some(own) = self.ranked().find(|log| log.id == id) else { return false };
+        let witnesses = self.ranked().filter(|log| log.is_undamaged() && log.rank <= own.rank);
+        self.was_synced && witnesses.count() >= 2
     }
 
     /// Returns the best of the candidates that have reported, for an election that accepts a loss. Returns

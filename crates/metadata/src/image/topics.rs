@@ -109,6 +109,18 @@ impl PartitionRegistration {
         Some(candidate.id)
     }
 
+    /// Returns `true` if an election would need only replicas that are `is_ready`, if the last member of the
+    /// ISR left it: one member of the ELR, or else all candidates.
+    pub fn has_standby(&self, is_ready: impl Fn(BrokerId) -> bool) -> bool {
+        if !self.elr.is_empty() {
+            return self.elr.iter().copied().any(is_ready);
+        }
+
+        let candidates = &self.candidates.members;
+        !candidates.is_empty()
+            && candidates.iter().all(|member| member.condition != LogCondition::Lost && is_ready(member.id))
+    }
+
     /// Returns `true` if the partition waits for an election by comparison, unless a member of the ELR
     /// returns first.
     #[must_use]

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use ottla_metadata::controller::{AllowAll, Controller};
 use ottla_metadata::features::{OTTLA_VERSION, OTTLA_VERSION_LOG_REPORTS, SYNCED_COPIES};
-use ottla_metadata::image::{ConfigResource, LogCondition, PartitionRegistration};
+use ottla_metadata::image::{ConfigResource, LeaderRecoveryState, LogCondition, PartitionRegistration};
 use ottla_metadata::testkit::{Scenario, assigned, with_configs};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::alter_partition_request::{self, AlterPartitionRequest};
 use ottla_protocol::messages::assign_replicas_to_dirs_request::{
     AssignReplicasToDirsRequest, DirectoryData, PartitionData, TopicData,
 };
@@ -125,6 +127,24 @@ impl Cluster {
         );
     }
 
+    /// Proposes an empty ISR as the leader. Returns the error code.
+    fn resign(&mut self) -> ErrorCode {
+        let proposal = alter_partition_request::PartitionData {
+            leader_epoch: self.partition().leader_epoch.0,
+            partition_epoch: self.partition().partition_epoch,
+            ..Default::default()
+        };
+        let topic =
+            alter_partition_request::TopicData { topic_id: self.topic_id(), partitions: vec![proposal] };
+        let request = AlterPartitionRequest {
+            broker_id: self.leader(),
+            broker_epoch: self.broker_epoch(self.leader()),
+            topics: vec![topic],
+        };
+        let response = self.scenario.run(|controller, context| controller.alter_partition(&request, context));
+        ErrorCode(response.topics[0].partitions[0].error_code)
+    }
+
     fn alter(&mut self, change: &str) {
         let resource = ConfigResource::topic(TOPIC);
         assert_eq!(alter_as(&mut self.scenario, &AllowAll, &resource, change).0.0, 0);
@@ -206,6 +226,64 @@ fn synced_candidate_leads_without_the_others_unless_its_log_is_in_doubt() {
         cluster.advance(11, &[2]);
         assert_eq!(cluster.leader(), leader, "row {row}");
     }
+}
+
+#[test]
+fn election_counts_as_unclean_unless_two_synced_logs_are_undamaged() {
+    let table = [
+        ("auto", Some(LogCondition::Intact), LeaderRecoveryState::Recovered),
+        ("auto", Some(LogCondition::Unknown), LeaderRecoveryState::Recovering),
+        ("auto", None, LeaderRecoveryState::Recovering),
+        ("replicated", Some(LogCondition::Intact), LeaderRecoveryState::Recovering),
+    ];
+
+    for (row, (durability, second, state)) in table.into_iter().enumerate() {
+        let mut cluster = Cluster::after_outage(durability);
+        cluster.start(2);
+        if let Some(condition) = second {
+            cluster.start(1);
+            cluster.report_with(1, 0, 9, with_condition(condition));
+        }
+        cluster.report(2, 0, 10);
+        cluster.advance(11, if second.is_some() { &[1, 2] } else { &[2] });
+
+        assert_eq!(cluster.leader(), 2, "row {row}");
+        assert_eq!(cluster.partition().leader_recovery_state, state, "row {row}");
+    }
+}
+
+#[test]
+fn disk_of_an_earlier_incarnation_does_not_lead_without_the_others() {
+    let mut cluster = Cluster::new("auto", OTTLA_VERSION_LOG_REPORTS);
+    let epoch_in_snapshot = cluster.broker_epoch(2);
+    [3, 2, 1].into_iter().for_each(|id| cluster.fence(id));
+    cluster.start_with(2, epoch_in_snapshot);
+    assert_eq!(cluster.leader(), 2);
+    cluster.fence(2);
+
+    cluster.start_with(2, epoch_in_snapshot);
+    cluster.report(2, 0, 10);
+    cluster.advance(11, &[2]);
+    assert_eq!(cluster.leader(), -1);
+}
+
+/// No follower can join the ISR of a leader whose uncommitted records are corrupt.
+#[test]
+fn last_member_of_the_isr_resigns_only_to_a_replica_that_may_have_all_committed_records() {
+    let mut cluster = Cluster::new("replicated", OTTLA_VERSION_LOG_REPORTS);
+    assert_eq!(cluster.resign(), ErrorCode::INVALID_REQUEST, "the ISR has other members");
+    [3, 2].into_iter().for_each(|id| cluster.fence(id));
+    cluster.start(3);
+    assert_eq!(cluster.resign(), ErrorCode::INVALID_REQUEST, "broker 2 is offline, and broker 3 is behind");
+
+    cluster.start(2);
+    cluster.alter("unclean.leader.election.enable=true");
+    assert_eq!(cluster.resign(), ErrorCode::NEW_LEADER_ELECTED);
+    assert_eq!(cluster.leader(), -1);
+
+    cluster.report_with(1, 0, 10, |log| log.ottla_has_holes = true);
+    cluster.report(2, 0, 10);
+    assert_eq!(cluster.leader(), 2);
 }
 
 #[test]

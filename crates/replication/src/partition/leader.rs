@@ -257,6 +257,14 @@ impl Leader {
         holds.map(|follower| (follower.id, follower.log_end))
     }
 
+    /// Returns `true` if the follower `id` is active, and has fetched the records before `offset` in this
+    /// leader epoch.
+    #[must_use]
+    pub fn has_fetched_up_to(&self, id: BrokerId, offset: Offset) -> bool {
+        let follower = self.followers.iter().find(|follower| follower.id == id);
+        follower.is_some_and(|follower| follower.active_epoch.is_some() && follower.log_end >= offset)
+    }
+
     /// Sets the offset up to which the leader's log is synced, or `None` if the topic commits unsynced
     /// records. Takes effect with the next call of [`Self::on_append`].
     pub fn set_synced_end(&mut self, synced_end: Option<Offset>) {

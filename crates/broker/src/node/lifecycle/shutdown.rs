@@ -156,12 +156,18 @@ impl Node {
         self.phase = Phase::Closing(directories.online.len());
         for (directory, marker) in directories.online.into_iter().zip(clean_shutdowns) {
             let is_metadata = directory.dir.path() == self.metadata_dir;
+
+            // If the broker has registered, the former epoch would look like that of a rolled back disk.
+            let former_epoch = marker.ok().flatten().and_then(|marker| marker.broker_epoch);
+            let clean_shutdown =
+                former_epoch.map(|epoch| if self.broker_epoch >= 0 { self.broker_epoch } else { epoch });
+
             self.run(Work::Close(CloseLogDir {
                 log_dir: directory.index,
                 dir: Arc::new(directory.dir),
                 metadata_log: if is_metadata { metadata_log.take() } else { None },
                 files: Vec::new(),
-                clean_shutdown: marker.ok().flatten().and_then(|marker| marker.broker_epoch),
+                clean_shutdown,
             }));
         }
         Ok(())

@@ -300,6 +300,30 @@ fn broker_that_catches_up_after_stop_does_not_start() {
     assert_eq!(cluster.nodes[&2].node.phase, Phase::Ended);
 }
 
+/// With its former epoch, the disk would count as rolled back.
+#[test]
+fn broker_that_stops_before_it_has_caught_up_records_its_new_epoch() {
+    let mut cluster = start(&[1, 2], |id| {
+        let roles = if id == 1 { "controller" } else { "broker" };
+        node_setup(id, roles, "controller.quorum.voters=1@localhost:2001\n")
+    });
+    cluster.run_until("the broker serves", |cluster| cluster.nodes[&2].is_ready);
+    let former_epoch = cluster.nodes[&2].node.broker_epoch;
+    cluster.kill(2, None);
+    ottla_storage::clean_shutdown::write(cluster.disk(2), Path::new("/a"), former_epoch).unwrap();
+
+    cluster.boot(2);
+    cluster.run_until("it has registered", |cluster| cluster.nodes[&2].node.broker_epoch >= 0);
+    assert_eq!(cluster.nodes[&2].node.phase, Phase::Joining);
+    let epoch = cluster.nodes[&2].node.broker_epoch;
+    assert!(epoch > former_epoch);
+
+    cluster.handle(2, NodeInput::Stop);
+    cluster.run_until("it has stopped", |cluster| cluster.nodes[&2].node.phase == Phase::Ended);
+    let marker = ottla_storage::clean_shutdown::take(cluster.disk(2), Path::new("/a")).unwrap();
+    assert_eq!(marker.unwrap().broker_epoch, Some(epoch));
+}
+
 #[test]
 fn controller_failover_is_hidden_from_clients() {
     for through_leader in [true, false] {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::marks::reach;
 use ottla_protocol::messages::alter_partition_request::{
     AlterPartitionRequest, BrokerState, PartitionData, TopicData,
 };
@@ -17,7 +18,7 @@ use ottla_replication::partition::IsrChange;
 
 use super::fetcher::Identity;
 use super::partition::Partition;
-use super::resignation::Resignations;
+use super::resignation::{Resignations, Successors};
 use crate::shard::context::ShardContext;
 use crate::shard::log_manager::Logs;
 use crate::shard::rpc::outbound::OutboundRequestKind;
@@ -73,9 +74,9 @@ impl IsrChanges {
         self.pending.insert(id);
     }
 
-    /// Records the resignation of a leader, if another replica is in sync.
-    pub fn resign(&mut self, cx: &ShardContext, id: PartitionId) {
-        self.resignations.add(cx, id);
+    /// Records the resignation of a leader, if it has a successor.
+    pub fn resign(&mut self, cx: &ShardContext, id: PartitionId, successors: Successors) {
+        self.resignations.add(cx, id, successors);
     }
 
     /// Cancels the request in flight if it has timed out, and returns `true` in that case. The caller must
@@ -84,6 +85,7 @@ impl IsrChanges {
         let Some(request) = &self.in_flight else { return false };
         let is_overdue = request.deadline <= now;
         if is_overdue {
+            reach("a change of the ISR is overdue");
             cx.rpc.cancel(request.sequence);
         }
         is_overdue

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::marks::reach;
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::time::{Monotonic, Now};
@@ -20,6 +21,7 @@ use ottla_storage::proof::{ApprovedPatch, is_skip_ordered};
 use ottla_storage::remote::{RemoteError, RemoteErrorKind};
 
 use super::partition::{LogState, Partition, REPAIR_TIME};
+use super::resignation::Successors;
 use super::{ReplicaEvent, ReplicaManager};
 use crate::log_event::LogEvent;
 use crate::peer::PeerResponseBody;
@@ -47,6 +49,8 @@ const LATE_ROUND_INTERVAL: Duration = Duration::from_secs(3);
 const BUSY_BACKOFF: Duration = Duration::from_millis(20);
 /// Time after which a leader resigns if its followers cannot fetch past a corrupt range.
 const RESIGNATION_DELAY: Duration = Duration::from_secs(5);
+/// Minimum time between two resignations of the last member of the ISR, which may win the election again.
+const HANDOVER_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of incomplete patches that a log keeps for later rounds.
 const SUSPENDED_MAX: usize = 4;
 /// Total size in bytes of a round's patches from which it requests no further range.
@@ -85,6 +89,8 @@ pub(super) struct Repair {
     recopy_count: u32,
     /// The earliest time of the next one.
     next_recopy: Monotonic,
+    /// The earliest time at which the leader leaves the partition to a replica outside the ISR.
+    next_handover: Monotonic,
     /// The first offsets of the ranges that earlier rounds have patched.
     patched: Vec<Offset>,
 }
@@ -311,11 +317,19 @@ impl ReplicaManager {
         } else {
             repair.awaits_log = true;
         }
+
+        let hands_over =
+            blocks_followers && repair.next_handover <= now.mono && has_ready_standby(cx, partition);
+        if hands_over {
+            repair.next_handover = now.mono + HANDOVER_INTERVAL;
+        }
         self.repairs.insert(id, repair);
 
         // Another leader helps in both cases. It may discard the records that are not committed, and it has
         // an intact copy of a range that patches have not made readable here.
-        if blocks_followers || is_irreparable {
+        if hands_over {
+            self.isr_changes.resign(cx, id, Successors::InSyncOrStandby);
+        } else if blocks_followers || is_irreparable {
             self.resign(cx, id);
         }
     }
@@ -342,6 +356,7 @@ impl Repair {
 
     /// Adds the batches of a remote segment to the current patch, or records why there are none.
     fn on_downloaded(&mut self, log: &Log, result: Result<Vec<u8>, RemoteError>) {
+        reach("a repair reads the bucket");
         match (result, self.sources.remote_end()) {
             // Compaction before the topic was tiered may have removed the last batches of the segment.
             (Ok(records), Some(end)) if records.is_empty() => {
@@ -546,6 +561,17 @@ impl Repair {
 
         partition.begin_patching(cx, Replacement::Patches(approved), now);
     }
+}
+
+/// Returns `true` if this broker leads alone, and the replicas that could succeed it have fetched all that it
+/// can provide.
+fn has_ready_standby(cx: &ShardContext, partition: &Partition) -> bool {
+    let Some(leader) = partition.replicas().and_then(|replicas| replicas.leading()) else { return false };
+    let Some(registration) = cx.image.topics.partition(partition.id()) else { return false };
+    let LogState::Open(log) = partition.log_state() else { return false };
+
+    let end = log.replicable_end(partition.high_watermark());
+    registration.isr.len() == 1 && registration.has_standby(|id| leader.has_fetched_up_to(id, end))
 }
 
 /// Moves the batches of `patch` to a file. Returns `false` if the patch must wait.

@@ -1,11 +1,14 @@
 //! A leader whose log directory is full or stalled hands its partition to another in-sync replica.
 //!
 //! It proposes the ISR without itself, and the controller elects one of the remaining replicas. The partition
-//! epoch makes that atomic, so a resignation never leaves a partition without a leader. Both conditions are
+//! epoch makes that atomic, so the partition is never without a leader. Both conditions are
 //! transient: the directory stays online, and its replicas catch up when it recovers
 //! (docs/design/limits.md#stalled-disks).
+//!
+//! A leader with a corrupt range resigns in the same way. If the range keeps all followers out of the ISR, the
+//! leader proposes an empty one, and the controller elects as after a crash.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_protocol::marks::reach;
@@ -22,10 +25,18 @@ use crate::shard::log_manager::Logs;
 /// would otherwise be sent without pause.
 const INTERVAL: Duration = Duration::from_millis(500);
 
+/// The replicas to which a leader may leave its partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Successors {
+    InSync,
+    /// Also the members of the ELR and the candidates. The caller has checked that they are ready.
+    InSyncOrStandby,
+}
+
 /// Resignations that have not been sent. A failed one is not retried here: its cause triggers it again.
 #[derive(Debug, Default)]
 pub(super) struct Resignations {
-    pending: BTreeSet<PartitionId>,
+    pending: BTreeMap<PartitionId, Successors>,
     /// The earliest time of the next request with resignations.
     not_before: Monotonic,
 }
@@ -36,10 +47,11 @@ impl Resignations {
         if self.pending.is_empty() { Monotonic::NEVER } else { self.not_before }
     }
 
-    /// Adds the resignation of a partition, if this broker leads it and another replica is in sync.
-    pub fn add(&mut self, cx: &ShardContext, id: PartitionId) {
-        if isr_without_leader(cx, id).is_some() {
-            self.pending.insert(id);
+    /// Adds the resignation of a partition, if this broker leads it and has a successor.
+    pub fn add(&mut self, cx: &ShardContext, id: PartitionId, successors: Successors) {
+        if isr_without_leader(cx, id, successors).is_some() {
+            reach("a leader resigns");
+            self.pending.insert(id, successors);
         }
     }
 
@@ -56,9 +68,9 @@ impl Resignations {
         self.not_before = now + INTERVAL;
 
         let mut changes = Vec::new();
-        for id in std::mem::take(&mut self.pending) {
+        for (id, successors) in std::mem::take(&mut self.pending) {
             // The metadata may have changed since the resignation was requested.
-            let Some(change) = isr_without_leader(cx, id) else { continue };
+            let Some(change) = isr_without_leader(cx, id, successors) else { continue };
             let Some(partition) = partitions.get_mut(&id) else { continue };
             tracing::warn!(
                 partition = partition.name(),
@@ -76,8 +88,7 @@ impl Resignations {
 impl ReplicaManager {
     /// Gives up the leadership of a partition that cannot be written, if another replica is in sync.
     pub(crate) fn resign(&mut self, cx: &ShardContext, id: PartitionId) {
-        reach("a leader resigns");
-        self.isr_changes.resign(cx, id);
+        self.isr_changes.resign(cx, id, Successors::InSync);
     }
 
     /// Handles [`ShardInput::LogDirStalled`](super::ShardInput::LogDirStalled).
@@ -153,7 +164,7 @@ impl ReplicaManager {
 
 /// Returns the change that removes this broker from the ISR, or `None` unless it leads and has a
 /// successor.
-fn isr_without_leader(cx: &ShardContext, id: PartitionId) -> Option<IsrChange> {
+fn isr_without_leader(cx: &ShardContext, id: PartitionId, successors: Successors) -> Option<IsrChange> {
     let local = cx.identity.node_id;
     let registration = cx.image.topics.partition(id).filter(|registration| registration.leader == local)?;
 
@@ -162,7 +173,7 @@ fn isr_without_leader(cx: &ShardContext, id: PartitionId) -> Option<IsrChange> {
     // A member that restarts leaves the ISR, which changes the partition epoch: no broker epoch is
     // needed.
     let isr: Vec<_> = others.map(|member| (*member, BrokerEpoch::UNKNOWN)).collect();
-    if isr.is_empty() {
+    if isr.is_empty() && successors == Successors::InSync {
         return None;
     }
 
