@@ -19,13 +19,24 @@ pub(super) fn finding(node: BrokerId, viewer: &Viewer<'_>) -> Option<Finding> {
     let mut awaited = BTreeSet::new();
     let mut reports = Vec::new();
 
+    // A partition with a complete log gets its leader within seconds, and needs no operator.
+    let is_online = |id: BrokerId| viewer.image.cluster.is_active(id);
+    let needs_operator = |partition: &PartitionRegistration| {
+        is_waiting_on(node, partition) && partition.candidates.best_complete(&is_online).is_none()
+    };
+
     for topic in viewer.image.topics.iter().filter(|topic| viewer.sees_topic(&topic.name)) {
-        for (index, partition) in topic.partitions.iter().filter(|(_, it)| is_waiting_on(node, it)) {
+        for (index, partition) in topic.partitions.iter().filter(|(_, partition)| needs_operator(partition)) {
             affected.add(Some(&topic.name), *index);
             awaited.extend(silent_replicas(partition));
             if reports.len() < SHOWN_MAX {
                 let lines: Vec<_> = partition.candidates.members.iter().map(describe).collect();
-                reports.push(format!("{}-{index}: {}.", topic.name, lines.join("; ")));
+                let cause = if partition.candidates.was_synced {
+                    ""
+                } else {
+                    " Its records were acknowledged without a sync."
+                };
+                reports.push(format!("{}-{index}: {}.{cause}", topic.name, lines.join("; ")));
             }
         }
     }

@@ -223,8 +223,7 @@ fn is_online(topics: &[Arc<Topic>], partition: &TopicPartition, id: BrokerId) ->
     find_partition(topics, partition).is_some_and(|found| !found.offline_replicas.contains(&id))
 }
 
-/// Prints the replicas of each partition in the order of an unclean election. A partition without a leader
-/// reports no offsets, so the size is the only measure of a replica.
+/// Prints the replicas of each partition in the order of its assignment, with their sizes.
 fn print_candidates(plan: &[Move], topics: &[Arc<Topic>], brokers: &[BrokerStatus]) {
     let mut sizes = BTreeMap::new();
     for broker in brokers {
@@ -264,7 +263,7 @@ fn confirm_unclean(plan: &[Move], options: &ElectionOptions) -> anyhow::Result<(
     eprintln!(
         "warning: an unclean election loses every record that the new leader lacks, even acknowledged ones, \
          and reuses their offsets.\n  If a broker with an in-sync replica can still be started, start it \
-         instead. `--dry-run` shows the winners; to exclude one, stop its broker."
+         instead. `ottla diagnose` shows where the logs end. To exclude a replica, stop its broker."
     );
     options.confirmation.confirm(&format!("Elect leaders for {}?", plural(plan.len(), "offline partition")))
 }
