@@ -28,7 +28,7 @@ pub const SUITES: &[Suite] = &[
     ),
     long(
         "sim-small",
-        "simulator: 5,000 seeds of the small profile, whose faults are aimed at marks",
+        "simulator: 5,000 seeds of the small profile, with a fault every second",
         &["cargo xtask sim --nodes 3 --small --think-time-factor 5 --seeds 0..5000"],
     ),
     long(

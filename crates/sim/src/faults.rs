@@ -306,6 +306,7 @@ impl World {
                 let machine = &mut self.machines[index];
                 machine.disk.set_capacity(machine.disk.space_used() + sim.range(0, 20_000));
                 machine.has_disk_fault = true;
+                machine.had_disk_fault = true;
                 sim.after(
                     sim.fault_duration(SECOND, 15 * SECOND),
                     Event::FaultEnd(FaultEnd::DiskFull(index)),
@@ -550,6 +551,7 @@ impl World {
         let machine = &mut self.machines[index];
         machine.disk.inject(Fault { operation: Some(operation), after: sim.range(0, 30), count: 1, kind });
         machine.has_disk_fault = true;
+        machine.had_disk_fault = true;
 
         if is_alone && operation == Operation::Sync {
             // Data lost by the failed sync is only missed once the page cache is lost too.

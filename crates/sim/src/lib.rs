@@ -16,6 +16,7 @@ mod combination;
 mod corruption;
 pub mod event;
 mod event_queue;
+mod false_alarms;
 pub mod faults;
 mod feature_change;
 pub mod history;

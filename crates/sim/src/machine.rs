@@ -146,6 +146,8 @@ pub struct Machine {
     pub planned_crash: Option<PlannedCrash>,
     /// Whether the disk is full or may fail. A failed start is then not a violation.
     pub has_disk_fault: bool,
+    /// Whether the disk has ever been full, or had an injected error.
+    pub had_disk_fault: bool,
     /// Whether it has lost data since all replicas were last in sync.
     pub has_lost_data: bool,
     /// The partition directory that is removed, or emptied, before the broker starts again.
@@ -195,6 +197,7 @@ impl Machine {
             disk_delay: 2 * MS,
             planned_crash: None,
             has_disk_fault: false,
+            had_disk_fault: false,
             has_lost_data: false,
             replica_to_remove: None,
             is_powered_off: false,

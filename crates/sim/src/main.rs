@@ -58,8 +58,8 @@ struct Arguments {
     /// `--operator`, `--mirror` and `--force` draw none either.
     #[arg(long)]
     plain: bool,
-    /// Run the small profile: only producers, few partitions, tiny segments, short timeouts, a fault every
-    /// second, and faults that are aimed at marks.
+    /// Run the small profile: only producers, few partitions, tiny segments, short timeouts, and a fault
+    /// every second.
     #[arg(long, conflicts_with_all = ["operator", "mirror", "tiering", "table", "force"])]
     small: bool,
     /// Run one seed and print its trace.

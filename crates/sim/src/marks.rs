@@ -19,7 +19,7 @@ const AIM_STREAM: u64 = 0xa13d << 32;
 /// faults.
 const AIMED_PERMILLE: u64 = 300;
 /// The numbers of the aimed faults, for `--only`. The timed faults have lower ones.
-const NUMBERS: std::ops::Range<u32> = 90..100;
+const NUMBERS: std::ops::Range<u32> = 80..100;
 
 /// The marks of one run.
 #[derive(Debug)]
@@ -58,12 +58,12 @@ impl Marks {
 }
 
 impl World {
-    /// Counts the marks that the node `index` has just reached. In the small profile, it also aims faults.
+    /// Counts the marks that the node `index` has just reached, and aims faults at them.
     pub(crate) fn collect_marks(&mut self, index: usize) {
         let sim = Rc::clone(&self.sim);
         for name in ottla_protocol::marks::take() {
             let Some((number, mut random)) = self.marks.count(name) else { continue };
-            if !sim.is_small || sim.phase() != Phase::Faults || !sim.is_enabled(Part::Fault(number)) {
+            if sim.phase() != Phase::Faults || !sim.is_enabled(Part::Fault(number)) {
                 continue;
             }
 

@@ -111,7 +111,7 @@ pub struct RunOptions {
     /// That needs three nodes.
     pub draws_combination: bool,
     /// Whether the run has the small profile: only producers, few partitions, tiny segments, short timeouts,
-    /// a fault every second, and faults that are aimed at marks.
+    /// and a fault every second.
     pub is_small: bool,
     /// The kind of half of the faults, in a cluster of at least three nodes.
     pub forced_fault: Option<ClusterFault>,
@@ -738,6 +738,7 @@ impl World {
                         if let Some(before) = before {
                             let isr_size_min = self.machines[index].cluster_config.isr_size_min;
                             check_reassignments(&before, process.image(), isr_size_min, &mut history);
+                            self.check_alarms(&before, process.image(), &mut history);
                         }
                     }
                 }

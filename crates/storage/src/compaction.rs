@@ -36,6 +36,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ottla_protocol::marks::reach;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{Offset, ProducerId};
 
@@ -261,6 +262,7 @@ impl Cleaning {
 
     /// Aborts the round and removes the files of the unfinished group. Blocks on disk I/O.
     pub fn abandon(mut self: Box<Self>) {
+        reach("a compaction is abandoned");
         self.remove_cleaned();
     }
 

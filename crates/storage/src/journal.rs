@@ -34,6 +34,7 @@ use crate::layout::JournalFileName;
 use crate::log::{Flushed, JournalTicket};
 pub(crate) use format::Entry;
 use ottla_protocol::collect::CollectTree;
+use ottla_protocol::marks::reach;
 pub use recovery::{CorruptCommit, JournalContents, JournaledBatches, remove_files};
 use writer::JournalFile;
 
@@ -349,6 +350,7 @@ impl State {
 
     /// Records the journal's failure, and returns it. The first error is kept.
     fn fail(&mut self, error: StorageError) -> Failure {
+        reach("the journal fails");
         self.failure.get_or_insert(Failure(Arc::new(error))).clone()
     }
 }

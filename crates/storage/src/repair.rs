@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ottla_protocol::marks::reach;
 use ottla_protocol::record::header::{Attributes, LEADER_EPOCH_OFFSET, MAGIC_V2, NO_SEQUENCE};
 use ottla_protocol::record::{BatchHeader, Compression};
 use ottla_protocol::time::Timestamp;
@@ -51,6 +52,7 @@ pub(crate) fn splice(
     staged: &[&Staged],
     indexes: &[FileKind],
 ) -> Result<(), StorageError> {
+    reach("a segment is rewritten for a patch");
     let temporary = with_suffix(path, TEMPORARY_SUFFIX);
     write_spliced(disk, path, &temporary, ranges, staged)
         .inspect_err(|_| drop(disk.remove_file(&temporary)))?;

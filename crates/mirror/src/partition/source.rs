@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::marks::reach;
 use ottla_protocol::messages::fetch_request::FetchPartition;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::planted::{Bug, has_bug};
@@ -293,6 +294,7 @@ impl Partition {
         }
 
         if start > end && !is_new && !self.is_waived_here() {
+            reach("a source has deleted records before their copy");
             let detail = format!(
                 "the source has deleted the offsets {end} to {} before they were copied",
                 start.0 - 1

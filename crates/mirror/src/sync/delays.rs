@@ -21,6 +21,7 @@ use ottla_metadata::config::queues::{DELAY_ID_PREFIX, DELAY_PAUSED};
 use ottla_metadata::image::{ConfigResourceType, TopicImage};
 use ottla_metadata::inventory::{StateKind, Verdict};
 use ottla_protocol::collect::CollectTree;
+use ottla_protocol::marks::reach;
 use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
@@ -298,6 +299,7 @@ impl<'a> Pair<'a> {
 
     /// Commits checkpoints that the copies have reached, and returns them as stored.
     async fn commit(&self, checkpoints: &Checkpoints) -> anyhow::Result<Stored> {
+        reach("a mirror commits the checkpoints of a delay topic");
         let mut offsets = Stored::new();
         for (partition, checkpoint) in checkpoints {
             let committed = Committed {

@@ -6,6 +6,7 @@ use anyhow::{Context, ensure};
 use ottla_coordinator::delay::deletion_fence;
 use ottla_metadata::image::TopicImage;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::marks::reach;
 use ottla_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
@@ -37,6 +38,7 @@ pub(super) async fn delete_before(
     copy: &TopicImage,
     starts: &BTreeMap<i32, Offset>,
 ) -> anyhow::Result<()> {
+    reach("a mirror deletes records");
     let mut by_leader = BTreeMap::<BrokerId, Vec<_>>::new();
     for (&partition_index, start) in starts {
         ensure!(start.0 >= 0, "{start} is no log start offset");

@@ -257,7 +257,8 @@ impl World {
             Kind::HideDisk => "disks hidden",
             Kind::RemoveFiles => "removals of files",
             Kind::EditVoters => "edits of the voters",
-            Kind::Replace | Kind::Clone => return,
+            Kind::Replace => return self.give_up_missing_dirs(node),
+            Kind::Clone => return,
         };
         self.context.history().count(count, 1);
 

@@ -13,6 +13,8 @@ use crate::kernel::{MS, SECOND};
 
 /// The timestamp with which ListOffsets returns the log start offset.
 pub const EARLIEST: i64 = -2;
+/// The timestamp with which ListOffsets returns the end of a log.
+pub const LATEST: i64 = -1;
 
 /// Reads random partitions from their log start offsets until the workload ends.
 pub async fn run(context: ClientContext, isolation: Isolation) {

@@ -29,7 +29,7 @@ use ottla_table::{BATCH_SIZE_MAX, RestCatalog, Settings, Topic, Writer};
 use self::host::Host;
 use self::warehouse::{LOCATION, NAMESPACE, Warehouse};
 use super::queues::{self, Outgoing, wall_ms};
-use super::replay::list_offset;
+use super::replay::{LATEST, list_offset};
 use super::{ARCHIVE, TRANSFERS, transactions};
 use crate::client::Client;
 use crate::history::ClientContext;
@@ -37,8 +37,6 @@ use crate::kernel::{Kernel, MS, Phase, SECOND};
 
 /// Number of partitions of both [`TRANSFERS`] and [`ARCHIVE`].
 const PARTITION_COUNT: i32 = 3;
-/// The timestamp with which ListOffsets returns the end of a log.
-const LATEST: i64 = -1;
 /// Time without faults in which a writer must reach the ends of the logs, in nanoseconds.
 const CATCH_UP_TIMEOUT: u64 = 60 * SECOND;
 

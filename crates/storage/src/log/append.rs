@@ -6,6 +6,7 @@
 use std::io::IoSlice;
 use std::sync::Arc;
 
+use ottla_protocol::marks::reach;
 use ottla_protocol::record::BatchView;
 use ottla_protocol::record::control::resets_producers;
 use ottla_protocol::record::header::{BASE_OFFSET_OFFSET, LEADER_EPOCH_OFFSET, RECORD_BATCH_OVERHEAD};
@@ -322,6 +323,7 @@ impl Log {
     /// offset, so the next flush must store the log start offset, as it does after a DeleteRecords.
     #[cold]
     fn on_partly_deleted_batch_written(&mut self) {
+        reach("a follower appends a partly deleted batch");
         self.epochs.truncate_from_start(self.log_start_offset);
         self.sync.on_first_segment_lowered(self.active().base_offset);
         self.sync.on_deletion(self.log_start_offset);

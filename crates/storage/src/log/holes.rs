@@ -98,6 +98,7 @@ impl Log {
         let newest = existing.last().copied().unwrap_or(Offset::ZERO);
         report.lacks_newest_segments = newest <= last_seal.base_offset;
         if report.lacks_newest_segments {
+            reach("recovery misses the newest segment");
             if context.on_corruption == OnCorruption::KeepAll {
                 removed.push(last_seal.end_offset);
             } else {

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use ottla_protocol::marks::reach;
 use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
@@ -141,6 +142,7 @@ impl Log {
 
     /// Records that the journal has declined a ticket, so that the next flush syncs the log's own files.
     pub fn bypass_journal(&mut self) {
+        reach("the journal declines a flush");
         self.sync.set_durable_position(None);
     }
 
@@ -256,6 +258,7 @@ fn batches_after<'a>(
     let mut end = entry.from;
     let mut epoch = entry.previous_epoch;
     while end < offset {
+        reach("a replay begins inside an entry of the journal");
         let header = AnyHeader::parse(batches).ok()?;
         batches = batches.get(header.size_bytes()..)?;
         end = header.next_offset();

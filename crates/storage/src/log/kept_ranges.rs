@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use ottla_protocol::collect::CollectTree;
+use ottla_protocol::marks::reach;
 use ottla_protocol::types::Offset;
 
 use super::inspect::CorruptRange;
@@ -167,6 +168,7 @@ impl KeptRanges {
     ) -> Option<&KeptRange> {
         let range =
             self.ranges.iter_mut().find(|range| range.segment == segment && range.start() == position)?;
+        reach("state is derived without a corrupt range");
 
         // If the range may hold a marker, the outcome of every transaction that is open here is unknown.
         let mut undecided_from = range.offsets.start;

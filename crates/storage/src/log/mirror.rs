@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use ottla_protocol::marks::reach;
 use ottla_protocol::record::control::{
     EndTransactionMarker, TransactionResult, may_reset_producers, producer_reset_batch, resets_producers,
 };
@@ -94,6 +95,7 @@ impl Log {
     /// If `first` is a placeholder, the last marker may take its offset, and then replaces it.
     #[must_use]
     pub fn gap_batches(&self, first: &BatchHeader, is_lost: bool, now: Timestamp) -> Vec<u8> {
+        reach("a mirror appends after a gap");
         let end = self.log_end_offset;
         let epoch = first.leader_epoch;
         if is_lost && self.open_transaction_count() > 0 {

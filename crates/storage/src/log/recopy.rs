@@ -290,6 +290,7 @@ impl Log {
     ///
     /// Errors: the disk fails. The log then has either all old segments or all new ones.
     pub fn close_and_swap(mut self, recopy: &Recopy) -> Result<(), StorageError> {
+        reach("a recopy replaces a log");
         assert!(self.needs_recopy(recopy), "the recopy belongs to the log");
         assert_eq!(recopy.missing_from(), None, "the recopy is complete");
 

@@ -179,6 +179,7 @@ impl Log {
 
         // A log always has a segment, so a new one is started before the last is deleted.
         if reasons.len() == self.segments.len() {
+            reach("retention empties a log");
             self.roll_at(self.log_end_offset, now.unchecked())?;
         }
 
@@ -211,6 +212,7 @@ impl Log {
     /// Records the log start offset without a flush, so that an open after a kill does not take the deleted
     /// segments for lost ones. A failure only causes a needless request to the other replicas.
     pub fn mark_log_start(&self) {
+        reach("a full disk unlinks segments before the log start is flushed");
         let _ = super::log_start::create_marker(&*self.disk, &self.dir, self.log_start_offset);
     }
 
@@ -383,6 +385,7 @@ impl Log {
         // round would free all of its blocks on this thread.
         let mut number = 1;
         while kind == FileKind::Log && disk.exists(&deleted)? {
+            reach("a deleted segment gets a numbered name");
             number += 1;
             deleted = self.dir.join(numbered_deleted_name(offset, number));
         }

@@ -144,6 +144,7 @@ impl Log {
             // This open has removed that file, so a marker must keep the evidence. If the marker cannot be
             // created, a second crash only causes a needless request to the other replicas.
             if !self.is_tiered() {
+                reach("a deleted file explains a late start");
                 let _ = log_start::create_marker(&*self.disk, &self.dir, end);
             }
             return None;

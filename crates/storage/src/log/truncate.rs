@@ -60,6 +60,7 @@ impl Log {
         self.begin_truncation(offset)?;
         let mut unlink = Unlink::default();
         while self.active().base_offset > offset {
+            reach("a truncation drops a segment");
             let last = self.segments.len() - 1;
             self.drop_segment(last, &mut unlink)?;
         }

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use ottla_protocol::collect::CollectTree;
+use ottla_protocol::marks::reach;
 use ottla_protocol::types::Offset;
 
 use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault};
@@ -129,6 +130,7 @@ fn swapped_range(
 ) -> Result<Option<Range<Offset>>, StorageError> {
     let mut range: Option<Range<Offset>> = None;
     for name in names.iter().filter(|name| name.state == FileState::Swap && name.kind == FileKind::Log) {
+        reach("recovery completes a swap");
         let end = end_offset(disk, &name.in_dir(dir), name.offset)?;
         let so_far = range.unwrap_or(name.offset..end);
         range = Some(so_far.start.min(name.offset)..so_far.end.max(end));

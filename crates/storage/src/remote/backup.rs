@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ottla_protocol::collect::CollectTree;
+use ottla_protocol::marks::reach;
 use ottla_protocol::record::{BatchBuilder, BatchHeader, BatchOptions};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, Uuid};
@@ -227,6 +228,7 @@ impl RemoteStorage {
 
     /// Makes `cluster` the owner, whatever cluster is now.
     pub fn take_over(&self, cluster: &Owner) -> Result<(), RemoteError> {
+        reach("a cluster takes over a bucket");
         self.store.put(&self.owner_key(), to_json(cluster))
     }
 

@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ottla_protocol::marks::reach;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 use ottla_storage::config::LogConfig;
@@ -158,6 +159,7 @@ impl MarkTask {
     fn run(self, disk: &Arc<dyn Disk>) -> Result<(), StorageError> {
         match self.open.map(|task| task.run(Arc::clone(disk))) {
             Some(Ok(Opened { log: Some(log), .. })) => {
+                reach("a log is recovered for the trash");
                 log.close()?.run()?;
             }
             Some(Err(OpenError::Storage(error))) if !error.is_corruption() => return Err(error),

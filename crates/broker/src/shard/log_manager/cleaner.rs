@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use ottla_metadata::config::LogManagerConfig;
 use ottla_protocol::clock::CheckedTime;
+use ottla_protocol::marks::reach;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::compaction::{
@@ -522,6 +523,7 @@ impl LogManager {
     /// Handles a failed round. A transient error is retried, and one that concerns the log or its directory
     /// is reported to the log's owner. Any other is logged, and makes the log uncleanable.
     fn cleaning_failed(&mut self, logs: &mut Logs<impl ManagedLog>, id: PartitionId, error: CleanError) {
+        reach("a compaction fails");
         let partition = name_of(logs, id);
         let Some(log) = logs.get_mut(&id).and_then(|partition| partition.log_if_open()) else {
             // The failure is expected: the log was deleted or went offline meanwhile.

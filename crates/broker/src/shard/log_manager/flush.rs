@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use ottla_protocol::budget::Reservation;
+use ottla_protocol::marks::reach;
 use ottla_protocol::types::PartitionId;
 use ottla_storage::journal::{Journal, JournaledBatches};
 use rustc_hash::FxHashSet;
@@ -181,6 +182,7 @@ impl LogManager {
     /// Marks the flush in flight as that of a deleted log. No other flush of the partition starts until it
     /// ends, so that the results cannot be confused.
     pub(crate) fn orphan_flush(&mut self, id: PartitionId) {
+        reach("a log is deleted during its flush");
         self.flushes.orphaned.insert(id);
     }
 

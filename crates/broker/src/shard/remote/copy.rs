@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_protocol::marks::reach;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId, Uuid};
 use ottla_storage::StorageError;
@@ -166,6 +167,7 @@ impl RemoteLogManager {
         }
 
         let write = if let Some(source) = &copy.source {
+            reach("a remote segment is rescued");
             Write::Rescue { source: Arc::clone(source), copy: Arc::clone(segment) }
         } else if let Some(upload) =
             partition.log_if_open().map(|log| log.upload(segment)).transpose()?.flatten()

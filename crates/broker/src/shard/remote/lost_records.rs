@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use ottla_protocol::collect::CollectTree;
+use ottla_protocol::marks::reach;
 use ottla_protocol::types::{PartitionId, Uuid};
 use ottla_storage::remote::record::{SegmentEvent, SegmentState};
 
@@ -43,6 +44,7 @@ impl LostRecords {
 impl RemoteLogManager {
     /// Begins the repair of the partition of the metadata topic with this `index`.
     pub(super) fn on_records_lost(&mut self, index: i32) {
+        reach("remote metadata has lost records");
         for id in self.segments.partitions().map(|partition| partition.id) {
             if self.consumer.partition_of(id) == Some(index) {
                 let finished = self.segments.of(id).filter(|(_, state)| *state == SegmentState::CopyFinished);

@@ -12,6 +12,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_protocol::marks::reach;
 use ottla_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
@@ -135,6 +136,7 @@ impl RemoteLogManager {
         if restart.deadline <= now.mono
             || restart.follower.is_some_and(|follower| !replicas.is_paused(&follower))
         {
+            reach("a restart from the bucket is given up");
             return give_up(cx, replicas, &restart, now);
         }
 

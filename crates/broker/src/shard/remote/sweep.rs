@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ottla_protocol::collect::CollectTree;
+use ottla_protocol::marks::reach;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, Uuid};
@@ -208,6 +209,7 @@ impl RemoteLogManager {
 
 /// Handles the result of a [`Cleanup::Sweep`].
 pub(super) fn on_swept(task: &mut LeaderTask, deleted: &ListedPartition) {
+    reach("orphaned objects are deleted");
     let Step::Deleting(mut kept) = std::mem::take(&mut task.sweep.step) else { return };
 
     let partition = format!("{}-{}", task.partition.topic, task.partition.id.partition);

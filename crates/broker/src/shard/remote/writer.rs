@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::marks::reach;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use ottla_protocol::record::{BatchBuilder, BatchOptions};
 use ottla_protocol::time::{Monotonic, Now};
@@ -88,6 +89,7 @@ impl MetadataWriter {
     /// Stops sending the segment's `DELETE_SEGMENT_STARTED`. A request in flight may still commit it.
     pub fn cancel_deletion(&mut self, segment: Uuid) {
         if self.is_deleting(segment) {
+            reach("the deletion of a remote segment is canceled");
             self.pending.remove(&segment);
         }
     }

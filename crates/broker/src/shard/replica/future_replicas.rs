@@ -226,6 +226,7 @@ impl ReplicaMoves {
 
     /// Requests that the controller assign the replica to the copy's directory.
     fn request_assignment(&mut self, cx: &mut ShardContext, dirs: &LogDirs, id: PartitionId, now: Now) {
+        reach("a move requests its assignment");
         let Some(dir_move) = self.moves.get_mut(&id) else { return };
         dir_move.phase = Phase::Assigning(now.mono + LONG_PAUSE);
         let replicas = vec![(id, dirs.get(dir_move.log_dir).directory_id)];
@@ -283,6 +284,7 @@ impl ReplicaManager {
 
     /// Records a new move of a replica to the log directory at `log_dir`. The caller starts its first step.
     fn begin_move(&mut self, id: PartitionId, log_dir: usize, partition_dir: PathBuf, copy: CopyLog) {
+        reach("a move begins");
         tracing::info!(partition = self.name_of(id), to = %partition_dir.display(), "replica move started");
         let state = match &copy {
             CopyLog::Open(log) => CopyState::of(log),
@@ -893,6 +895,7 @@ impl ReplicaManager {
 
         // Flushes and lookups open files by name.
         if is_flushing || log.has_running_lookup() {
+            reach("the rename of a copy waits for a flush");
             dir_move.wake_at = now.mono + PAUSE;
             return;
         }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::{PartitionRegistration, TopicImage};
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::marks::reach;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{DirectoryId, Offset, PartitionId};
 use ottla_replication::standing::{Evidence, Reason};
@@ -368,6 +369,7 @@ impl ReplicaManager {
     ) -> Option<Partition> {
         let Taken { replica, is_renamed, error } = self.trash.take(cx, self.logs.dirs(), &topic.name, id)?;
         if let Some(error) = error {
+            reach("a restore from the trash fails a directory");
             self.fail_log_dir(cx, replica.log_dir, &error);
         }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::{LeaderRecoveryState, LogCondition, PartitionRegistration, TopicImage};
+use ottla_protocol::marks::reach;
 use ottla_protocol::types::{DirectoryId, PartitionId};
 use ottla_replication::standing::Standing;
 
@@ -165,6 +166,7 @@ impl ReplicaManager {
         }
 
         if !replicas.is_empty() {
+            reach("a replica is quarantined");
             cx.rpc.push(ShardEffect::ToNode(NodeMessage::ReplicasPlaced { replicas }));
         }
     }

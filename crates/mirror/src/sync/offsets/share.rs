@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use anyhow::Context;
 use ottla_coordinator::share_state::StateWrite;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::marks::reach;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};
 
@@ -92,6 +93,7 @@ pub(super) async fn write(
     plan: &Plan,
     local: &ByPartition,
 ) -> anyhow::Result<()> {
+    reach("a mirror writes the state of a share group");
     // A write only adds progress, so a late one undoes nothing. A reset is used only where it is needed: for
     // a new partition, or after a rewind.
     let mut resets = BTreeMap::new();

@@ -10,7 +10,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::queue_headers::{EXPECTED_OFFSET, KEY_UNCHANGED_SINCE};
 
 use super::super::create_topic;
-use super::super::replay::list_offset;
+use super::super::replay::{LATEST, list_offset};
 use super::{Outgoing, Writer, read_rest, wall_ms};
 use crate::client::Client;
 use crate::history::{ClientContext, TopicPartition, Value};
@@ -18,8 +18,6 @@ use crate::kernel::{MS, SECOND};
 
 const TOPIC: &str = "accounts";
 const WRITERS: usize = 3;
-/// The timestamp of ListOffsets for the end of a log.
-const LATEST: i64 = -1;
 
 #[derive(Debug)]
 struct Attempt {

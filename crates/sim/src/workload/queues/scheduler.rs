@@ -29,7 +29,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};
 
 use super::super::auditor::stable_commit;
 use super::super::fetch::{Isolation, Source, fetch_batches};
-use super::super::replay::{EARLIEST, list_offset};
+use super::super::replay::{EARLIEST, LATEST, list_offset};
 use super::super::transactions::Transactional;
 use super::{Outgoing, batch, wall_ms};
 use crate::client::Client;
@@ -226,7 +226,13 @@ impl Host {
         if let Some(end) = end
             && let Ok(Some(data)) = self.fetch(end).await
         {
-            return data.high_watermark <= end.0;
+            if data.high_watermark > end.0 {
+                return false;
+            }
+
+            // A new leader's fetches can show an old high watermark. ListOffsets fails until it is current.
+            let latest = list_offset(&mut self.client, &self.partition, LATEST).await;
+            return latest.is_some_and(|latest| latest <= end.0);
         }
 
         self.context.sim.sleep(POLL_INTERVAL).await;

@@ -1,6 +1,7 @@
 //! A replica of a topic that has come back from the trash (docs/design/storage.md#trash).
 
 use ottla_metadata::image::LogCondition;
+use ottla_protocol::marks::reach;
 use ottla_protocol::role::Leadership;
 use ottla_protocol::types::LeaderEpoch;
 use ottla_storage::log::{Log, LogFence};
@@ -69,6 +70,7 @@ impl Partition {
         }
 
         if was_missing {
+            reach("the last replica in the trash is missing");
             restored.doubt =
                 Some("the last eligible replica was missing when the topic came back from the trash");
         } else if is_damaged {

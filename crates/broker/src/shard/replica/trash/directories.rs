@@ -8,6 +8,7 @@ use std::time::Duration;
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::TopicImage;
 use ottla_metadata::trash::TrashEntry;
+use ottla_protocol::marks::reach;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId, TopicId, TopicPartition};
 use ottla_replication::standing::Standing;
@@ -292,6 +293,7 @@ impl Trash {
 
     /// Schedules another attempt for a replica. It shares the time of those that have failed before it.
     pub fn retry_later(&mut self, id: PartitionId, now: Now) {
+        reach("a move to the trash fails");
         if self.failed.is_empty() {
             self.retry_at = now.mono + RETRY_BACKOFF;
         }
