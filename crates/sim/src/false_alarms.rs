@@ -1,7 +1,7 @@
 //! The check that a broker doubts a log only after a fault that can damage one.
 //!
-//! A false alarm makes an election wait, or prefer another replica. Clients notice that only if a second fault
-//! hits that replica at the same time, which few seeds have.
+//! A false alarm makes an election wait, or prefer another replica. Clients notice that only if a second
+//! fault hits that replica at the same time, which few seeds have.
 
 use ottla_metadata::image::{LogCondition, MetadataImage, PartitionRegistration};
 use ottla_protocol::types::{BrokerId, DirectoryId, PartitionId};
@@ -11,7 +11,7 @@ use crate::machine::broker_id;
 use crate::world::World;
 
 impl World {
-    /// Checks that no node without a loss has cast doubt on a replica between the images `before` and `after`.
+    /// Checks that no node without a loss has cast doubt on a replica between two images.
     pub(crate) fn check_alarms(&self, before: &MetadataImage, after: &MetadataImage, history: &mut History) {
         // In the other profiles, operators and the trash take logs away too.
         if !self.sim.is_small {

@@ -5,8 +5,8 @@
 //! transient: the directory stays online, and its replicas catch up when it recovers
 //! (docs/design/limits.md#stalled-disks).
 //!
-//! A leader with a corrupt range resigns in the same way. If the range keeps all followers out of the ISR, the
-//! leader proposes an empty one, and the controller elects as after a crash.
+//! A leader with a corrupt range resigns in the same way. If the range keeps all followers out of the ISR,
+//! the leader proposes an empty one, and the controller elects as after a crash.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
