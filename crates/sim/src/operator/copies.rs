@@ -9,7 +9,9 @@ use std::path::Path;
 use bytes::Bytes;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::record::batches;
+use ottla_protocol::types::Offset;
 use ottla_storage::checkpoint::read_offsets;
+use ottla_storage::journal::JournalContents;
 use ottla_storage::layout::{HIGH_WATERMARK_CHECKPOINT, ReplicaDirKind, ReplicaDirName};
 
 use super::mistakes::HIDDEN_DIR;
@@ -90,6 +92,20 @@ impl Copies {
             }
         }
     }
+
+    /// Adds the records in a machine's journals to `found`.
+    fn read_journals(&mut self, machine: &Machine, found: &mut Records) {
+        // A read of the disk itself would count as an operation, and could meet a planned fault.
+        let disk = machine.disk.copy(None);
+        for log_dir in LOG_DIRS.map(Path::new) {
+            let Ok(journal) = JournalContents::read(&disk, log_dir) else { continue };
+            for (_, journaled) in journal.logs.iter().filter(|(name, _)| is_covered(name)) {
+                for batch in journaled.batches_in(&(Offset::ZERO..Offset(i64::MAX)), &[]) {
+                    self.read_segment(&batch, i64::MAX, found);
+                }
+            }
+        }
+    }
 }
 
 /// Returns `true` for the directories and the keys of the topics without a retention.
@@ -133,7 +149,18 @@ impl World {
 
     /// Checks that every acknowledged record has a copy, unless the operator has removed all of them.
     pub(crate) fn check_copies(&mut self) {
-        let lost = self.records_without_copy(Replicas::All);
+        let mut lost = self.records_without_copy(Replicas::All);
+
+        // After a power loss, a record may be only in the journal until the next start has replayed it.
+        if !lost.is_empty() {
+            let mut journaled = Records::new();
+            let is_ready = |machine: &Machine| machine.process.as_ref().is_some_and(|it| it.is_ready);
+            for machine in self.machines.iter().filter(|machine| !is_ready(machine)) {
+                self.operator.copies.read_journals(machine, &mut journaled);
+            }
+            lost.retain(|record| !journaled.contains(record));
+        }
+
         if let Some((offset, value)) = lost.first() {
             let detail = format!("{value} at {offset}, and {} others", lost.len() - 1);
             self.context.history().fail("the last copy of a record is never deleted", detail);
