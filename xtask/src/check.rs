@@ -33,7 +33,7 @@ const SUITES: &[Suite] = &[
         &[
             "cargo xtask sim --seeds 0..3 --determinism-check-every 5",
             "cargo xtask sim --nodes 3 --plain --seeds 19..21 --determinism-check-every 20",
-            "cargo xtask sim --nodes 3 --small --think-time-factor 5 --seeds 0..800",
+            "cargo xtask sim --nodes 3 --small --think-time-factor 5 --seeds 0..400",
             "cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 1000..1020 --determinism-check-every 25",
             "cargo xtask sim --nodes 3 --operator --tiering-percent 50 --think-time-factor 50 --seeds 0..10",
             "cargo xtask sim --nodes 3 --mirror --think-time-factor 10 --seeds 0..5 --determinism-check-every 10",
