@@ -46,14 +46,22 @@ const OUTAGES: [Outage; 2] = [
 pub(super) fn findings(cluster: &Snapshot<'_>) -> Vec<Finding> {
     let mut findings: Vec<_> = OUTAGES.iter().flat_map(|rule| rule.findings(cluster)).collect();
 
-    let mut missing = BTreeMap::<BrokerId, Affected>::new();
+    let mut missing = BTreeMap::<BrokerId, (Affected, BTreeSet<BrokerId>)>::new();
     for (topic, partition) in cluster.select(|partition| partition.is_under_replicated()) {
         for id in partition.out_of_sync() {
-            missing.entry(id).or_default().add(Some(topic.name), partition.index);
+            let (affected, lost_leaders) = missing.entry(id).or_default();
+            affected.add(Some(topic.name), partition.index);
+
+            // A running replica cannot catch up with a leader that is down, so that leader is the cause.
+            if cluster.is_up(id) {
+                lost_leaders.extend(partition.leader.filter(|leader| !cluster.is_up(*leader)));
+            }
         }
     }
-    let brokers = missing.iter().take(SUBJECTS_MAX);
-    findings.extend(brokers.map(|(id, affected)| under_replicated(cluster, *id, affected)));
+    for (id, (affected, lost_leaders)) in missing.into_iter().take(SUBJECTS_MAX) {
+        let causes = lost_leaders.into_iter().map(|leader| Subject::Broker(leader.0));
+        findings.push(under_replicated(cluster, id, &affected).involving(causes));
+    }
 
     findings.extend(not_preferred(cluster));
     findings
@@ -232,4 +240,40 @@ fn broker_state(cluster: &Snapshot<'_>, id: BrokerId) -> String {
         Some(BrokerState::Up) => "is running, but its replicas are behind or offline",
     };
     format!("Broker {id} {state}.")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::health::{Broker, Quorum, QuorumStatus, Topic};
+
+    /// Returns the resources that the finding about the follower 2 involves, if its leader 1 has `state`.
+    fn causes_of_lag(state: BrokerState) -> Vec<Subject> {
+        let replicas = [BrokerId(1), BrokerId(2)];
+        let partition = Partition {
+            index: 0,
+            leader: Some(replicas[0]),
+            replicas: &replicas,
+            isr: &replicas[..1],
+            adding: &[],
+            is_reassigning: false,
+            is_recovering: false,
+            configured_min_isr: 1,
+        };
+        let brokers = [state, BrokerState::Up].map(|state| Broker { state, ..Broker::default() });
+        let cluster = Snapshot {
+            brokers: replicas.into_iter().zip(brokers).collect_map(),
+            quorum: Quorum { voters: Vec::new(), status: QuorumStatus::NotChecked },
+            topics: vec![Topic { name: "orders", is_internal: false, partitions: vec![partition] }],
+            has_share_groups: true,
+            is_visible: &|_| true,
+        };
+        findings(&cluster).into_iter().find(|finding| finding.kind == "under_replicated").unwrap().related
+    }
+
+    #[test]
+    fn lag_behind_a_leader_that_is_down_involves_that_leader() {
+        assert_eq!(causes_of_lag(BrokerState::Fenced { has_shut_down: None }), [Subject::Broker(1)]);
+        assert_eq!(causes_of_lag(BrokerState::Up), []);
+    }
 }
