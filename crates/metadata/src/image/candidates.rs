@@ -1,6 +1,8 @@
 //! The replicas whose logs are compared if a partition has no eligible leader, and the rule that chooses one
 //! (docs/design/durability.md#election-by-comparison).
 
+use std::fmt;
+
 use bytes::Bytes;
 use ottla_protocol::messages::Message;
 use ottla_protocol::messages::ottla_candidates::{OttlaCandidate, OttlaCandidates};
@@ -67,6 +69,18 @@ pub struct Candidate {
     pub condition: LogCondition,
     /// The report of the broker's current process.
     pub report: Option<LogReport>,
+}
+
+impl fmt::Display for Candidate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let id = self.id;
+        let Some(report) = self.report else { return write!(f, "broker {id} has not reported") };
+
+        let LogReport { end_offset, last_epoch, .. } = report;
+        let holes = if report.has_holes { ", with a hole" } else { "" };
+        let loss = if self.condition == LogCondition::Lost { ", and has lost synced records" } else { "" };
+        write!(f, "broker {id} ends at offset {end_offset} in leader epoch {last_epoch}{holes}{loss}")
+    }
 }
 
 /// The candidates of a partition. They exist only while its ISR is too small to commit a record, so each had

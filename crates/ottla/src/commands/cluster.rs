@@ -17,6 +17,7 @@ mod rebalance;
 mod remove;
 mod status;
 mod targets;
+mod unclean;
 mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};

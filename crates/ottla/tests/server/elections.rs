@@ -60,6 +60,9 @@ async fn remedy_elects_the_best_log_without_the_missing_broker() {
 
     // Broker 3 is the first online replica, but lacks a record.
     assert_eq!(cluster.json(&format!("{command} --dry-run"))[0]["new_leader"], 5);
+    let preview = "broker 5 ends at offset 2 in leader epoch 0\n  can be lost: any records from offset 2 on; \
+                   brokers that may have them: 4";
+    cluster.shell.prints(&format!("{command} --dry-run"), "", preview).await;
     cluster.run(&format!("{command} --yes"));
     assert_all_records(&cluster, 2).await;
 }
@@ -68,5 +71,13 @@ async fn remedy_elects_the_best_log_without_the_missing_broker() {
 async fn synced_candidate_leads_without_the_last_leader() {
     let mut cluster = after_outage("auto").await;
     cluster.nodes[4].start().await;
+
+    // The election waits for a few seconds, but for no operator.
+    let is_over = |diagnosis: &serde_json::Value| {
+        let text = diagnosis.to_string();
+        assert!(!text.contains("election_waiting"), "{text}");
+        !text.contains("no leader in 1 partition of topic orders")
+    };
+    cluster.wait_for("diagnose", is_over).await;
     assert_all_records(&cluster, 2).await;
 }

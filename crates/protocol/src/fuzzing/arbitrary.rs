@@ -609,6 +609,7 @@ impl Arbitrary for messages::describe_topic_partitions_response::DescribeTopicPa
             last_known_elr: random.bool().then(|| random.list(Random::i32)),
             offline_replicas: random.list(Random::i32),
             ottla_best_candidate: if random.bool() { random.i32() } else { -1 },
+            ottla_candidates: if random.bool() { random.bytes() } else { Bytes::new() },
         }
     }
 }

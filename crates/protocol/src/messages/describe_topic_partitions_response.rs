@@ -4,6 +4,8 @@
 
 use std::ops::RangeInclusive;
 
+use bytes::Bytes;
+
 use crate::api::ApiKey;
 use crate::message::{self, Message, Response};
 use crate::types::Uuid;
@@ -134,6 +136,8 @@ pub struct DescribeTopicPartitionsResponsePartition {
     pub offline_replicas: Vec<i32>,
     /// `OttlaBestCandidate`, tag 10000, default -1.
     pub ottla_best_candidate: i32,
+    /// `OttlaCandidates`, tag 10001.
+    pub ottla_candidates: Bytes,
 }
 
 impl Default for DescribeTopicPartitionsResponsePartition {
@@ -149,6 +153,7 @@ impl Default for DescribeTopicPartitionsResponsePartition {
             last_known_elr: None,
             offline_replicas: Vec::new(),
             ottla_best_candidate: -1,
+            ottla_candidates: Bytes::new(),
         }
     }
 }
@@ -166,11 +171,13 @@ impl DescribeTopicPartitionsResponsePartition {
             last_known_elr: reader.nullable_i32_array()?,
             offline_replicas: reader.i32_array()?,
             ottla_best_candidate: -1,
+            ottla_candidates: Bytes::new(),
         };
         for _ in 0..reader.tagged_field_count()? {
             let field = reader.tagged_field()?;
             match field.tag {
                 10000 => this.ottla_best_candidate = reader.i32()?,
+                10001 => this.ottla_candidates = reader.bytes()?,
                 _ => reader.skip_tagged_field(&field),
             }
             reader.end_tagged_field(&field)?;
@@ -189,10 +196,16 @@ impl DescribeTopicPartitionsResponsePartition {
         writer.nullable_i32_array(self.last_known_elr.as_deref());
         writer.i32_array(&self.offline_replicas);
         let has_ottla_best_candidate = self.ottla_best_candidate != -1;
-        writer.unsigned_varint(u32::from(has_ottla_best_candidate));
+        let has_ottla_candidates = !self.ottla_candidates.is_empty();
+        writer.unsigned_varint(u32::from(has_ottla_best_candidate) + u32::from(has_ottla_candidates));
         if has_ottla_best_candidate {
             let start = writer.begin_tagged_field(10000);
             writer.i32(self.ottla_best_candidate);
+            writer.end_tagged_field(start);
+        }
+        if has_ottla_candidates {
+            let start = writer.begin_tagged_field(10001);
+            writer.bytes(&self.ottla_candidates);
             writer.end_tagged_field(start);
         }
     }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use ottla_metadata::image::{MetadataImage, TopicImage};
 use ottla_metadata::topic_name;
 use ottla_protocol::collect::CollectTree;
@@ -165,6 +166,11 @@ impl Page<'_> {
                     .best_reported(&can_lead)
                     .unwrap_or(BrokerId::NONE)
                     .0,
+                ottla_candidates: if partition.compares_logs() {
+                    partition.candidates.to_field()
+                } else {
+                    Bytes::new()
+                },
             });
         }
 

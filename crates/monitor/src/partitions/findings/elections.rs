@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_metadata::image::{Candidate, LogCondition, PartitionRegistration};
+use ottla_metadata::image::{Candidate, PartitionRegistration};
 use ottla_protocol::types::BrokerId;
 use ottla_reports::format::{ids, shell_word};
 use ottla_reports::health::affected::Affected;
@@ -30,7 +30,7 @@ pub(super) fn finding(node: BrokerId, viewer: &Viewer<'_>) -> Option<Finding> {
             affected.add(Some(&topic.name), *index);
             awaited.extend(silent_replicas(partition));
             if reports.len() < SHOWN_MAX {
-                let lines: Vec<_> = partition.candidates.members.iter().map(describe).collect();
+                let lines: Vec<_> = partition.candidates.members.iter().map(Candidate::to_string).collect();
                 let cause = if partition.candidates.was_synced {
                     ""
                 } else {
@@ -60,8 +60,8 @@ pub(super) fn finding(node: BrokerId, viewer: &Viewer<'_>) -> Option<Finding> {
             .collect(),
         remedy: format!(
             "Start those brokers, or repair their disks. If they are lost for good, elect another replica with \
-             `ottla cluster elect-leaders --unclean --topic {topic}`. With `--dry-run` it shows the winner. Records \
-             beyond the end of its log are lost."
+             `ottla cluster elect-leaders --unclean --topic {topic}`. With `--dry-run` it shows the winner, and what \
+             can be lost."
         ),
         record: None,
         related: awaited.iter().map(|id| Subject::Broker(id.0)).collect(),
@@ -80,15 +80,4 @@ fn is_waiting_on(node: BrokerId, partition: &PartitionRegistration) -> bool {
 fn silent_replicas(partition: &PartitionRegistration) -> impl Iterator<Item = BrokerId> {
     let silent = partition.candidates.members.iter().filter(|candidate| candidate.report.is_none());
     partition.elr.iter().copied().chain(silent.map(|candidate| candidate.id))
-}
-
-fn describe(&Candidate { id, condition, report }: &Candidate) -> String {
-    let Some(report) = report else { return format!("broker {id} has not reported") };
-
-    let holes = if report.has_holes { ", with a hole" } else { "" };
-    let loss = if condition == LogCondition::Lost { ", and has lost synced records" } else { "" };
-    format!(
-        "broker {id} ends at offset {} in leader epoch {}{holes}{loss}",
-        report.end_offset, report.last_epoch
-    )
 }

@@ -4,22 +4,16 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use anyhow::bail;
 use ottla_balancer::planner::Move;
 use ottla_client::{Admin, ElectionType, Topic, TopicPartition};
-use ottla_client::{Error, RequestError};
 use ottla_protocol::collect::CollectTree;
-use ottla_protocol::messages::describe_topic_partitions_request::{
-    Cursor, DescribeTopicPartitionsRequest, TopicRequest,
-};
 use ottla_protocol::types::BrokerId;
 use ottla_reports::format::{ids, plural};
 use serde_json::json;
 
-use super::{ClusterAdmin, find_partition, topic_options, wait_for_metadata};
+use super::{ClusterAdmin, find_partition, unclean, wait_for_metadata};
 use crate::cli::ElectionOptions;
-use crate::commands::broker::optional_bytes;
-use crate::commands::broker::status::{self, BrokerStatus};
+use crate::commands::broker::status;
 use crate::commands::output::{print_json, print_table, table};
 
 /// The new leader of each partition, or the reason that it has none.
@@ -45,22 +39,24 @@ impl ClusterAdmin {
             }
         }
 
-        let mut best = BTreeMap::new();
+        let comparisons =
+            if options.unclean { unclean::comparisons(&self.admin, &plan).await? } else { BTreeMap::new() };
+        let predict = |step: &Move| {
+            let best = comparisons.get(&step.partition).and_then(|comparison| comparison.best);
+            (step.partition.clone(), best.map_or_else(|| predict(election_type, step, &topics), Ok))
+        };
+        let mut results: Elected = plan.iter().map(predict).collect_map();
+
         if options.unclean {
-            if !plan.is_empty() {
-                best = best_candidates(&self.admin, &plan).await?;
-                print_candidates(&plan, &topics, &status::of_cluster(&self.admin).await?);
+            if is_election_needed {
+                let brokers = status::of_cluster(&self.admin).await?;
+                unclean::print_preview(&plan, &topics, &brokers, &comparisons, &results);
             }
-            confirm_unclean(&plan, options)?;
+            unclean::confirm(&plan, options)?;
         }
 
         // A dry run reports the predictions. A real run requests only the elections that can succeed, and
         // replaces their predictions with the results.
-        let predict = |step: &Move| {
-            let reported = best.get(&step.partition).copied();
-            (step.partition.clone(), reported.map_or_else(|| predict(election_type, step, &topics), Ok))
-        };
-        let mut results: Elected = plan.iter().map(predict).collect_map();
         if !mode.is_dry_run {
             let possible = results.iter().filter(|(_, result)| result.is_ok());
             let possible: Vec<_> = possible.map(|(partition, _)| partition.clone()).collect();
@@ -168,34 +164,6 @@ fn is_elected(election_type: ElectionType, leader: Option<BrokerId>, replicas: &
     leader.is_some() && (election_type == ElectionType::Unclean || leader.as_ref() == replicas.first())
 }
 
-/// Returns the partitions of `plan` whose replicas have reported their logs, each with the replica that an
-/// unclean election takes.
-async fn best_candidates(admin: &Admin, plan: &[Move]) -> anyhow::Result<BTreeMap<TopicPartition, BrokerId>> {
-    let names = plan.iter().map(|step| step.partition.topic.to_string()).collect_set();
-    let topics = names.into_iter().map(|name| TopicRequest { name }).collect();
-    let mut request = DescribeTopicPartitionsRequest { topics, ..Default::default() };
-
-    let mut best = BTreeMap::new();
-    loop {
-        let response = match admin.client().send_to_any(&request).await {
-            // A Kafka without this API has no reports either.
-            Err(Error::Request(RequestError::UnsupportedVersion { .. })) => return Ok(best),
-            response => response?,
-        };
-
-        for topic in response.topics {
-            let name = topic.name.unwrap_or_default();
-            for partition in topic.partitions.iter().filter(|partition| partition.ottla_best_candidate >= 0) {
-                let key = TopicPartition::new(name.as_str(), partition.partition_index);
-                best.insert(key, BrokerId(partition.ottla_best_candidate));
-            }
-        }
-
-        let Some(next) = response.next_cursor else { return Ok(best) };
-        request.cursor = Some(Cursor { topic_name: next.topic_name, partition_index: next.partition_index });
-    }
-}
-
 /// Returns the replica that the controller would elect without reports, or the reason that there is none with
 /// its remedy.
 fn predict(election_type: ElectionType, step: &Move, topics: &[Arc<Topic>]) -> Result<BrokerId, String> {
@@ -219,51 +187,6 @@ fn predict(election_type: ElectionType, step: &Move, topics: &[Arc<Topic>]) -> R
 }
 
 /// Returns `true` if the broker is running, and the directory of its replica is neither offline nor lost.
-fn is_online(topics: &[Arc<Topic>], partition: &TopicPartition, id: BrokerId) -> bool {
+pub(super) fn is_online(topics: &[Arc<Topic>], partition: &TopicPartition, id: BrokerId) -> bool {
     find_partition(topics, partition).is_some_and(|found| !found.offline_replicas.contains(&id))
-}
-
-/// Prints the replicas of each partition in the order of its assignment, with their sizes.
-fn print_candidates(plan: &[Move], topics: &[Arc<Topic>], brokers: &[BrokerStatus]) {
-    let mut sizes = BTreeMap::new();
-    for broker in brokers {
-        let replicas =
-            broker.dirs.iter().flatten().flat_map(|dir| &dir.replicas).filter(|replica| !replica.is_future);
-        sizes.extend(replicas.map(|replica| ((broker.id, &replica.partition), replica.size_bytes)));
-    }
-
-    for Move { partition, to, .. } in plan {
-        let describe = |id: &BrokerId| {
-            if is_online(topics, partition, *id) {
-                format!("broker {id} ({})", optional_bytes(sizes.get(&(*id, partition)).copied()))
-            } else {
-                format!("broker {id} (offline)")
-            }
-        };
-        eprintln!("candidates for {partition}: {}", to.iter().map(describe).collect::<Vec<_>>().join(", "));
-    }
-}
-
-/// Warns of the loss of records. Errors: no topic is named, or the user cancels.
-fn confirm_unclean(plan: &[Move], options: &ElectionOptions) -> anyhow::Result<()> {
-    let partitions = || plan.iter().map(|step| &step.partition);
-    if options.topic.is_empty() && !options.confirmation.mode.is_dry_run {
-        let named = if plan.is_empty() { "--topic TOPIC".to_owned() } else { topic_options(partitions()) };
-        bail!(
-            "an unclean election loses records, so it needs the names of the topics (offline partitions: \
-             {})\n  Run `ottla cluster elect-leaders --unclean {named}`.",
-            plan.len()
-        );
-    }
-
-    if plan.is_empty() {
-        return Ok(());
-    }
-
-    eprintln!(
-        "warning: an unclean election loses every record that the new leader lacks, even acknowledged ones, \
-         and reuses their offsets.\n  If a broker with an in-sync replica can still be started, start it \
-         instead. `ottla diagnose` shows where the logs end. To exclude a replica, stop its broker."
-    );
-    options.confirmation.confirm(&format!("Elect leaders for {}?", plural(plan.len(), "offline partition")))
 }
