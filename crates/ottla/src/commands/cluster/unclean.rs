@@ -21,7 +21,7 @@ use crate::cli::ElectionOptions;
 use crate::commands::broker::optional_bytes;
 use crate::commands::broker::status::BrokerStatus;
 
-/// What the controller knows about the logs of an offline partition.
+/// The ELR and the log reports of an offline partition.
 #[derive(Default)]
 pub(super) struct Comparison {
     /// The replica that an unclean election takes because of its report.
