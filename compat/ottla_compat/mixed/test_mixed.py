@@ -150,22 +150,31 @@ class Case:
                 50,
             )
             self.check(f"transactions of t-{number} commit", "500 records sent" in output, output)
-        output = self.consume(TRANSACTIONS, "--from-beginning", "--isolation-level", "read_committed")
+        output = self.consume(TRANSACTIONS, "auditors", 1500, "--isolation-level", "read_committed")
         self.check("their records are present once", len(output) == 1500, len(output))
 
-    def consume(self, topic, *arguments):
-        """Returns the lines that a console consumer prints until it times out."""
-        line = [
-            "--bootstrap-server",
-            self.members.addresses,
-            *self.members.tool_options(),
-            "--topic",
-            topic,
-            "--timeout-ms",
-            6000,
-            *arguments,
-        ]
-        return self.tools.call(TOOLS["consume"], *line, timeout_ms=90_000)["stdout"].split()
+    def consume(self, topic, group, expected, *arguments):
+        """Returns the records that `group` has not read yet, which should be `expected` in number.
+
+        The console consumer's timeout includes the time to join the group, so silence alone does not show
+        that a topic has no more records. The first consumer stops at the expected number. The second reads
+        any surplus.
+        """
+        line = ["--bootstrap-server", self.members.addresses, *self.members.tool_options()]
+        line += ["--topic", topic, "--group", group, "--from-beginning", *arguments]
+
+        def read(*limits):
+            return self.tools.call(TOOLS["consume"], *line, *limits, timeout_ms=90_000)
+
+        start = time.monotonic()
+        first = read("--max-messages", expected, "--timeout-ms", 40_000)
+        records = first["stdout"].split()
+        self.check(
+            f"{group} reads {expected} records in {time.monotonic() - start:.1f} s",
+            len(records) == expected,
+            first["stderr"],
+        )
+        return records + read("--timeout-ms", 6000)["stdout"].split()
 
     def under_load(self, what, act):
         """Calls `act` while a producer writes with acks=all. Every record must be acknowledged."""
@@ -254,7 +263,7 @@ class Case:
 
     def follow_group(self):
         """Checks that the group resumes from its committed offsets, on whichever broker coordinates it."""
-        self.read += self.consume(LOAD, "--group", GROUP, "--command-property", "auto.offset.reset=earliest")
+        self.read += self.consume(LOAD, GROUP, len(self.sent - set(self.read)))
         missing, doubled = len(self.sent - set(self.read)), len(self.read) - len(set(self.read))
         self.check(
             "the group has read every acknowledged record once",
@@ -297,7 +306,7 @@ class Case:
             )
         output = self.tool("reassign", "--reassignment-json-file", plan, "--verify")
         self.check("it finds every move complete", output.count("is completed") == 6, output)
-        read = self.consume(MOVED, "--from-beginning")
+        read = self.consume(MOVED, "movers", 3000)
         self.check("no record was lost", len(read) == 3000, len(read))
 
     def compare(self):
