@@ -248,7 +248,7 @@ impl Controller {
         if has_bug(Bug::TrustUncleanReplicas) {
             return Vec::new();
         }
-        let is_candidate = |partition: &PartitionRegistration| partition.candidates.get(id).is_some();
+        let is_compared = |partition: &PartitionRegistration| partition.candidates.lists(id);
         let restart = BrokerTransition { restarted: Some(id), ..Default::default() };
 
         // This applies even if ELR is disabled, because an ELR from before that can still elect a leader.
@@ -257,12 +257,12 @@ impl Controller {
             let is_rolled_back = last_stop == LastStop::RolledBack;
             let transition = BrokerTransition { unclean_shutdown: Some(id), is_rolled_back, ..restart };
             return self.leader_and_isr_updates(transition, |_, partition| {
-                partition.isr.contains(&id) || partition.elr.contains(&id) || is_candidate(partition)
+                partition.isr.contains(&id) || partition.elr.contains(&id) || is_compared(partition)
             });
         }
         let transition = BrokerTransition { removed: Some(id), ..restart };
         self.leader_and_isr_updates(transition, |_, partition| {
-            partition.isr.contains(&id) || is_candidate(partition)
+            partition.isr.contains(&id) || is_compared(partition)
         })
     }
 
@@ -514,9 +514,7 @@ impl Controller {
         let transition =
             BrokerTransition { unclean_shutdown: Some(id), unregistered: Some(id), ..Default::default() };
         let mut records = self.leader_and_isr_updates(transition, |_, partition| {
-            partition.isr.contains(&id)
-                || partition.elr.contains(&id)
-                || partition.candidates.get(id).is_some()
+            partition.isr.contains(&id) || partition.elr.contains(&id) || partition.candidates.lists(id)
         });
 
         records.extend(self.forget_broker(broker));

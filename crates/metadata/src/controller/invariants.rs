@@ -67,10 +67,14 @@ fn assert_valid(partition: &PartitionRegistration) {
         is_set(elr) && elr.iter().all(|id| !isr.contains(id)),
         "the ELR is outside the ISR: {partition:?}"
     );
-    let candidates: Vec<_> = partition.candidates.members.iter().map(|candidate| candidate.id).collect();
+    let candidates: Vec<_> = partition.candidates.with_others().map(|candidate| candidate.id).collect();
     assert!(
         are_replicas(&candidates) && candidates.iter().all(|id| !isr.contains(id) && !elr.contains(id)),
         "the candidates are replicas outside the ISR and the ELR: {partition:?}"
+    );
+    assert!(
+        isr.is_empty() || partition.candidates.others.is_empty(),
+        "a leader voids the reports: {partition:?}"
     );
     assert!(
         are_replicas(adding_replicas) && are_replicas(removing_replicas),

@@ -298,12 +298,22 @@ impl Controller {
             let condition = frozen.candidates.get(id).map_or(LogCondition::Intact, |known| known.condition);
             Candidate { id, condition, report: None }
         });
-        before.candidates = Candidates { members: members.collect(), was_synced: false };
+        before.candidates = Candidates { members: members.collect(), ..Default::default() };
         before.isr.retain(is_eligible);
         before.elr.retain(is_eligible);
         if !before.isr.contains(&before.leader) {
             before.leader = BrokerId::NONE;
         }
+
+        // If no replica is eligible, or none stays so, the partition waits for its last leader. The election
+        // must know that one already, because nothing repeats it for a broker that is online.
+        let remember_last_leader = |partition: &mut PartitionRegistration| {
+            if partition.isr.is_empty() && partition.last_known_elr.is_empty() {
+                let mut ids = [&frozen.leader].into_iter().chain(&frozen.isr).chain(&frozen.elr).copied();
+                partition.last_known_elr.extend(ids.find(|id| cluster.broker(*id).is_some()));
+            }
+        };
+        remember_last_leader(&mut before);
 
         let can_lead = |id: BrokerId| cluster.is_active(id) && self.has_online_replica(frozen, id);
         let mut change = self.partition_change(entry.topic.id, index, &before, min_isr, &can_lead);
@@ -330,11 +340,7 @@ impl Controller {
             after.isr.truncate(1);
         }
 
-        // If no replica is eligible, or none stays so, the partition waits for its last leader.
-        if after.isr.is_empty() && after.last_known_elr.is_empty() {
-            let mut candidates = [&frozen.leader].into_iter().chain(&frozen.isr).chain(&frozen.elr).copied();
-            after.last_known_elr.extend(candidates.find(|id| cluster.broker(*id).is_some()));
-        }
+        remember_last_leader(&mut after);
         after
     }
 }

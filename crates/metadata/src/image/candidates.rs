@@ -60,7 +60,18 @@ pub struct LogReport {
     pub has_holes: bool,
 }
 
-/// A replica that has left the ISR or the ELR only because it may have lost records.
+impl LogReport {
+    /// Returns `true` if this log has committed records beyond the end of `other`.
+    ///
+    /// A log from before an unclean election can have a higher high watermark too, but has an older epoch.
+    #[must_use]
+    pub fn has_more_committed_than(&self, other: &Self) -> bool {
+        self.high_watermark.min(self.end_offset) > other.end_offset && self.last_epoch >= other.last_epoch
+    }
+}
+
+/// A replica that has left the ISR or the ELR only because it may have lost records, or one of
+/// [`Candidates::others`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Candidate {
     /// Its broker.
@@ -89,6 +100,9 @@ impl fmt::Display for Candidate {
 pub struct Candidates {
     /// The candidates, in the order of the partition's replicas.
     pub members: Vec<Candidate>,
+    /// The replicas that had left the ISR earlier, and have reported. They may lack committed records, but
+    /// can prove that a candidate does.
+    pub others: Vec<Candidate>,
     /// `true` if every in-sync replica synced a record before it was committed.
     pub was_synced: bool,
 }
@@ -96,13 +110,13 @@ pub struct Candidates {
 /// The position of a log in the comparison. A higher one has every committed record of a lower one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    /// `false` if another candidate knows of committed records beyond the end of this log.
+    /// `false` if another replica knows of committed records beyond the end of this log.
     reaches_high_watermark: bool,
     last_epoch: LeaderEpoch,
     end_offset: Offset,
 }
 
-/// A candidate that has reported.
+/// A log that takes part in the comparison.
 #[derive(Clone, Copy)]
 struct Ranked {
     id: BrokerId,
@@ -122,6 +136,23 @@ impl Candidates {
     #[must_use]
     pub fn get(&self, id: BrokerId) -> Option<&Candidate> {
         self.members.iter().find(|candidate| candidate.id == id)
+    }
+
+    /// Returns the candidates, and then [`Self::others`].
+    pub fn with_others(&self) -> impl Iterator<Item = &Candidate> {
+        self.members.iter().chain(&self.others)
+    }
+
+    /// Returns `true` if the replica on the broker `id` is a candidate, or has reported.
+    #[must_use]
+    pub fn lists(&self, id: BrokerId) -> bool {
+        self.with_others().any(|replica| replica.id == id)
+    }
+
+    /// Returns the report of the replica on the broker `id`, which need not be a candidate.
+    #[must_use]
+    pub fn report_of(&self, id: BrokerId) -> Option<LogReport> {
+        self.with_others().find(|replica| replica.id == id)?.report
     }
 
     /// Returns `true` if a partition with an empty ISR, `elr` and `last_known_elr` has logs to compare. It
@@ -190,13 +221,25 @@ impl Candidates {
         if available().any(has_records) { best(available()) } else { None }
     }
 
+    /// Returns the candidates that have reported, and any other replica that has more committed records than
+    /// each of them.
     fn ranked(&self) -> impl DoubleEndedIterator<Item = Ranked> {
-        let reports = self.members.iter().filter_map(|candidate| candidate.report);
-        let high_watermark = reports.map(|report| report.high_watermark).max().unwrap_or(Offset::ZERO);
+        let reports = || self.members.iter().filter_map(|candidate| candidate.report);
+        let high_watermark = reports().map(|report| report.high_watermark).max();
 
-        self.members.iter().filter_map(move |&Candidate { id, condition, report }| {
-            let LogReport { last_epoch, end_offset, has_holes, .. } = report?;
-            let rank = Rank { reaches_high_watermark: end_offset >= high_watermark, last_epoch, end_offset };
+        // Such a replica has missed the last commits, so it never counts as complete.
+        let others = self.others.iter().filter_map(move |other| {
+            let own = other.report?;
+            let has_most = reports().all(|report| own.has_more_committed_than(&report));
+            has_most.then(|| Candidate { condition: other.condition.max(LogCondition::Unverified), ..*other })
+        });
+
+        self.members.iter().copied().chain(others).filter_map(move |Candidate { id, condition, report }| {
+            let own @ LogReport { last_epoch, end_offset, has_holes, .. } = report?;
+            let mut others = self.others.iter().filter_map(|other| other.report);
+            let reaches_high_watermark =
+                end_offset >= high_watermark? && !others.any(|other| other.has_more_committed_than(&own));
+            let rank = Rank { reaches_high_watermark, last_epoch, end_offset };
             Some(Ranked { id, condition, rank, has_holes })
         })
     }
@@ -221,13 +264,15 @@ impl Candidates {
             }
         };
         let members = self.members.iter().map(member).collect();
-        OttlaCandidates { members, was_synced: self.was_synced }.to_vec(0).into()
+        let others = self.others.iter().map(member).collect();
+        OttlaCandidates { members, others, was_synced: self.was_synced }.to_vec(0).into()
     }
 
     /// Reads the result of [`Self::to_field`]. Anything else means no candidates, as in a record of Kafka.
     #[must_use]
     pub fn from_field(field: &[u8]) -> Self {
-        let Ok(OttlaCandidates { members, was_synced }) = OttlaCandidates::from_bytes(field, 0) else {
+        let Ok(OttlaCandidates { members, others, was_synced }) = OttlaCandidates::from_bytes(field, 0)
+        else {
             return Self::default();
         };
 
@@ -241,7 +286,8 @@ impl Candidates {
                 has_holes: member.has_holes,
             }),
         };
-        Self { members: members.iter().map(member).collect(), was_synced }
+        let [members, others] = [members, others].map(|list| list.iter().map(member).collect());
+        Self { members, others, was_synced }
     }
 }
 

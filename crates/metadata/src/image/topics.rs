@@ -128,10 +128,13 @@ impl PartitionRegistration {
         self.isr.is_empty() && self.candidates.need_comparison(&self.elr, &self.last_known_elr)
     }
 
-    /// Returns `true` if the election waits for the broker `id` to report its log.
+    /// Returns `true` if the broker `id` should report its log. The election waits only for the candidates.
     #[must_use]
     pub fn awaits_report_of(&self, id: BrokerId) -> bool {
-        self.compares_logs() && self.candidates.get(id).is_some_and(|candidate| candidate.report.is_none())
+        self.compares_logs()
+            && self.replicas.contains(&id)
+            && !self.elr.contains(&id)
+            && self.candidates.report_of(id).is_none()
     }
 
     /// Returns `true` if the replica `id` may have the only copy of committed records.

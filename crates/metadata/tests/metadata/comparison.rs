@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ottla_metadata::controller::{AllowAll, Controller};
-use ottla_metadata::features::{OTTLA_VERSION, OTTLA_VERSION_LOG_REPORTS, SYNCED_COPIES};
+use ottla_metadata::features::{MetadataVersion, OTTLA_VERSION, OTTLA_VERSION_LOG_REPORTS, SYNCED_COPIES};
 use ottla_metadata::image::{ConfigResource, LeaderRecoveryState, LogCondition, PartitionRegistration};
 use ottla_metadata::testkit::{Scenario, assigned, with_configs};
 use ottla_protocol::error::ErrorCode;
@@ -19,6 +19,7 @@ use ottla_protocol::messages::unregister_broker_request::UnregisterBrokerRequest
 use ottla_protocol::types::{BrokerId, DirectoryId, Uuid};
 
 use crate::protection::alter_as;
+use crate::trash::{TRASH_ON, restore_as, trash_as};
 
 pub const TOPIC: &str = "orders";
 
@@ -32,7 +33,8 @@ pub struct Cluster {
 
 impl Cluster {
     pub fn new(durability: &str, level: i16) -> Self {
-        let mut cluster = Self { scenario: Scenario::new(&[]), level };
+        let mut cluster =
+            Self { scenario: Scenario::with_config(&[], MetadataVersion::DEFAULT, TRASH_ON), level };
         (1..=3).for_each(|id| cluster.start(id));
 
         let configs = [("min.insync.replicas", Some("2")), ("ack.durability", Some(durability))];
@@ -338,6 +340,45 @@ fn synced_candidate_gives_the_others_a_short_time_because_its_disk_may_be_a_snap
     assert_eq!(cluster.leader(), 1);
 }
 
+/// The synced candidate 2 ends at offset 10 in epoch 1. Broker 3, which is no candidate, ends at 110.
+fn with_report_of_another(last_epoch: i32, high_watermark: i64) -> Cluster {
+    let mut cluster = Cluster::after_outage("auto");
+    [2, 3].into_iter().for_each(|id| cluster.start(id));
+    cluster.report_with(3, last_epoch, 110, |log| log.ottla_high_watermark = high_watermark);
+    cluster.report(2, 1, 10);
+    cluster.advance(11, &[2, 3]);
+    cluster
+}
+
+#[test]
+fn candidate_does_not_lead_alone_if_another_replica_has_more_committed_records() {
+    let mut cluster = with_report_of_another(1, 11);
+    assert_eq!(cluster.leader(), -1);
+    assert_eq!(cluster.partition().candidates.best_reported(&|_| true), Some(BrokerId(3)));
+
+    let mut rolled_back = cluster.clone();
+    rolled_back.start(1);
+    rolled_back.report(1, 1, 10);
+    assert_eq!(rolled_back.leader(), 3);
+
+    cluster.start(1);
+    cluster.report(1, 1, 100);
+    assert_eq!(cluster.leader(), 1, "the longer log of broker 3 may lack committed records");
+}
+
+#[test]
+fn uncommitted_or_discarded_records_of_another_replica_delay_no_election() {
+    assert_eq!(with_report_of_another(2, 10).leader(), 2);
+    assert_eq!(with_report_of_another(0, 110).leader(), 2);
+}
+
+#[test]
+fn report_of_another_replica_is_void_after_its_restart() {
+    let mut cluster = with_report_of_another(1, 11);
+    cluster.start_with(3, cluster.broker_epoch(3));
+    assert!(cluster.partition().awaits_report_of(BrokerId(3)));
+}
+
 #[test]
 fn member_of_the_elr_can_still_lead_after_a_synced_candidate_has_passed_it() {
     let mut cluster = Cluster::after_outage("auto");
@@ -477,4 +518,21 @@ fn kafkas_rule_applies_with_a_broker_or_a_controller_that_knows_no_reports() {
         PartitionChangeRecord { partition_id: 0, topic_id: cluster.topic_id(), ..Default::default() };
     cluster.scenario.append(&[foreign.into()]);
     assert!(!cluster.partition().compares_logs());
+}
+
+/// Seed 11400155: a sole candidate needs no comparison, so the restore itself must elect it.
+#[test]
+fn restored_partition_gets_a_leader_after_a_crash_of_all_brokers() {
+    for (isr_size_min, fenced_count) in [1, 2].into_iter().flat_map(|min| (0..=3).map(move |it| (min, it))) {
+        let mut cluster = Cluster::new("auto", OTTLA_VERSION_LOG_REPORTS);
+        cluster.alter(&format!("min.insync.replicas={isr_size_min}"));
+        (1..=fenced_count).for_each(|id| cluster.fence(id));
+
+        let topic = trash_as(&mut cluster.scenario, &AllowAll, TOPIC);
+        (1..=3).for_each(|id| cluster.start(id));
+        assert_eq!(restore_as(&mut cluster.scenario, &AllowAll, TOPIC, &[topic]), ErrorCode::NONE);
+
+        (1..=3).for_each(|id| cluster.report(id, 0, 10));
+        assert!(cluster.partition().has_leader(), "{:?}", cluster.partition());
+    }
 }

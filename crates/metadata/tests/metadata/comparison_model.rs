@@ -43,6 +43,7 @@ enum Request {
         broker: usize,
         last_epoch: i32,
         end_offset: usize,
+        high_watermark: usize,
     },
     JoinIsr(usize),
     /// The time for which the controller waits for reports passes.
@@ -91,8 +92,10 @@ impl Controllers {
         match request {
             Request::Fence(broker) => cluster.fence(id(broker).0),
             Request::Start(broker) => cluster.start(id(broker).0),
-            Request::Report { broker, last_epoch, end_offset } => {
-                cluster.report(id(broker).0, last_epoch, end_offset.try_into().unwrap());
+            Request::Report { broker, last_epoch, end_offset, high_watermark } => {
+                cluster.report_with(id(broker).0, last_epoch, end_offset.try_into().unwrap(), |log| {
+                    log.ottla_high_watermark = high_watermark.try_into().unwrap();
+                });
             }
             Request::JoinIsr(broker) => join_isr(&mut cluster, id(broker)),
             Request::Wait => {
@@ -196,7 +199,13 @@ impl Model for Replicas {
 
             if partition.awaits_report_of(id(broker)) {
                 let last_epoch = log.last().copied().unwrap_or(-1);
-                actions.push(Action::Send(Request::Report { broker, last_epoch, end_offset: log.len() }));
+
+                // The candidates must be ranked without a high watermark. That of another replica is as high
+                // as it can be, because only a high one has an effect.
+                let is_candidate = partition.candidates.get(id(broker)).is_some();
+                let high_watermark = if is_candidate { 0 } else { shared_length(log, &state.committed) };
+                let report = Request::Report { broker, last_epoch, end_offset: log.len(), high_watermark };
+                actions.push(Action::Send(report));
             }
 
             match leader {
@@ -265,7 +274,10 @@ impl Model for Replicas {
             }),
             Property::<Self>::always("running brokers that have reported have a leader", |model, state| {
                 let partition = model.partition(state);
-                let is_awaited = |broker| state.is_down[broker] || partition.awaits_report_of(id(broker));
+                let is_awaited = |broker: usize| {
+                    let candidate = partition.candidates.get(id(broker));
+                    state.is_down[broker] || candidate.is_some_and(|it| it.report.is_none())
+                };
                 partition.has_leader() || (0..3).any(is_awaited)
             }),
         ]

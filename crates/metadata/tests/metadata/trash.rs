@@ -21,7 +21,8 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId, TopicId, Uuid};
 use super::partitions::disable_elr;
 use super::protection::{alter_as, ottla_cluster};
 
-const TRASH_ON: &str = "ottla.trash.retention.ms=1000\nottla.trash.partitions.max=10\nmin.insync.replicas=2";
+pub const TRASH_ON: &str =
+    "ottla.trash.retention.ms=1000\nottla.trash.partitions.max=10\nmin.insync.replicas=2";
 
 /// A user who has all rights on topics, and none on the cluster.
 struct Tenant(&'static str);
@@ -52,13 +53,18 @@ fn delete_as(scenario: &mut Scenario, access: &dyn TopicAccess, name: &str) -> E
 }
 
 /// Deletes a topic as `access`, and returns its id.
-fn trash_as(scenario: &mut Scenario, access: &dyn TopicAccess, name: &str) -> TopicId {
+pub fn trash_as(scenario: &mut Scenario, access: &dyn TopicAccess, name: &str) -> TopicId {
     let id = id_of(scenario, name);
     assert_eq!(delete_as(scenario, access, name), ErrorCode::NONE);
     id
 }
 
-fn restore_as(scenario: &mut Scenario, access: &dyn TopicAccess, name: &str, ids: &[TopicId]) -> ErrorCode {
+pub fn restore_as(
+    scenario: &mut Scenario,
+    access: &dyn TopicAccess,
+    name: &str,
+    ids: &[TopicId],
+) -> ErrorCode {
     let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
     let configs: Vec<_> =
         [RESTORE_KEY, REPLACE_KEY].into_iter().zip(ids.iter().map(|id| Some(&**id))).collect();

@@ -1,6 +1,7 @@
 //! The election by comparison, with real processes (docs/design/durability.md#election-by-comparison).
 
 use std::fs;
+use std::path::{Path, PathBuf};
 
 use rustix::process::Signal;
 
@@ -60,8 +61,8 @@ async fn remedy_elects_the_best_log_without_the_missing_broker() {
 
     // Broker 3 is the first online replica, but lacks a record.
     assert_eq!(cluster.json(&format!("{command} --dry-run"))[0]["new_leader"], 5);
-    let preview = "broker 5 ends at offset 2 in leader epoch 0\n  can be lost: any records from offset 2 on; \
-                   brokers that may have them: 4";
+    let preview = "broker 5 ends at offset 2 in leader epoch 0\n  broker 3 ends at offset 1 in leader epoch 0\n  \
+                   can be lost: any records from offset 2 on; brokers that may have them: 4";
     cluster.shell.prints(&format!("{command} --dry-run"), "", preview).await;
     cluster.run(&format!("{command} --yes"));
     assert_all_records(&cluster, 2).await;
@@ -79,5 +80,49 @@ async fn synced_candidate_leads_without_the_last_leader() {
         !text.contains("no leader in 1 partition of topic orders")
     };
     cluster.wait_for("diagnose", is_over).await;
+    assert_all_records(&cluster, 2).await;
+}
+
+/// Returns the files below `directory`, with their contents.
+fn files(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+    let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let read = |path: PathBuf| match fs::read(&path) {
+        Ok(content) => vec![(path, content)],
+        Err(_) => files(&path),
+    };
+    paths.flat_map(read).collect()
+}
+
+#[tokio::test]
+async fn rolled_back_disk_does_not_truncate_a_replica_that_has_left_the_isr() {
+    let mut cluster = Cluster::start([node(), node(), node(), node(), node()]).await;
+    cluster.create("orders", "--replica-assignment 3:4:5").await;
+    cluster.shell.run("produce orders", "early\n").unwrap();
+
+    let disk = cluster.nodes[3].path("data");
+    cluster.nodes[3].signal(Signal::STOP);
+    let snapshot = files(&disk);
+    cluster.nodes[3].signal(Signal::CONT);
+    cluster.shell.run("produce orders", "late\n").unwrap();
+
+    for (index, signal, isr_size) in [(2, Signal::TERM, 2), (3, Signal::KILL, 1), (4, Signal::KILL, 0)] {
+        cluster.nodes[index].stop(signal).await;
+        cluster.wait_for_partitions("orders", |partition| partition.isr.len() == isr_size).await;
+    }
+
+    // The lock file stays untouched, or the broker would know that it starts on a copy.
+    for (path, _) in files(&disk).into_iter().filter(|file| !snapshot.contains(file)) {
+        fs::remove_file(path).unwrap();
+    }
+    for (path, content) in snapshot.into_iter().filter(|(path, _)| !path.exists()) {
+        fs::write(path, content).unwrap();
+    }
+    cluster.nodes[2].start().await;
+    cluster.nodes[3].start().await;
+
+    let remedy = remedy(&cluster, "election_waiting").await;
+    assert!(cluster.json("diagnose").to_string().contains("broker 3 ends at offset 2 in leader epoch 0"));
+    let command = remedy.split('`').find_map(|part| part.strip_prefix("ottla ")).unwrap();
+    cluster.run(&format!("{command} --yes"));
     assert_all_records(&cluster, 2).await;
 }

@@ -3309,6 +3309,11 @@ impl Arbitrary for messages::ottla_candidates::OttlaCandidates {
         Self {
             was_synced: random.bool(),
             members: random.array(version, messages::ottla_candidates::OttlaCandidate::arbitrary),
+            others: if random.bool() {
+                random.array(version, messages::ottla_candidates::OttlaCandidate::arbitrary)
+            } else {
+                Vec::new()
+            },
         }
     }
 }

@@ -14,6 +14,8 @@ pub struct OttlaCandidates {
     pub was_synced: bool,
     /// `Members`.
     pub members: Vec<OttlaCandidate>,
+    /// `Others`, tag 0.
+    pub others: Vec<OttlaCandidate>,
 }
 
 impl Message for OttlaCandidates {
@@ -23,9 +25,19 @@ impl Message for OttlaCandidates {
 
     fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
         message::begin_decode::<Self>(reader, version)?;
-        let this =
-            Self { was_synced: reader.bool()?, members: reader.array(version, OttlaCandidate::decode)? };
-        reader.skip_tagged_fields()?;
+        let mut this = Self {
+            was_synced: reader.bool()?,
+            members: reader.array(version, OttlaCandidate::decode)?,
+            others: Vec::new(),
+        };
+        for _ in 0..reader.tagged_field_count()? {
+            let field = reader.tagged_field()?;
+            match field.tag {
+                0 => this.others = reader.array(version, OttlaCandidate::decode)?,
+                _ => reader.skip_tagged_field(&field),
+            }
+            reader.end_tagged_field(&field)?;
+        }
         Ok(this)
     }
 
@@ -33,7 +45,13 @@ impl Message for OttlaCandidates {
         message::begin_encode::<Self>(writer, version);
         writer.bool(self.was_synced);
         writer.array(version, &self.members, OttlaCandidate::encode);
-        writer.no_tagged_fields();
+        let has_others = !self.others.is_empty();
+        writer.unsigned_varint(u32::from(has_others));
+        if has_others {
+            let start = writer.begin_tagged_field(0);
+            writer.array(version, &self.others, OttlaCandidate::encode);
+            writer.end_tagged_field(start);
+        }
     }
 }
 

@@ -17,7 +17,7 @@ use crate::image::{
 const ACK_DURABILITY: &str = "ack.durability";
 
 impl PartitionChange<'_> {
-    /// Stores the report of the candidate `id`.
+    /// Stores the report of the replica `id`.
     pub(in crate::controller) fn set_report(
         &mut self,
         id: BrokerId,
@@ -28,10 +28,14 @@ impl PartitionChange<'_> {
             candidate.condition = candidate.condition.max(condition);
             candidate.report = Some(report);
         }
+        if !self.candidates.lists(id) {
+            self.candidates.others.push(Candidate { id, condition, report: Some(report) });
+        }
     }
 
-    /// Voids the report of the candidate `id`, whose broker has restarted.
+    /// Voids the report of the replica `id`, whose broker has restarted.
     pub(super) fn forget_report(&mut self, id: BrokerId) {
+        self.candidates.others.retain(|other| other.id != id);
         for candidate in self.candidates.members.iter_mut().filter(|candidate| candidate.id == id) {
             // Only the previous process knew whether it had found the log missing, and had begun to refill
             // it.
@@ -93,6 +97,13 @@ impl PartitionChange<'_> {
         {
             members.push(Candidate { id, condition: LogCondition::Intact, report: None });
         }
+
+        let is_other = |id: BrokerId| {
+            self.replicas.contains(&id)
+                && self.unclean_shutdown != Some(id)
+                && members.iter().all(|candidate| candidate.id != id)
+        };
+        self.candidates.others.retain(|other| is_other(other.id));
         self.candidates.members = members;
     }
 
@@ -161,6 +172,7 @@ impl PartitionChange<'_> {
         // The other candidates stay, because the new leader may lose power before they have joined the ISR.
         self.candidates.members.retain(|candidate| candidate.id != leader);
         self.candidates.members.iter_mut().for_each(|candidate| candidate.report = None);
+        self.candidates.others.clear();
     }
 }
 

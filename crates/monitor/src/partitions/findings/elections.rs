@@ -30,7 +30,7 @@ pub(super) fn finding(node: BrokerId, viewer: &Viewer<'_>) -> Option<Finding> {
             affected.add(Some(&topic.name), *index);
             awaited.extend(silent_replicas(partition));
             if reports.len() < SHOWN_MAX {
-                let lines: Vec<_> = partition.candidates.members.iter().map(Candidate::to_string).collect();
+                let lines: Vec<_> = partition.candidates.with_others().map(Candidate::to_string).collect();
                 let cause = if partition.candidates.was_synced {
                     ""
                 } else {

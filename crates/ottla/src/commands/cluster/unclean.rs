@@ -33,14 +33,18 @@ pub(super) struct Comparison {
 impl Comparison {
     /// Describes the records that are lost if `winner` leads.
     fn loss(&self, winner: BrokerId) -> String {
-        let members = &self.candidates.members;
-        let own = self.candidates.get(winner).and_then(|candidate| candidate.report);
+        let own = self.candidates.report_of(winner);
 
         let may_have_more = |other: &&Candidate| match (own, other.report) {
             (Some(own), Some(other)) => other.end_offset > own.end_offset || own.has_holes,
             _ => true,
         };
-        let others = members.iter().filter(may_have_more).map(|candidate| candidate.id);
+        // An unclean election may have removed the records of a replica that is no candidate.
+        let has_more = |other: &&Candidate| {
+            own.zip(other.report).is_some_and(|(own, other)| other.has_more_committed_than(&own))
+        };
+        let members = self.candidates.members.iter().filter(may_have_more);
+        let others = members.chain(self.candidates.others.iter().filter(has_more)).map(|it| it.id);
         let mut holders: BTreeSet<_> = others.chain(self.elr.iter().copied()).collect_set();
         holders.remove(&winner);
 
@@ -56,7 +60,8 @@ impl Comparison {
         };
 
         // A high watermark proves that the records below it were committed.
-        let committed_end = members.iter().filter_map(|it| it.report).map(|it| it.high_watermark).max();
+        let reports = self.candidates.members.iter().filter_map(|it| it.report);
+        let committed_end = reports.map(|it| it.high_watermark).max();
         if let Some(end) = committed_end.filter(|end| own.is_none_or(|own| own.end_offset < *end)) {
             text += &format!("; the records below offset {end} were committed");
         }
@@ -134,7 +139,7 @@ pub(super) fn print_preview(
         eprintln!("candidates for {partition}: {}", to.iter().map(describe).collect::<Vec<_>>().join(", "));
 
         let comparison = comparisons.get(partition).unwrap_or(&unknown);
-        for candidate in &comparison.candidates.members {
+        for candidate in comparison.candidates.with_others() {
             eprintln!("  {candidate}");
         }
         if let Some(Ok(winner)) = winners.get(partition) {
@@ -187,7 +192,7 @@ mod tests {
     #[test]
     fn loss_names_the_offsets_and_the_brokers_that_may_have_them() {
         let members = vec![candidate(1, 10, 5), candidate(2, 30, 20), candidate(3, 8, 5)];
-        let candidates = Candidates { members, was_synced: false };
+        let candidates = Candidates { members, ..Default::default() };
         let comparison = Comparison { best: None, elr: vec![BrokerId(4)], candidates };
 
         assert_eq!(
