@@ -160,7 +160,7 @@ impl Controller {
     }
 
     /// Returns elections for the partitions whose [`COMPARISON_WAIT`] has passed. Once there are none, it
-    /// starts the wait of all others that have a complete log or allow an unclean election. O(partitions).
+    /// starts the wait of all others that have a winner or allow an unclean election. O(partitions).
     fn end_overdue_comparisons(&mut self, now: Monotonic) -> Vec<MetadataRecord> {
         let layers = self.layers();
         let allows_loss =
@@ -186,7 +186,8 @@ impl Controller {
             if !partition.compares_logs() || !partition.replicas.iter().copied().any(is_online) {
                 return false;
             }
-            partition.candidates.best_complete(&is_online).is_some() || allows_loss(topic)
+            let has_best = partition.elr.is_empty() && partition.candidates.best_of_all(&is_online).is_some();
+            has_best || partition.candidates.best_complete(&is_online).is_some() || allows_loss(topic)
         };
         let mut waiting = Vec::new();
         for topic in self.latest.topics.iter() {

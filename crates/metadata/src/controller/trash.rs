@@ -305,16 +305,6 @@ impl Controller {
             before.leader = BrokerId::NONE;
         }
 
-        // If no replica is eligible, or none stays so, the partition waits for its last leader. The election
-        // must know that one already, because nothing repeats it for a broker that is online.
-        let remember_last_leader = |partition: &mut PartitionRegistration| {
-            if partition.isr.is_empty() && partition.last_known_elr.is_empty() {
-                let mut ids = [&frozen.leader].into_iter().chain(&frozen.isr).chain(&frozen.elr).copied();
-                partition.last_known_elr.extend(ids.find(|id| cluster.broker(*id).is_some()));
-            }
-        };
-        remember_last_leader(&mut before);
-
         let can_lead = |id: BrokerId| cluster.is_active(id) && self.has_online_replica(frozen, id);
         let mut change = self.partition_change(entry.topic.id, index, &before, min_isr, &can_lead);
         change.set_isr(before.isr.iter().copied().filter(|id| can_lead(*id)).collect());
@@ -340,7 +330,11 @@ impl Controller {
             after.isr.truncate(1);
         }
 
-        remember_last_leader(&mut after);
+        // If no replica is eligible, or none stays so, the partition waits for its last leader.
+        if after.isr.is_empty() && after.last_known_elr.is_empty() {
+            let mut candidates = [&frozen.leader].into_iter().chain(&frozen.isr).chain(&frozen.elr).copied();
+            after.last_known_elr.extend(candidates.find(|id| cluster.broker(*id).is_some()));
+        }
         after
     }
 }

@@ -101,7 +101,7 @@ pub struct Candidates {
     /// The candidates, in the order of the partition's replicas.
     pub members: Vec<Candidate>,
     /// The replicas that had left the ISR earlier, and have reported. They may lack committed records, but
-    /// can prove that a candidate does.
+    /// can prove that a candidate does. One without a report had proved that before its broker restarted.
     pub others: Vec<Candidate>,
     /// `true` if every in-sync replica synced a record before it was committed.
     pub was_synced: bool,
@@ -155,23 +155,18 @@ impl Candidates {
         self.with_others().find(|replica| replica.id == id)?.report
     }
 
-    /// Returns `true` if a partition with an empty ISR, `elr` and `last_known_elr` has logs to compare. It
-    /// has none if its last leader is the only replica that may have all committed records.
-    #[must_use]
-    pub fn need_comparison(&self, elr: &[BrokerId], last_known_elr: &[BrokerId]) -> bool {
-        match self.members[..] {
-            [] => false,
-            [Candidate { id, condition: LogCondition::Intact, report: None }] => {
-                !elr.is_empty() || last_known_elr != [id]
-            }
-            _ => true,
-        }
+    /// Returns the other replicas that have more committed records than a candidate, or had before their
+    /// restart.
+    pub fn refuters(&self) -> impl Iterator<Item = &Candidate> {
+        let reports = || self.members.iter().filter_map(|candidate| candidate.report);
+        let refutes = move |own: LogReport| reports().any(|report| own.has_more_committed_than(&report));
+        self.others.iter().filter(move |other| other.report.is_none_or(refutes))
     }
 
     /// Returns the best candidate if all have reported, or `None` if the election must wait. Requires an
     /// empty ELR.
     pub fn best_of_all(&self, can_lead: &dyn Fn(BrokerId) -> bool) -> Option<BrokerId> {
-        if self.members.iter().any(|candidate| candidate.report.is_none()) {
+        if self.with_others().any(|replica| replica.report.is_none()) {
             return None;
         }
 
@@ -194,7 +189,8 @@ impl Candidates {
     pub fn best_complete(&self, can_lead: &dyn Fn(BrokerId) -> bool) -> Option<BrokerId> {
         // A disk that was rolled back looks undamaged, so a report that is on its way is worth the wait.
         let is_reporting = |candidate: &Candidate| candidate.report.is_none() && can_lead(candidate.id);
-        if !self.was_synced || self.members.iter().any(is_reporting) {
+        let was_refuted = self.others.iter().any(|other| other.report.is_none());
+        if !self.was_synced || was_refuted || self.members.iter().any(is_reporting) {
             return None;
         }
 
@@ -212,25 +208,30 @@ impl Candidates {
         self.was_synced && witnesses.count() >= 2
     }
 
-    /// Returns the best of the candidates that have reported, for an election that accepts a loss. Returns
+    /// Returns the best of the replicas that have reported, for an election that accepts a loss. Returns
     /// `None` unless one of them has intact records, because any other replica may then have more.
     pub fn best_reported(&self, can_lead: &dyn Fn(BrokerId) -> bool) -> Option<BrokerId> {
-        let available = || self.ranked().filter(|it| can_lead(it.id));
+        let available = || self.ranked_against(can_lead).filter(|it| can_lead(it.id));
         let has_records =
             |it: Ranked| it.condition <= LogCondition::Unverified && it.rank.end_offset > Offset::ZERO;
         if available().any(has_records) { best(available()) } else { None }
     }
 
-    /// Returns the candidates that have reported, and any other replica that has more committed records than
-    /// each of them.
     fn ranked(&self) -> impl DoubleEndedIterator<Item = Ranked> {
-        let reports = || self.members.iter().filter_map(|candidate| candidate.report);
-        let high_watermark = reports().map(|report| report.high_watermark).max();
+        self.ranked_against(|_| true)
+    }
+
+    /// Returns the candidates that have reported, and any other replica that has more committed records than
+    /// each of them that `is_rival`.
+    fn ranked_against(&self, is_rival: impl Fn(BrokerId) -> bool) -> impl DoubleEndedIterator<Item = Ranked> {
+        let reports = self.members.iter().filter_map(|candidate| candidate.report);
+        let high_watermark = reports.map(|report| report.high_watermark).max().unwrap_or(Offset::ZERO);
 
         // Such a replica has missed the last commits, so it never counts as complete.
         let others = self.others.iter().filter_map(move |other| {
             let own = other.report?;
-            let has_most = reports().all(|report| own.has_more_committed_than(&report));
+            let mut rivals = self.members.iter().filter(|it| is_rival(it.id)).filter_map(|it| it.report);
+            let has_most = rivals.all(|report| own.has_more_committed_than(&report));
             has_most.then(|| Candidate { condition: other.condition.max(LogCondition::Unverified), ..*other })
         });
 
@@ -238,7 +239,7 @@ impl Candidates {
             let own @ LogReport { last_epoch, end_offset, has_holes, .. } = report?;
             let mut others = self.others.iter().filter_map(|other| other.report);
             let reaches_high_watermark =
-                end_offset >= high_watermark? && !others.any(|other| other.has_more_committed_than(&own));
+                end_offset >= high_watermark && !others.any(|other| other.has_more_committed_than(&own));
             let rank = Rank { reaches_high_watermark, last_epoch, end_offset };
             Some(Ranked { id, condition, rank, has_holes })
         })

@@ -125,10 +125,10 @@ impl PartitionRegistration {
     /// returns first.
     #[must_use]
     pub fn compares_logs(&self) -> bool {
-        self.isr.is_empty() && self.candidates.need_comparison(&self.elr, &self.last_known_elr)
+        self.isr.is_empty() && !self.candidates.members.is_empty()
     }
 
-    /// Returns `true` if the broker `id` should report its log. The election waits only for the candidates.
+    /// Returns `true` if the broker `id` should report its log.
     #[must_use]
     pub fn awaits_report_of(&self, id: BrokerId) -> bool {
         self.compares_logs()

@@ -176,6 +176,7 @@ fn winner(first: impl Fn(&mut PartitionData), second: impl Fn(&mut PartitionData
     let mut cluster = Cluster::after_outage("replicated");
     [1, 2, 3].into_iter().for_each(|id| cluster.start(id));
 
+    cluster.report(3, 0, 0);
     cluster.report_with(1, 1, 10, first);
     assert_eq!(cluster.leader(), -1, "the other candidate may have more");
     cluster.report_with(2, 1, 10, second);
@@ -285,6 +286,7 @@ fn last_member_of_the_isr_resigns_only_to_a_replica_that_may_have_all_committed_
 
     cluster.report_with(1, 0, 10, |log| log.ottla_has_holes = true);
     cluster.report(2, 0, 10);
+    cluster.report(3, 0, 0);
     assert_eq!(cluster.leader(), 2);
 }
 
@@ -310,6 +312,7 @@ fn candidate_that_has_restarted_before_its_report_does_not_lead_alone() {
     assert_eq!(cluster.leader(), -1);
 
     cluster.start(1);
+    cluster.report(3, 0, 0);
     cluster.report_with(1, 0, 5, with_condition(LogCondition::Lost));
     assert_eq!(cluster.leader(), 2);
 }
@@ -373,10 +376,48 @@ fn uncommitted_or_discarded_records_of_another_replica_delay_no_election() {
 }
 
 #[test]
-fn report_of_another_replica_is_void_after_its_restart() {
-    let mut cluster = with_report_of_another(1, 11);
-    cluster.start_with(3, cluster.broker_epoch(3));
-    assert!(cluster.partition().awaits_report_of(BrokerId(3)));
+fn election_waits_for_a_replica_that_has_refuted_the_candidates_and_restarts() {
+    let mut cluster = with_report_of_another(1, 110);
+    cluster.fence(3);
+    cluster.start(1);
+    cluster.report(1, 1, 10);
+    cluster.start(3);
+    cluster.advance(11, &[1, 2, 3]);
+    assert_eq!(cluster.leader(), -1);
+
+    let mut emptied = cluster.clone();
+    emptied.report(3, -1, 0);
+    assert_eq!(emptied.leader(), 1);
+
+    cluster.report_with(3, 1, 110, |log| log.ottla_high_watermark = 110);
+    assert_eq!(cluster.leader(), 3);
+}
+
+#[test]
+fn unclean_election_prefers_a_replica_that_has_refuted_the_online_candidates() {
+    let mut cluster = with_report_of_another(1, 50);
+    cluster.start(1);
+    cluster.fence(1);
+    cluster.report(1, 1, 200);
+    assert_eq!(cluster.partition().candidates.best_reported(&|id| id != BrokerId(1)), Some(BrokerId(3)));
+}
+
+#[test]
+fn sole_candidate_gives_the_others_a_short_time_to_report() {
+    let mut cluster = Cluster::new("auto", OTTLA_VERSION_LOG_REPORTS);
+    cluster.alter("min.insync.replicas=1");
+    (1..=3).for_each(|id| cluster.start(id));
+    cluster.report(3, 0, 10);
+    cluster.report(2, 0, 10);
+    cluster.advance(4, &[1, 2, 3]);
+    assert_eq!(cluster.leader(), -1);
+
+    let mut silent = cluster.clone();
+    silent.advance(7, &[1, 2, 3]);
+    assert_eq!(silent.leader(), 3);
+
+    cluster.report_with(1, 0, 100, |log| log.ottla_high_watermark = 100);
+    assert_eq!(cluster.leader(), 1);
 }
 
 #[test]
@@ -391,6 +432,7 @@ fn member_of_the_elr_can_still_lead_after_a_synced_candidate_has_passed_it() {
     cluster.start(2);
     cluster.start_with(1, cluster.broker_epoch(1));
     cluster.report_with(2, -1, 0, with_condition(LogCondition::Lost));
+    cluster.report(3, 0, 0);
     cluster.report(1, 0, 10);
     assert_eq!(cluster.leader(), 1);
 }
@@ -413,6 +455,7 @@ fn configs_that_change_during_the_outage_prove_no_syncs() {
     assert_eq!(cluster.leader(), -1);
 
     cluster.start(1);
+    cluster.report(3, 0, 0);
     cluster.report(1, 0, 5);
     assert_eq!(cluster.leader(), 2);
     assert!(cluster.partition().candidates.members.is_empty(), "the leader commits alone");
@@ -429,6 +472,7 @@ fn report_is_void_after_a_restart_or_in_another_leader_epoch() {
     cluster.report_with(1, 0, 20, |log| log.ottla_leader_epoch -= 1);
     assert_eq!(cluster.leader(), -1);
 
+    cluster.report(3, 0, 0);
     cluster.report(1, 0, 5);
     assert_eq!(cluster.leader(), 2);
 }
@@ -442,6 +486,7 @@ fn reports_survive_a_failover_of_the_controller() {
     let scenario = &mut cluster.scenario;
     scenario.controller = Controller::new(Scenario::config(), scenario.image(), scenario.now);
     cluster.start(1);
+    cluster.report(3, 0, 0);
     cluster.report(1, 0, 5);
     assert_eq!(cluster.leader(), 2);
 }
@@ -457,6 +502,7 @@ fn member_of_the_elr_that_cannot_open_its_log_joins_the_comparison() {
 
     cluster.assign(1, directory, PartitionData::default());
     cluster.report(2, 0, 5);
+    cluster.report(3, 0, 0);
     cluster.report(1, 0, 10);
     assert_eq!(cluster.leader(), 1);
 }
@@ -497,9 +543,11 @@ fn election_does_not_wait_for_a_broker_that_was_removed() {
     let mut cluster = Cluster::after_outage("replicated");
     cluster.start(1);
     cluster.report(1, 0, 10);
+    cluster.report(3, 0, 0);
 
     let request = UnregisterBrokerRequest { broker_id: 2 };
     cluster.scenario.run(|controller, _| controller.unregister_broker(&request));
+    cluster.advance(11, &[1]);
     assert_eq!(cluster.leader(), 1);
 }
 
@@ -520,7 +568,7 @@ fn kafkas_rule_applies_with_a_broker_or_a_controller_that_knows_no_reports() {
     assert!(!cluster.partition().compares_logs());
 }
 
-/// Seed 11400155: a sole candidate needs no comparison, so the restore itself must elect it.
+/// Seed 11400155: a partition whose only candidate was its last leader stayed offline.
 #[test]
 fn restored_partition_gets_a_leader_after_a_crash_of_all_brokers() {
     for (isr_size_min, fenced_count) in [1, 2].into_iter().flat_map(|min| (0..=3).map(move |it| (min, it))) {

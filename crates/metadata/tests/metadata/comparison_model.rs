@@ -274,10 +274,7 @@ impl Model for Replicas {
             }),
             Property::<Self>::always("running brokers that have reported have a leader", |model, state| {
                 let partition = model.partition(state);
-                let is_awaited = |broker: usize| {
-                    let candidate = partition.candidates.get(id(broker));
-                    state.is_down[broker] || candidate.is_some_and(|it| it.report.is_none())
-                };
+                let is_awaited = |broker| state.is_down[broker] || partition.awaits_report_of(id(broker));
                 partition.has_leader() || (0..3).any(is_awaited)
             }),
         ]

@@ -24,18 +24,19 @@ impl PartitionChange<'_> {
         condition: LogCondition,
         report: LogReport,
     ) {
-        for candidate in self.candidates.members.iter_mut().filter(|candidate| candidate.id == id) {
-            candidate.condition = candidate.condition.max(condition);
-            candidate.report = Some(report);
-        }
-        if !self.candidates.lists(id) {
-            self.candidates.others.push(Candidate { id, condition, report: Some(report) });
+        let Candidates { members, others, .. } = &mut self.candidates;
+        match members.iter_mut().chain(others.iter_mut()).find(|replica| replica.id == id) {
+            Some(replica) => {
+                replica.condition = replica.condition.max(condition);
+                replica.report = Some(report);
+            }
+            None => others.push(Candidate { id, condition, report: Some(report) }),
         }
     }
 
     /// Voids the report of the replica `id`, whose broker has restarted.
     pub(super) fn forget_report(&mut self, id: BrokerId) {
-        self.candidates.others.retain(|other| other.id != id);
+        self.forget_report_of_other(id);
         for candidate in self.candidates.members.iter_mut().filter(|candidate| candidate.id == id) {
             // Only the previous process knew whether it had found the log missing, and had begun to refill
             // it.
@@ -45,9 +46,18 @@ impl PartitionChange<'_> {
         }
     }
 
+    /// Voids the report of `id` if that is no candidate. If it has refuted one, the election waits for its
+    /// next report.
+    fn forget_report_of_other(&mut self, id: BrokerId) {
+        let has_refuted = self.candidates.refuters().any(|other| other.id == id);
+        self.candidates.others.retain(|other| other.id != id || has_refuted);
+        self.candidates.others.iter_mut().filter(|other| other.id == id).for_each(|it| it.report = None);
+    }
+
     /// Removes the candidate `id`, and does not let an unclean shutdown make it one.
     pub(super) fn forget_candidate(&mut self, id: BrokerId) {
         self.candidates.members.retain(|candidate| candidate.id != id);
+        self.candidates.others.retain(|other| other.id != id);
         self.unclean_condition = None;
     }
 
@@ -63,6 +73,10 @@ impl PartitionChange<'_> {
         // The commits end with this change, so a later change of the configs says nothing about them.
         if self.partition.isr.len() >= required {
             self.candidates.was_synced = (self.is_synced)();
+        }
+
+        if let Some(id) = self.unclean_shutdown {
+            self.forget_report_of_other(id);
         }
 
         let was_eligible =
@@ -98,18 +112,15 @@ impl PartitionChange<'_> {
             members.push(Candidate { id, condition: LogCondition::Intact, report: None });
         }
 
-        let is_other = |id: BrokerId| {
-            self.replicas.contains(&id)
-                && self.unclean_shutdown != Some(id)
-                && members.iter().all(|candidate| candidate.id != id)
-        };
+        let is_other =
+            |id: BrokerId| self.replicas.contains(&id) && members.iter().all(|candidate| candidate.id != id);
         self.candidates.others.retain(|other| is_other(other.id));
         self.candidates.members = members;
     }
 
     /// Like [`PartitionRegistration::compares_logs`], for the target state.
     pub(super) fn compares_logs(&self) -> bool {
-        self.isr.is_empty() && self.candidates.need_comparison(&self.elr, &self.partition.last_known_elr)
+        self.isr.is_empty() && !self.candidates.members.is_empty()
     }
 
     /// Returns the candidate that the reports allow to lead, if there is one.
@@ -124,10 +135,12 @@ impl PartitionChange<'_> {
             leader = self.candidates.best_of_all(self.is_acceptable_leader);
         }
 
-        // A disk that was rolled back to a snapshot looks intact. So even a complete log leads only after the
-        // others have had the time to report.
-        if leader.is_none() && matches!(self.election, Election::Overdue | Election::Unclean) {
-            leader = self.candidates.best_complete(self.is_acceptable_leader);
+        // A disk that was rolled back to a snapshot looks intact. So a log that no second one confirms leads
+        // only after all replicas have reported, or have had the time for it.
+        if matches!(self.election, Election::Overdue | Election::Unclean) {
+            leader = leader.or_else(|| self.candidates.best_complete(self.is_acceptable_leader));
+        } else if !self.replicas.iter().all(|id| self.candidates.lists(*id)) {
+            leader = leader.filter(|id| self.candidates.is_proven_complete(*id));
         }
 
         let leader = leader?;

@@ -22,13 +22,15 @@ pub(super) fn finding(node: BrokerId, viewer: &Viewer<'_>) -> Option<Finding> {
     // A partition with a complete log gets its leader within seconds, and needs no operator.
     let is_online = |id: BrokerId| viewer.image.cluster.is_active(id);
     let needs_operator = |partition: &PartitionRegistration| {
-        is_waiting_on(node, partition) && partition.candidates.best_complete(&is_online).is_none()
+        has_reported(node, partition)
+            && awaited_replicas(partition, is_online).next().is_some()
+            && partition.candidates.best_complete(&is_online).is_none()
     };
 
     for topic in viewer.image.topics.iter().filter(|topic| viewer.sees_topic(&topic.name)) {
         for (index, partition) in topic.partitions.iter().filter(|(_, partition)| needs_operator(partition)) {
             affected.add(Some(&topic.name), *index);
-            awaited.extend(silent_replicas(partition));
+            awaited.extend(awaited_replicas(partition, is_online));
             if reports.len() < SHOWN_MAX {
                 let lines: Vec<_> = partition.candidates.with_others().map(Candidate::to_string).collect();
                 let cause = if partition.candidates.was_synced {
@@ -69,15 +71,18 @@ pub(super) fn finding(node: BrokerId, viewer: &Viewer<'_>) -> Option<Finding> {
     })
 }
 
-/// Returns `true` if the broker `node` has reported its log, and another replica has not.
-fn is_waiting_on(node: BrokerId, partition: &PartitionRegistration) -> bool {
-    partition.compares_logs()
-        && partition.candidates.get(node).is_some_and(|own| own.report.is_some())
-        && silent_replicas(partition).next().is_some()
+/// Returns `true` if the broker `node` has a candidate, and has reported its log.
+fn has_reported(node: BrokerId, partition: &PartitionRegistration) -> bool {
+    partition.compares_logs() && partition.candidates.get(node).is_some_and(|own| own.report.is_some())
 }
 
-/// Returns the members of the ELR, and the candidates without a report.
-fn silent_replicas(partition: &PartitionRegistration) -> impl Iterator<Item = BrokerId> {
+/// Returns the members of the ELR, the candidates without a report, and the absent replicas that have refuted
+/// a candidate.
+fn awaited_replicas(
+    partition: &PartitionRegistration,
+    is_online: impl Fn(BrokerId) -> bool,
+) -> impl Iterator<Item = BrokerId> {
     let silent = partition.candidates.members.iter().filter(|candidate| candidate.report.is_none());
-    partition.elr.iter().copied().chain(silent.map(|candidate| candidate.id))
+    let absent = partition.candidates.refuters().filter(move |it| it.report.is_none() || !is_online(it.id));
+    partition.elr.iter().copied().chain(silent.chain(absent).map(|replica| replica.id))
 }

@@ -39,12 +39,8 @@ impl Comparison {
             (Some(own), Some(other)) => other.end_offset > own.end_offset || own.has_holes,
             _ => true,
         };
-        // An unclean election may have removed the records of a replica that is no candidate.
-        let has_more = |other: &&Candidate| {
-            own.zip(other.report).is_some_and(|(own, other)| other.has_more_committed_than(&own))
-        };
-        let members = self.candidates.members.iter().filter(may_have_more);
-        let others = members.chain(self.candidates.others.iter().filter(has_more)).map(|it| it.id);
+        let compared = || self.candidates.members.iter().chain(self.candidates.refuters());
+        let others = compared().filter(may_have_more).map(|replica| replica.id);
         let mut holders: BTreeSet<_> = others.chain(self.elr.iter().copied()).collect_set();
         holders.remove(&winner);
 
@@ -60,8 +56,7 @@ impl Comparison {
         };
 
         // A high watermark proves that the records below it were committed.
-        let reports = self.candidates.members.iter().filter_map(|it| it.report);
-        let committed_end = reports.map(|it| it.high_watermark).max();
+        let committed_end = compared().filter_map(|it| it.report).map(|it| it.high_watermark).max();
         if let Some(end) = committed_end.filter(|end| own.is_none_or(|own| own.end_offset < *end)) {
             text += &format!("; the records below offset {end} were committed");
         }
