@@ -205,11 +205,14 @@ impl Log {
         }
 
         // Beside the old epochs, a segment that begins later would look like a log that has lost its start.
-        // That costs only a request to the other replicas, so a full disk need not prevent the restart.
+        // A full disk has no room for new epochs, but the marker is an empty file.
         let mut cleared = Ok(());
         if offset > self.log_start_offset && !self.is_tiered() {
-            let written = self.epoch_checkpoint.write(&*self.disk, &self.dir, &[]);
-            cleared = written.or_else(|error| if error.is_transient() { Ok(()) } else { Err(error) });
+            cleared = self.epoch_checkpoint.write(&*self.disk, &self.dir, &[]);
+            if cleared.as_ref().is_err_and(StorageError::is_transient) {
+                let marked = log_start::create_marker(&*self.disk, &self.dir, offset);
+                cleared = marked.or_else(|error| if error.is_transient() { Ok(()) } else { Err(error) });
+            }
         }
 
         // A log must always have a segment, so the state is updated even if the file cannot be created.

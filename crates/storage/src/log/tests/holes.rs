@@ -727,15 +727,20 @@ fn marked_log_start_explains_the_segments_that_retention_has_unlinked_before_a_f
     }
 }
 
+/// The full disk is that of seed 10500532.
 #[test]
 fn follower_that_has_restarted_at_its_leaders_log_start_suspects_no_hole_after_a_kill() {
-    let mut log = written();
-    log.open.on_corruption = OnCorruption::Keep { redundant: None };
-    let unlink = log.log().truncate_fully_and_start_at(Offset(30), None, at(0).wall).unwrap();
-    unlink.run(&log.disk).unwrap();
+    for capacity in [u64::MAX, 0] {
+        let mut log = written();
+        log.open.on_corruption = OnCorruption::Keep { redundant: None };
+        log.disk.set_capacity(capacity);
+        let unlink = log.log().truncate_fully_and_start_at(Offset(30), None, at(0).wall).unwrap();
+        unlink.run(&log.disk).unwrap();
 
-    log.disk.crash(CrashMode::ProcessKill);
-    log.reopen().unwrap();
-    assert_eq!(holes(&mut log), []);
-    assert_eq!(log.log().log_start_offset(), Offset(30));
+        log.disk.crash(CrashMode::ProcessKill);
+        log.disk.set_capacity(u64::MAX);
+        log.reopen().unwrap();
+        assert_eq!(holes(&mut log), [], "capacity {capacity}");
+        assert_eq!(log.log().log_start_offset(), Offset(30));
+    }
 }
