@@ -164,6 +164,15 @@ fn plant(name: &str, options: RunOptions, seeds: (u64, u64)) -> bool {
     let is_in_all = |bug: &Bug| name == "all" && is_reachable(bug);
 
     for bug in bugs.iter().copied().filter(|bug| is_in_all(bug) || name == format!("{bug:?}")) {
+        // These bugs need one kind of fault, which most seeds draw rarely or not at all.
+        let needed_fault = match bug {
+            Bug::IgnoreShortPause => Some(ClusterFault::Pause),
+            Bug::FillDisks => Some(ClusterFault::LowSpace),
+            Bug::Hole => Some(ClusterFault::LostSegment),
+            _ => None,
+        };
+        let options = RunOptions { forced_fault: options.forced_fault.or(needed_fault), ..options };
+
         plant(Some(bug));
         let found = (seeds.0..seeds.1).find_map(|seed| Some((seed, run(options, seed, false).violation?)));
         planted += 1;
