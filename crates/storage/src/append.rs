@@ -189,6 +189,12 @@ pub enum AppendError {
         /// First sequence of the batch.
         got: i32,
     },
+    /// The batch may be the retry of one that is in a corrupt range, which a repair would bring back.
+    #[error("the batch may repeat one in the corrupt offsets {}..{}", .offsets.start, .offsets.end)]
+    MayRepeatCorruptRange {
+        /// The offsets of the range.
+        offsets: std::ops::Range<Offset>,
+    },
     /// The producer has been fenced by a newer epoch.
     #[error("epoch {got} of producer {producer_id} is below its current {current}")]
     InvalidProducerEpoch {
@@ -259,7 +265,7 @@ impl From<&AppendError> for ErrorCode {
             AppendError::InvalidMarker { .. } | AppendError::Conflict(_) => Self::INVALID_RECORD,
             // Occurs only on followers, so it never reaches a client.
             AppendError::UnexpectedOffset { .. } => Self::UNKNOWN_SERVER_ERROR,
-            AppendError::Storage(_) => Self::KAFKA_STORAGE_ERROR,
+            AppendError::Storage(_) | AppendError::MayRepeatCorruptRange { .. } => Self::KAFKA_STORAGE_ERROR,
         }
     }
 }

@@ -24,6 +24,7 @@ mod copy;
 mod corruption;
 mod deleted_ranges;
 mod deletion;
+mod doubtful_batches;
 mod epoch_check;
 mod epoch_checkpoint;
 mod fence;

@@ -141,11 +141,22 @@ impl Log {
         }
 
         let AppendContext { origin, transaction_version, .. } = *context;
+        let doubt = if origin == AppendOrigin::Client { self.doubt(batch, context.now.wall) } else { None };
         match self.producers.admit(
             &header,
             marker,
             SequenceValidation::Enforce { origin, transaction_version },
         ) {
+            // A client that is told of a wrong sequence sends the batch again with a new epoch. So a doubtful
+            // batch must not get that error either.
+            result @ (Ok(Ok(_)) | Err(AppendError::OutOfOrderSequence { .. })) if doubt.is_some() => {
+                reach("a batch may repeat one of a corrupt range");
+                if result.is_ok() {
+                    self.producers.undo_last();
+                }
+                batch.outcome = doubt.map(Err);
+                false
+            }
             // A conflict counts only after the sequence check. The retry of a batch that was appended
             // conflicts with its own records, and must be answered as a duplicate instead.
             Ok(Ok(_)) if batch.conflict.is_some() => {

@@ -24,7 +24,6 @@ use ottla_protocol::types::Offset;
 use super::inspect::{CorruptRange, find_corrupt_ranges_in_segment};
 use super::nonblocking::DeferredWork;
 use super::overlap::SegmentEnd;
-use super::patch::CRC;
 use super::{KeptRange, Log};
 use crate::error::StorageError;
 use crate::layout::{FileKind, FileName};
@@ -173,7 +172,6 @@ impl Log {
         // A batch with a transaction marker has a fixed size, so a smaller range has none, and neither has a
         // single larger batch.
         let may_hold_marker = is_hole || size == MARKER_SIZE || (size > MARKER_SIZE && !is_one_batch);
-        let stored_crc = header[CRC].to_vec();
 
         Ok(KeptRange {
             offsets,
@@ -184,7 +182,7 @@ impl Log {
             lost_size,
             segment,
             undecided_from,
-            stored_crc,
+            stored_header: header,
         })
     }
 

@@ -6,6 +6,8 @@ use std::path::Path;
 
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::marks::reach;
+use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
+use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 
 use super::inspect::CorruptRange;
@@ -37,8 +39,8 @@ pub struct KeptRange {
     pub(super) segment: Offset,
     /// Set if the range is unreplayed: the first offset whose transaction may have ended in the range.
     pub(super) undecided_from: Option<Offset>,
-    /// The bytes in the place of the first batch's CRC, which may be corrupt themselves.
-    pub(super) stored_crc: Vec<u8>,
+    /// The bytes in the place of the first batch's header, which may be corrupt themselves.
+    pub(super) stored_header: [u8; RECORD_BATCH_OVERHEAD],
 }
 
 impl KeptRange {
@@ -91,13 +93,15 @@ pub(super) struct KeptRanges {
     range_epochs: Vec<EpochEntry>,
     /// Base offset of the last segment that may be compacted and that follows a hole of unknown size.
     last_sparse_segment: Option<Offset>,
+    /// The time of the last open or truncation. Only these make a range unreplayed.
+    derived_at: Timestamp,
 }
 
 impl KeptRanges {
     /// Loads the markers among the `entries` of a log's directory. The caller must find their ranges.
-    pub(super) fn load(entries: &[Entry]) -> Self {
+    pub(super) fn load(entries: &[Entry], now: Timestamp) -> Self {
         let markers = entries.iter().filter_map(|entry| CorruptionMarker::parse(&entry.name)).collect_set();
-        Self { markers, ..Self::default() }
+        Self { markers, derived_at: now, ..Self::default() }
     }
 
     /// Returns the ranges, in log order.
@@ -142,6 +146,15 @@ impl KeptRanges {
     /// Returns the ranges without whose batches state was derived.
     pub(super) fn unreplayed(&self) -> impl Iterator<Item = &KeptRange> {
         self.ranges.iter().filter(|range| range.undecided_from.is_some())
+    }
+
+    /// Returns a time before which every batch of an unreplayed range was appended.
+    pub(super) const fn derived_at(&self) -> Timestamp {
+        self.derived_at
+    }
+
+    pub(super) const fn set_derived_at(&mut self, now: Timestamp) {
+        self.derived_at = now;
     }
 
     /// Adds a range. The caller must [write its marker](Self::write_markers).

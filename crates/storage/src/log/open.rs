@@ -229,7 +229,7 @@ impl Log {
         log.recreate_removed_segments(&mut entries, context, &mut report)?;
         let files = clean_up_dir(&*log.disk, dir, &entries)?;
         report.files_removed = files.removed;
-        log.load_markers(&entries);
+        log.load_markers(&entries, context.now.wall);
         log.load_topic_id(context.topic_id)?;
         let mut has_lost_indexes = log.load_segments(files, context.now.wall)?;
         let epochs_are_known = log.load_epochs()?;
@@ -395,9 +395,9 @@ impl Log {
     }
 
     /// Reads the markers of gaps, corrupt ranges and dirty sections from the `entries` of the directory.
-    fn load_markers(&mut self, entries: &[Entry]) {
+    fn load_markers(&mut self, entries: &[Entry], now: Timestamp) {
         self.gaps = GapEvidence::load(entries);
-        *self.corrupt = KeptRanges::load(entries);
+        *self.corrupt = KeptRanges::load(entries, now);
         self.cleaner = CleanerProgress::load(entries);
     }
 

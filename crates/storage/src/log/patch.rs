@@ -270,7 +270,7 @@ impl Log {
         let range = &patch.range;
         let size = (range.end() - range.start()) as usize;
         let is_deleted = range.offsets.end <= self.log_start_offset;
-        let is_lost_batch = |batch: &Vec<u8>| batch.len() == size && batch[CRC] == range.stored_crc[..];
+        let is_lost_batch = |batch: &Vec<u8>| batch.len() == size && batch[CRC] == range.stored_header[CRC];
         if is_deleted || patch.batches.iter().any(is_lost_batch) {
             return false;
         }
@@ -326,7 +326,7 @@ impl Log {
         let is_at_end = range.end() >= self.segments[self.segment_of(range.segment)].size;
         let may_start_alike = size < CRC.end as u64
             || patch.staged.is_some()
-            || patch.batches.first().is_some_and(|first| first[CRC] == range.stored_crc[..]);
+            || patch.batches.first().is_some_and(|first| first[CRC] == range.stored_header[CRC]);
         let may_be_cut_short = is_at_end && may_start_alike && patch.size() > size;
         if may_be_cut_short { None } else { Some(size) }
     }

@@ -4,6 +4,7 @@ mod append;
 mod checkpoints;
 mod corruption;
 mod cost;
+mod doubtful_batches;
 mod flipped_bits;
 mod flush;
 mod holes;
