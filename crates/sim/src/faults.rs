@@ -35,6 +35,8 @@ pub enum ClusterFault {
     Kill,
     /// Power loss at any disk operation. Unsynced data is lost, torn or intact.
     PowerLoss,
+    /// Power loss at the moment at which a fetch is answered, on the single node of a mirror's source.
+    PowerLossAfterFetch,
     /// Controlled shutdown and restart.
     Restart,
     /// All threads of the broker are suspended for a while.
@@ -151,6 +153,7 @@ impl ClusterFault {
         matches!(
             self,
             Self::PowerLoss
+                | Self::PowerLossAfterFetch
                 | Self::FullDisk
                 | Self::DiskError
                 | Self::BitFlip
@@ -167,6 +170,7 @@ impl ClusterFault {
         match self {
             Self::Kill => "kill -9",
             Self::PowerLoss => "power loss",
+            Self::PowerLossAfterFetch => "power loss after a fetch",
             Self::Restart => "clean restart",
             Self::Pause => "pause",
             Self::FullDisk => "full disk",
@@ -289,6 +293,11 @@ impl World {
                 }
             }
             ClusterFault::PowerLoss => self.plan_crash(index, self.choose_survival()),
+            ClusterFault::PowerLossAfterFetch => {
+                if let Some(process) = &mut self.machines[index].process {
+                    process.power_loss_after = Some(ApiKey::Fetch);
+                }
+            }
             ClusterFault::Outage => {
                 self.crash(index, self.choose_survival(), sim.fault_duration(10 * MS, OUTAGE_MAX));
                 self.take_down_others(index);

@@ -3,6 +3,7 @@
 
 use std::panic::AssertUnwindSafe;
 
+use crate::faults::ClusterFault;
 use crate::kernel::{Phase, SECOND};
 use crate::parts::{Clients, Parts};
 use crate::workload::mirror;
@@ -31,8 +32,14 @@ pub fn run(options: RunOptions, seed: u64, is_verbose: bool) -> Outcome {
         ]),
         ..options
     };
-    let source = World::new(source_options, seed ^ SOURCE_STREAM, is_verbose);
+    let mut source = World::new(source_options, seed ^ SOURCE_STREAM, is_verbose);
     source.sim.set_label("source: ");
+
+    // A record is fetched only milliseconds before it is synced, so other power losses seldom remove one.
+    if source_options.nodes == 1 {
+        let count = source.fault_kinds.len().div_ceil(2);
+        source.fault_kinds.extend([ClusterFault::PowerLossAfterFetch].repeat(count));
+    }
 
     let mut worlds = [source, target];
     let result = std::panic::catch_unwind(AssertUnwindSafe(|| run_both(&mut worlds, options.only)));

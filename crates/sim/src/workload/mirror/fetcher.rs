@@ -152,8 +152,12 @@ async fn perform(mirror: &Mirror, node: usize, streams: &Streams, call: Call) ->
                 client.sim.sleep(100 * MS).await;
             }
 
+            // The fetcher may notice a failure so late that a source which has lost records has written past
+            // the end of the copy again.
             if result.is_ok() {
                 streams.borrow_mut().insert(stream, client);
+            } else if client.sim.nodes() == 1 && client.sim.chance(500) {
+                client.sim.sleep(client.sim.range(0, 20 * SECOND)).await;
             }
             result
         }
