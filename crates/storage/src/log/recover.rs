@@ -678,7 +678,10 @@ impl Log {
 
         let end = damage.next_valid.map_or(search.size, |next_valid| next_valid.position);
         if damage.next_valid.is_none() {
-            damage.next_valid = self.find_later_valid_segment(index, bad)?;
+            damage.next_valid = match self.end_of_synced_segment(index, bad, context) {
+                Some(base_offset) => Some(NextValidBatch { position: 0, base_offset }),
+                None => self.find_later_valid_segment(index, bad)?,
+            };
         }
         if !search.may_be_torn || damage.next_valid.is_none() {
             return Ok(Some(damage));
@@ -690,6 +693,14 @@ impl Log {
         let is_lost = (is_short && context.may_have_lost_writes)
             || search.is_lost_write(&damage, end, context.may_have_lost_writes)?;
         if is_lost { Ok(None) } else { Ok(Some(damage)) }
+    }
+
+    /// Returns the end offset of the closed segment at `index`, if its seal shows that `bad` was synced. The
+    /// damage is then no torn tail, even if all later segments are empty.
+    fn end_of_synced_segment(&self, index: usize, bad: &BadBatch, context: &OpenContext) -> Option<Offset> {
+        let end = self.segments.get(index + 1)?.base_offset;
+        let is_synced = self.seals.is_synced(self.segments[index].base_offset);
+        (context.on_corruption.keeps_ranges() && is_synced && bad.expected < end).then_some(end)
     }
 
     /// Keeps the corrupt range that starts with `bad`, or restores it from the journal. Returns `false` if

@@ -540,6 +540,25 @@ fn sole_replica_keeps_the_offsets_of_a_corrupt_last_batch() {
     }
 }
 
+/// Seed 11500615. The checkpoint of the recovery point is older than the sync of the closed segment.
+#[test]
+fn damaged_end_of_a_synced_segment_is_no_torn_tail_although_no_batch_follows() {
+    let size = batch_size();
+    for (damaged, fill) in [(6, 0), (6, 0xa5), (size, 0), (size, 0xa5)] {
+        let mut log = written();
+        log.log().roll(Timestamp(0)).unwrap();
+        log.flush();
+        log.disk.corrupt(&log.path(SECOND), |bytes| bytes[4 * size - damaged..].fill(fill));
+        log.open.on_corruption = OnCorruption::KeepAll;
+        log.open.recovery_point = Offset::ZERO;
+
+        log.reopen().unwrap();
+
+        assert_eq!(unreadable(&mut log), [14, 15], "{damaged} bytes of {fill}");
+        assert_eq!(log.append(&batch(9, &["later"])), 16);
+    }
+}
+
 #[test]
 fn last_batch_is_unknown_if_a_bit_has_flipped_since_the_log_was_opened() {
     // These bytes are in the base offset, and in the checksum.
