@@ -84,7 +84,7 @@ struct Arguments {
     logs: Option<String>,
     /// Plant a bug, or `all` bugs one at a time, and print the first seed that finds it. Fails if no seed
     /// does. `--small`, `--operator`, `--tiering`, `--table` and `--mirror` select the bugs that need them;
-    /// the others run without.
+    /// the others run without. With `--seed`, print the trace of that seed.
     #[cfg(feature = "planted-bugs")]
     #[arg(long)]
     plant: Option<String>,
@@ -123,7 +123,7 @@ fn main() {
 
     #[cfg(feature = "planted-bugs")]
     if let Some(name) = &arguments.plant {
-        std::process::exit(i32::from(!plant(name, arguments.options(), arguments.seeds)));
+        std::process::exit(i32::from(!plant(name, &arguments)));
     }
 
     let is_clean = match arguments.seed {
@@ -136,12 +136,15 @@ fn main() {
     }
 }
 
-/// Searches `seeds` for each selected planted bug. Returns `true` if all of them were found.
+/// Searches the seeds for each selected planted bug. Returns `true` if all of them were found.
 #[cfg(feature = "planted-bugs")]
-fn plant(name: &str, options: RunOptions, seeds: (u64, u64)) -> bool {
+fn plant(name: &str, arguments: &Arguments) -> bool {
     use ottla_protocol::planted::{Bug, plant};
     std::panic::set_hook(Box::new(|_| {}));
 
+    let options = arguments.options();
+    let seeds = arguments.seed.map_or(arguments.seeds, |seed| (seed, seed + 1));
+    let is_verbose = arguments.seed.is_some();
     let mut planted = 0;
     let mut found_count = 0;
 
@@ -171,10 +174,16 @@ fn plant(name: &str, options: RunOptions, seeds: (u64, u64)) -> bool {
             Bug::Hole => Some(ClusterFault::LostSegment),
             _ => None,
         };
-        let options = RunOptions { forced_fault: options.forced_fault.or(needed_fault), ..options };
+        let forced_fault = options.forced_fault.or(needed_fault);
+
+        // This bug needs a failover while the source still releases jobs. Faults mostly delay the mirror
+        // until the source's workload is over.
+        let has_faults = options.has_faults && bug != Bug::CheckpointAheadOfCopy;
+        let options = RunOptions { has_faults, forced_fault, ..options };
 
         plant(Some(bug));
-        let found = (seeds.0..seeds.1).find_map(|seed| Some((seed, run(options, seed, false).violation?)));
+        let found =
+            (seeds.0..seeds.1).find_map(|seed| Some((seed, run(options, seed, is_verbose).violation?)));
         planted += 1;
         plant(None);
 

@@ -159,7 +159,7 @@ impl Operator {
     }
 
     /// Waits until the queue's configs have followed, because a failover promises nothing before. Then it
-    /// sometimes lets the copy of the queue's topic fall behind that of its delay topic.
+    /// usually lets the copy of the queue's topic fall behind that of its delay topic.
     async fn prepare_failover(&mut self) {
         if !self.mirror.has_queue() {
             return;
@@ -169,10 +169,16 @@ impl Operator {
             self.sim.sleep(SECOND).await;
         }
 
-        if self.sim.chance(500) {
+        if self.sim.chance(800) {
+            self.sim.log(|| format!("the copy of {TARGET} falls behind"));
             let id = self.mirror.source.sim.image.borrow().topics.by_name(TARGET).map(|topic| topic.id);
             self.mirror.starved_topic.set(id);
-            self.sim.sleep(self.sim.range(0, 10 * SECOND)).await;
+
+            let until = self.sim.now() + self.sim.range(0, 15 * SECOND);
+            while self.sim.now() < until {
+                queue::witness_copied_jobs(&self.mirror, &mut self.client).await;
+                self.sim.sleep(SECOND).await;
+            }
         }
     }
 

@@ -36,12 +36,14 @@ const SETTLING_TIME: u64 = 6 * SECOND;
 /// Maximum time that a healed target may need to deliver the remaining jobs, or to write their dead letters.
 const DRAIN_TIMEOUT: u64 = 60 * SECOND;
 
-/// The observations of the source's clients.
+/// The observations of the queue's clients.
 #[derive(Default)]
 pub struct Queue {
     sent: Sent,
     assigned: Assigned,
     progress: RefCell<Progress>,
+    /// The jobs that were seen in the copy of the delay topic.
+    copied: RefCell<BTreeSet<Value>>,
 }
 
 /// Returns `true` if `topic` is one of the [`TOPICS`].
@@ -109,6 +111,13 @@ async fn work_at_source(mirror: Rc<Mirror>, index: i32) {
     client.disconnect_all();
 }
 
+/// Records the jobs that the copy of the delay topic has now. The copy deletes a job that its checkpoint
+/// counts as released, so a later read would miss the jobs that a wrong checkpoint has lost.
+pub async fn witness_copied_jobs(mirror: &Mirror, client: &mut Client) {
+    let copied = read_committed(client, SOURCE, 1).await.records;
+    mirror.queue.copied.borrow_mut().extend(copied.iter().map(|read| read.value));
+}
+
 /// Continues the queue in the promoted cluster, and checks that no job is lost or, after a planned promotion,
 /// repeated.
 pub async fn check(mirror: Rc<Mirror>, promise: Promise) {
@@ -122,10 +131,10 @@ pub async fn check(mirror: Rc<Mirror>, promise: Promise) {
         checks::compare_with_source(&mirror, &mut client, partition, promise).await;
     }
 
-    // Every job in the copy of the delay topic must be released. After a planned promotion, so must every job
-    // that was committed at the source.
-    let mut scheduled =
-        read_committed(&mut client, SOURCE, 1).await.records.iter().map(|read| read.value).collect_set();
+    // Every job that reached the copy of the delay topic must be released. After a planned promotion,
+    // so must every job that was committed at the source.
+    witness_copied_jobs(&mirror, &mut client).await;
+    let mut scheduled = mirror.queue.copied.take();
     if promise == Promise::Everything {
         let sent = mirror.queue.sent.borrow();
         let committed =
