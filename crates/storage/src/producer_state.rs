@@ -407,6 +407,11 @@ impl ProducerStates {
         self.producers.get(&producer_id).map(|entry| entry.epoch)
     }
 
+    /// Returns the offset of the producer's last record, if a batch of it is retained.
+    pub(crate) fn last_offset_of(&self, producer_id: ProducerId) -> Option<Offset> {
+        Some(self.producers.get(&producer_id)?.last_batch()?.last_offset)
+    }
+
     pub(crate) fn expire(&mut self, now: Timestamp, expiration_ms: i64) {
         self.producers.retain(|_, entry| !entry.is_expired(now, expiration_ms));
         self.inherited.producers.retain(|id, _| self.producers.contains_key(id));

@@ -16,6 +16,7 @@ use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::Log;
+use super::doubtful_batches::Doubt;
 use super::recent_batches::RecentBatch;
 use crate::append::{
     AppendContext, AppendError, AppendOrigin, Appended, FollowerAppended, FollowerContext, LeaderAppended,
@@ -140,8 +141,18 @@ impl Log {
             return false;
         }
 
-        let AppendContext { origin, transaction_version, .. } = *context;
-        let doubt = if origin == AppendOrigin::Client { self.doubt(batch, context.now.wall) } else { None };
+        let AppendContext { mut origin, transaction_version, .. } = *context;
+        let doubt = if origin == AppendOrigin::Client { self.doubt(&header, context.now.wall) } else { None };
+        let mut rejection = None;
+        match doubt {
+            Some(Doubt::MayRepeat(offsets)) => {
+                rejection = Some(AppendError::MayRepeatCorruptRange { offsets })
+            }
+            // A coordinator's batch has the same checks, apart from that of its sequence.
+            Some(Doubt::Continues) => origin = AppendOrigin::Coordinator,
+            None => {}
+        }
+
         match self.producers.admit(
             &header,
             marker,
@@ -149,12 +160,12 @@ impl Log {
         ) {
             // A client that is told of a wrong sequence sends the batch again with a new epoch. So a doubtful
             // batch must not get that error either.
-            result @ (Ok(Ok(_)) | Err(AppendError::OutOfOrderSequence { .. })) if doubt.is_some() => {
+            result @ (Ok(Ok(_)) | Err(AppendError::OutOfOrderSequence { .. })) if rejection.is_some() => {
                 reach("a batch may repeat one of a corrupt range");
                 if result.is_ok() {
                     self.producers.undo_last();
                 }
-                batch.outcome = doubt.map(Err);
+                batch.outcome = rejection.map(Err);
                 false
             }
             // A conflict counts only after the sequence check. The retry of a batch that was appended

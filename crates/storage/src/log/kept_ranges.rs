@@ -7,9 +7,9 @@ use std::path::Path;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::marks::reach;
 use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
-use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 
+use super::doubtful_batches::Doubts;
 use super::inspect::CorruptRange;
 use crate::error::StorageError;
 use crate::io::{Disk, Entry, OpenMode};
@@ -93,15 +93,14 @@ pub(super) struct KeptRanges {
     range_epochs: Vec<EpochEntry>,
     /// Base offset of the last segment that may be compacted and that follows a hole of unknown size.
     last_sparse_segment: Option<Offset>,
-    /// The time of the last open or truncation. Only these make a range unreplayed.
-    derived_at: Timestamp,
+    pub(super) doubts: Doubts,
 }
 
 impl KeptRanges {
     /// Loads the markers among the `entries` of a log's directory. The caller must find their ranges.
-    pub(super) fn load(entries: &[Entry], now: Timestamp) -> Self {
+    pub(super) fn load(entries: &[Entry], doubts: Doubts) -> Self {
         let markers = entries.iter().filter_map(|entry| CorruptionMarker::parse(&entry.name)).collect_set();
-        Self { markers, derived_at: now, ..Self::default() }
+        Self { markers, doubts, ..Self::default() }
     }
 
     /// Returns the ranges, in log order.
@@ -146,15 +145,6 @@ impl KeptRanges {
     /// Returns the ranges without whose batches state was derived.
     pub(super) fn unreplayed(&self) -> impl Iterator<Item = &KeptRange> {
         self.ranges.iter().filter(|range| range.undecided_from.is_some())
-    }
-
-    /// Returns a time before which every batch of an unreplayed range was appended.
-    pub(super) const fn derived_at(&self) -> Timestamp {
-        self.derived_at
-    }
-
-    pub(super) const fn set_derived_at(&mut self, now: Timestamp) {
-        self.derived_at = now;
     }
 
     /// Adds a range. The caller must [write its marker](Self::write_markers).

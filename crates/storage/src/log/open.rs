@@ -12,6 +12,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use super::background_flush::BackgroundFlush;
 use super::before_scan::BeforeScan;
 use super::cleaner_progress::CleanerProgress;
+use super::doubtful_batches::Doubts;
 use super::epoch_checkpoint::EpochCheckpoint;
 use super::fence::FencedDisk;
 use super::flush::SyncState;
@@ -229,7 +230,7 @@ impl Log {
         log.recreate_removed_segments(&mut entries, context, &mut report)?;
         let files = clean_up_dir(&*log.disk, dir, &entries)?;
         report.files_removed = files.removed;
-        log.load_markers(&entries, context.now.wall);
+        log.load_markers(&entries, context);
         log.load_topic_id(context.topic_id)?;
         let mut has_lost_indexes = log.load_segments(files, context.now.wall)?;
         let epochs_are_known = log.load_epochs()?;
@@ -395,9 +396,10 @@ impl Log {
     }
 
     /// Reads the markers of gaps, corrupt ranges and dirty sections from the `entries` of the directory.
-    fn load_markers(&mut self, entries: &[Entry], now: Timestamp) {
+    fn load_markers(&mut self, entries: &[Entry], context: &OpenContext) {
+        let is_replicated = context.on_corruption != OnCorruption::KeepAll;
         self.gaps = GapEvidence::load(entries);
-        *self.corrupt = KeptRanges::load(entries, now);
+        *self.corrupt = KeptRanges::load(entries, Doubts::new(context.now.wall, is_replicated));
         self.cleaner = CleanerProgress::load(entries);
     }
 

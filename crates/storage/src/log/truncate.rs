@@ -35,7 +35,7 @@ impl Log {
         }
 
         self.deferral.check_blocking(&self.dir)?;
-        self.corrupt.set_derived_at(now);
+        self.corrupt.doubts.derived_at = now;
 
         if offset < self.segments[0].base_offset {
             // Restarting a tiered log at `offset` would raise its log start offset, which deletes remote

@@ -8,6 +8,8 @@ use crate::recovery::OnCorruption;
 use crate::testing::*;
 
 const SEGMENT: &str = "00000000000000000000.log";
+const SOLE: OnCorruption = OnCorruption::KeepAll;
+const REPLICATED: OnCorruption = OnCorruption::Keep { redundant: None };
 
 /// Builds a log with one batch of two records from each of the producers 1, 2 and 3. Nothing is flushed.
 fn written() -> Fixture {
@@ -18,11 +20,12 @@ fn written() -> Fixture {
 }
 
 /// Changes the batch of producer 2, and opens the log as after a kill at `now_ms`.
-fn corrupted(now_ms: i64, change: impl FnOnce(&mut [u8])) -> Fixture {
+fn corrupted(on_corruption: OnCorruption, now_ms: i64, change: impl FnOnce(&mut [u8])) -> Fixture {
     let size = idempotent(2, 0, 0, 2).len();
     let mut log = written();
     log.disk.corrupt(&log.path(SEGMENT), |bytes| change(&mut bytes[size..2 * size]));
     log.open.may_have_lost_writes = false;
+    log.open.on_corruption = on_corruption;
     log.open.now = at(now_ms);
     log.reopen().unwrap();
     assert_eq!(log.log().corrupt_ranges()[0].offsets, Offset(2)..Offset(4));
@@ -44,7 +47,7 @@ fn retry_of_corrupt_batch_is_rejected_until_the_repair_makes_it_a_duplicate() {
 
     // The CRC does not cover the leader epoch.
     for byte in (0..retry.len()).filter(|byte| !(12..16).contains(byte)) {
-        let mut log = corrupted(-1_000_000, |bytes| bytes[byte] ^= 0x10);
+        let mut log = corrupted(SOLE, 0, |bytes| bytes[byte] ^= 0x10);
         assert!(is_doubted(&mut log, &retry), "byte {byte}");
         assert_eq!(log.append(&idempotent(1, 0, 2, 1)), 6, "byte {byte}");
 
@@ -56,21 +59,52 @@ fn retry_of_corrupt_batch_is_rejected_until_the_repair_makes_it_a_duplicate() {
 
 #[test]
 fn retry_of_skipped_batch_is_appended() {
-    let mut log = corrupted(0, |bytes| bytes[70] ^= 1);
+    let mut log = corrupted(SOLE, 0, |bytes| bytes[70] ^= 1);
     patch(&mut log, None);
     assert_eq!(log.append(&idempotent(2, 0, 0, 2)), 6);
 }
 
-/// The batches have the timestamp 0, and are appended at the time 0.
+/// Seed 11600475.
 #[test]
-fn range_without_a_header_rejects_each_batch_that_may_be_a_retry() {
-    let is_rejected = |opened_at_ms, batch: &[u8]| {
-        is_doubted(&mut corrupted(opened_at_ms, |bytes| bytes[17..].fill(0)), batch)
+fn successor_of_corrupt_batch_is_appended_unless_that_batch_was_sent_again() {
+    let successor = idempotent(2, 0, 2, 1);
+
+    // A known producer must continue its sequence, and an unknown one need not.
+    let mut log = written();
+    let position = 3 * idempotent(2, 0, 0, 2).len();
+    log.append(&idempotent(2, 0, 2, 1));
+    log.append(&idempotent(3, 0, 2, 1));
+    log.disk.corrupt(&log.path(SEGMENT), |bytes| bytes[position + 65] ^= 1);
+    log.reopen().unwrap();
+    assert_eq!(log.append(&idempotent(2, 0, 3, 1)), 8);
+    assert_eq!(log.append(&idempotent(2, 0, 3, 1)), 8, "its retry is a duplicate");
+
+    let mut log = corrupted(SOLE, 0, |bytes| bytes[70] ^= 1);
+    assert!(is_doubted(&mut log, &idempotent(2, 0, 0, 2)));
+    assert!(is_doubted(&mut log, &successor));
+}
+
+/// `LogAppendTime` changes the CRC of each retry.
+#[test]
+fn retry_is_recognized_although_both_the_crc_and_the_producer_id_differ() {
+    let mut retry = idempotent(2, 0, 0, 2);
+    retry[17] ^= 1;
+    assert!(is_doubted(&mut corrupted(SOLE, 0, |bytes| bytes[49] ^= 1), &retry));
+}
+
+/// The batches are appended at the time 0.
+#[test]
+fn range_without_a_header_makes_a_replica_reject_the_producers_that_may_be_in_it() {
+    let is_rejected = |on_corruption, opened_at_ms, batch: &[u8]| {
+        is_doubted(&mut corrupted(on_corruption, opened_at_ms, |bytes| bytes[17..].fill(0)), batch)
     };
 
-    assert!(is_rejected(1, &idempotent(4, 0, 0, 1)));
-    assert!(!is_rejected(-1, &idempotent(4, 0, 0, 1)), "the batch was created after the open");
-    assert!(!is_rejected(300_000, &idempotent(4, 0, 0, 1)), "every retry has timed out");
-    assert!(!is_rejected(1, &idempotent(3, 0, 0, 2)), "a known duplicate gets its offsets");
-    assert!(!is_rejected(1, &batch(0, &["no producer id"])));
+    assert!(is_rejected(REPLICATED, -1, &idempotent(4, 0, 0, 1)));
+    assert!(is_rejected(REPLICATED, -1, &idempotent(1, 0, 2, 1)));
+    assert!(is_rejected(REPLICATED, -1, &idempotent(1, 0, 4, 1)));
+    assert!(!is_rejected(REPLICATED, -1, &idempotent(3, 0, 2, 1)), "it has a batch after the range");
+    assert!(!is_rejected(REPLICATED, -1, &idempotent(1, 0, 0, 2)), "a known duplicate gets its offsets");
+    assert!(!is_rejected(REPLICATED, -1, &batch(0, &["no producer id"])));
+    assert!(!is_rejected(REPLICATED, -300_000, &idempotent(4, 0, 0, 1)), "every retry has timed out");
+    assert!(!is_rejected(SOLE, -1, &idempotent(0, 0, 0, 1)));
 }
