@@ -298,6 +298,23 @@ impl Search<'_> {
         Ok(following.is_some_and(|following| following.base_offset > batch.base_offset).then_some(next_valid))
     }
 
+    /// Returns `true` if a sector of zeros reaches into the lower half of the base offset at `position`.
+    ///
+    /// The CRC does not cover that offset. For example, the batch at offset 9 would look like a valid one at
+    /// offset 0, and would take the place of the batches that the sector has destroyed.
+    fn may_have_zeroed_offset(&self, position: u32) -> Result<bool, StorageError> {
+        let position = u64::from(position);
+        let start = position / SECTOR * SECTOR;
+        let covered = (start + SECTOR - position) as usize;
+        if !(size_of::<Offset>() / 2 + 1..LOG_OVERHEAD).contains(&covered) {
+            return Ok(false);
+        }
+
+        let mut sector = [0; SECTOR as usize];
+        self.file.read_at(&mut sector, start)?;
+        Ok(sector.iter().all(|byte| *byte == 0))
+    }
+
     /// Returns the batch at `position` if it is valid. `crc_budget` is the number of bytes whose CRC may
     /// still be computed. Once it is spent, every candidate counts as valid, because failing to open is safer
     /// than truncating good data.
@@ -309,7 +326,7 @@ impl Search<'_> {
         }
         let Ok(AnyHeader::Current(header)) = AnyHeader::parse(&head[..held]) else { return Ok(None) };
         let end = u64::from(position) + header.size_bytes as u64;
-        if end > u64::from(self.size) {
+        if end > u64::from(self.size) || self.may_have_zeroed_offset(position)? {
             return Ok(None);
         }
 

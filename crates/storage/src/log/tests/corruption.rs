@@ -139,6 +139,35 @@ fn misplaced_sector_with_a_whole_later_batch_costs_only_the_batches_that_it_over
     }
 }
 
+/// Seed 11600511. The batch was served at offset 0, and the repair found nothing missing.
+#[test]
+fn batch_whose_base_offset_a_lost_sector_has_zeroed_belongs_to_the_range() {
+    for (covered, first_count) in [(8, 1), (11, 1), (7, 257)] {
+        // The second batch begins `covered` bytes before the end of a sector.
+        let first = (0..512)
+            .map(|padding| {
+                let padding = "x".repeat(padding);
+                let mut values = vec!["v"; first_count];
+                values[0] = &padding;
+                batch(0, &values)
+            })
+            .find(|batch| (batch.len() + covered) % 512 == 0)
+            .unwrap();
+
+        let mut log = Fixture::new(LogConfig::default());
+        log.open.on_corruption = OnCorruption::KeepAll;
+        log.append(&first);
+        (0..2).for_each(|_| _ = log.append(&batch(0, &["later"])));
+        log.disk.corrupt(&log.path(FIRST), |bytes| bytes[..first.len() + covered].fill(0));
+        log.open.may_have_lost_writes = false;
+        log.open.recovery_point = Offset(first_count as i64 + 1);
+        log.reopen().unwrap();
+
+        let ranges: Vec<_> = log.log().corrupt_ranges().iter().map(|range| range.offsets.clone()).collect();
+        assert_eq!(ranges, [Offset(0)..Offset(first_count as i64 + 1)], "{covered} bytes");
+    }
+}
+
 /// Builds a log whose batches of two records begin at `base_offsets`, as after a compaction. The first five
 /// are in one segment.
 fn with_gaps(base_offsets: &[i64]) -> Fixture {
