@@ -394,6 +394,16 @@ fn election_waits_for_a_replica_that_has_refuted_the_candidates_and_restarts() {
 }
 
 #[test]
+fn refutation_outlasts_a_restart_of_the_candidate_and_then_of_the_refuter() {
+    let mut cluster = with_report_of_another(1, 110);
+    cluster.start(2);
+    cluster.start(3);
+    cluster.report(2, 1, 10);
+    cluster.advance(11, &[2, 3]);
+    assert_eq!(cluster.leader(), -1);
+}
+
+#[test]
 fn unclean_election_prefers_a_replica_that_has_refuted_the_online_candidates() {
     let mut cluster = with_report_of_another(1, 50);
     cluster.start(1);

@@ -46,11 +46,13 @@ impl PartitionChange<'_> {
         }
     }
 
-    /// Voids the report of `id` if that is no candidate. If it has refuted one, the election waits for its
+    /// Voids the report of `id` if that is no candidate. If it may refute one, the election waits for its
     /// next report.
     fn forget_report_of_other(&mut self, id: BrokerId) {
-        let has_refuted = self.candidates.refuters().any(|other| other.id == id);
-        self.candidates.others.retain(|other| other.id != id || has_refuted);
+        // A candidate that was refuted has no report either, if it has restarted since.
+        let has_no_report = self.candidates.members.iter().all(|candidate| candidate.report.is_none());
+        let may_refute = has_no_report || self.candidates.refuters().any(|other| other.id == id);
+        self.candidates.others.retain(|other| other.id != id || may_refute);
         self.candidates.others.iter_mut().filter(|other| other.id == id).for_each(|it| it.report = None);
     }
 
