@@ -853,6 +853,11 @@ impl World {
         self.observe_tiering(index);
         let machine = &mut self.machines[index];
         machine.planned_crash = None;
+
+        // ext4 and XFS accept no write after a failed commit of their journal, until they are mounted again.
+        // So no later change of a directory can be durable without the earlier ones.
+        let needs_mount = survival == CrashMode::ProcessKill && machine.disk.has_lost_entries();
+        let survival = if needs_mount { CrashMode::LoseUnsynced } else { survival };
         machine.disk.crash(survival);
         machine.has_lost_data |= survival != CrashMode::ProcessKill;
 

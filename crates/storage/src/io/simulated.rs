@@ -145,6 +145,12 @@ impl SimulatedDisk {
         state.faults.has_failed() || state.has_lost_writes
     }
 
+    /// Returns `true` if the sync of a directory has failed since the last power loss.
+    #[must_use]
+    pub fn has_lost_entries(&self) -> bool {
+        self.state().has_lost_entries
+    }
+
     /// Clears the injected faults that have not triggered, and returns their number.
     pub fn clear_faults(&self) -> usize {
         self.state().faults.clear()

@@ -23,6 +23,7 @@ impl State {
 
         self.losses += 1;
         self.has_lost_writes = false;
+        self.has_lost_entries = false;
 
         // The changes of the operations before `cutoff` survive. The draw includes the number after the last
         // operation, so that all of them may survive.

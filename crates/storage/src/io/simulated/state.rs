@@ -171,6 +171,8 @@ pub(super) struct State {
     pub(super) created_ns: i64,
     /// A failed sync has dropped data, and no sync of the whole disk has reported that yet.
     pub(super) has_lost_writes: bool,
+    /// A failed sync has dropped the changes of a directory since the last power loss.
+    pub(super) has_lost_entries: bool,
     pub(super) locks: BTreeSet<PathBuf>,
     pub(super) files: BTreeMap<InodeId, File>,
     pub(super) current: Tree,
@@ -193,6 +195,7 @@ impl State {
             losses: 0,
             created_ns: 0,
             has_lost_writes: false,
+            has_lost_entries: false,
             locks: BTreeSet::new(),
             files: BTreeMap::new(),
             current: Tree::from([(ROOT, Directory::new())]),
@@ -455,6 +458,7 @@ impl State {
         {
             self.entry_changes.retain(|change| !change.touches(inode));
             self.has_lost_writes = true;
+            self.has_lost_entries = true;
         }
     }
 
