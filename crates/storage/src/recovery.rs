@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use ottla_protocol::types::{Offset, TopicId};
 
-pub(crate) use leftovers::{SegmentFiles, clean_up_dir, end_offset};
+pub(crate) use leftovers::{SegmentFiles, clean_up_dir, end_offset, is_deleted_segment};
 pub(crate) use torn_tail::{Damage, NextValidBatch, Search};
 
 use crate::error::StorageError;

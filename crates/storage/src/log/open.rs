@@ -228,8 +228,9 @@ impl Log {
         // Load the files of the directory.
         let mut log = Self::empty(disk, dir, config, SyncState::new(Offset::ZERO, false), context.seed);
         log.recreate_removed_segments(&mut entries, context, &mut report)?;
-        let files = clean_up_dir(&*log.disk, dir, &entries)?;
-        report.files_removed = files.removed;
+        let mut files = clean_up_dir(&*log.disk, dir, &entries)?;
+        let deleted = std::mem::take(&mut files.deleted);
+        report.files_removed = files.removed + deleted.len();
         log.load_markers(&entries, context);
         log.load_topic_id(context.topic_id)?;
         let mut has_lost_indexes = log.load_segments(files, context.now.wall)?;
@@ -263,6 +264,9 @@ impl Log {
 
         // Scan the segments.
         has_lost_indexes |= log.suspect_holes(&entries, validated)?;
+        for path in deleted {
+            log.disk.remove_file(&path)?;
+        }
         log.load_holes(validated)?;
         log.find_end(validated, extent, &mut report)?;
         log.load_corrupt_ranges()?;

@@ -21,10 +21,8 @@ use super::{KeptRange, Log, OpenContext, Unlink, log_start};
 use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault};
 use crate::error::StorageError;
 use crate::io::{Entry, OpenMode};
-use crate::layout::{
-    CLUSTER_METADATA_DIR, FileKind, FileName, FileState, Seal, SealState, Suspicion, is_numbered_deleted_name,
-};
-use crate::recovery::OnCorruption;
+use crate::layout::{CLUSTER_METADATA_DIR, FileKind, FileName, FileState, Seal, SealState, Suspicion};
+use crate::recovery::{OnCorruption, is_deleted_segment};
 use crate::segment::{Segment, is_in_range};
 
 /// The reason that is reported for a suspected hole.
@@ -138,10 +136,8 @@ impl Log {
 
         // Retention renames a segment long before it unlinks it, and stores the new log start offset in
         // between. So a `.deleted` file shows that the late start is a deletion, and not a loss.
-        let has_deleted_segment = first_file(FileKind::Log, FileState::Deleted).is_some()
-            || entries.iter().any(|entry| is_numbered_deleted_name(&entry.name));
-        if has_deleted_segment {
-            // This open has removed that file, so a marker must keep the evidence. If the marker cannot be
+        if entries.iter().any(|entry| is_deleted_segment(&entry.name)) {
+            // This open removes that file next, so a marker must keep the evidence. If the marker cannot be
             // created, a second crash only causes a needless request to the other replicas.
             if !self.is_tiered() {
                 reach("a deleted file explains a late start");

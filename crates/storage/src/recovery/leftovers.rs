@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::marks::reach;
@@ -24,6 +24,14 @@ pub(crate) struct SegmentFiles {
     pub snapshots: BTreeSet<Offset>,
     /// Number of files that were removed.
     pub removed: usize,
+    /// The `.deleted` files of segments. They explain a late start, so the caller removes them.
+    pub deleted: Vec<PathBuf>,
+}
+
+/// Returns `true` for the name of a segment's `.log` file that waits to be unlinked.
+pub(crate) fn is_deleted_segment(name: &str) -> bool {
+    let is_deleted_log = |name: FileName| name.kind == FileKind::Log && name.state == FileState::Deleted;
+    FileName::parse(name).is_some_and(is_deleted_log) || is_numbered_deleted_name(name)
 }
 
 /// Removes obsolete files, completes an interrupted swap, and returns the remaining files.
@@ -33,11 +41,10 @@ pub(crate) fn clean_up_dir(
     entries: &[Entry],
 ) -> Result<SegmentFiles, StorageError> {
     let files = entries.iter().filter(|entry| entry.kind == EntryKind::File);
-    for entry in files.clone().filter(|entry| is_numbered_deleted_name(&entry.name)) {
-        disk.remove_file(&dir.join(&entry.name))?;
-    }
+    let (deleted, others): (Vec<_>, Vec<_>) = files.partition(|entry| is_deleted_segment(&entry.name));
 
-    let mut names: BTreeSet<FileName> = files.filter_map(|entry| FileName::parse(&entry.name)).collect_set();
+    let mut names: BTreeSet<FileName> =
+        others.iter().filter_map(|entry| FileName::parse(&entry.name)).collect_set();
     let before = names.len();
 
     // Unfinished compaction has changed nothing yet. A split writes all its parts as `.cleaned` and then
@@ -92,7 +99,8 @@ pub(crate) fn clean_up_dir(
         names.iter().filter(|name| name.kind == FileKind::Log).map(|name| name.offset).collect_set();
     remove(&mut names, &|name| name.kind != FileKind::ProducerSnapshot && !logs.contains(&name.offset))?;
 
-    let mut files = SegmentFiles { removed: before - names.len(), ..SegmentFiles::default() };
+    let deleted = deleted.iter().map(|entry| dir.join(&entry.name)).collect();
+    let mut files = SegmentFiles { removed: before - names.len(), deleted, ..SegmentFiles::default() };
     for name in names {
         if name.kind == FileKind::ProducerSnapshot {
             files.snapshots.insert(name.offset);

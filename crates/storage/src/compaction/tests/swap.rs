@@ -39,8 +39,9 @@ fn second_round_does_not_rename_onto_deleted_segment_of_first() {
     unlinks.remove(1).run(&*disk).unwrap();
     assert_eq!(deleted_segments(), ["3.deleted", "deleted"].map(name));
 
-    crate::recovery::clean_up_dir(&*disk, &dir, &disk.list(&dir).unwrap()).unwrap();
-    assert_eq!(deleted_segments(), Vec::<String>::new());
+    let files = crate::recovery::clean_up_dir(&*disk, &dir, &disk.list(&dir).unwrap()).unwrap();
+    let second = "00000000000000000003.log.deleted".to_owned();
+    assert_eq!(files.deleted, [name("3.deleted"), name("deleted"), second].map(|name| dir.join(name)));
 }
 
 #[test]

@@ -601,6 +601,25 @@ fn late_start_is_not_suspected_after_retention_or_tiering() {
     assert_eq!(log.reopen().unwrap().corrupt_range_count, 0);
 }
 
+/// Seed 10601243. The open removed the `.deleted` file before it had created the marker.
+#[test]
+fn late_start_is_not_suspected_after_retention_and_a_kill_during_the_next_open() {
+    let mut log = without_evidence(&[]);
+    Arc::make_mut(&mut log.config).retention_ms = Some(100);
+    log.reopen().unwrap();
+    assert_eq!(log.log().delete_old_segments(Offset(16), Timestamp(103)).unwrap().dropped.len(), 1);
+    log.open.had_clean_shutdown = false;
+
+    log.disk.record_forks();
+    log.reopen().unwrap();
+    assert!(log.names().iter().all(|name| !name.ends_with(".log.deleted")));
+
+    for fork in log.disk.take_forks() {
+        log.disk = fork.crash(0, CrashMode::ProcessKill, 1);
+        assert_eq!(log.reopen().unwrap().corrupt_range_count, 0, "operation {}", fork.operation);
+    }
+}
+
 #[test]
 fn gap_in_source_dismisses_all_suspected_gaps_for_good() {
     let mut log = without_evidence(&[(4, Loss::CutTo(0)), (8, Loss::CutTo(0))]);
