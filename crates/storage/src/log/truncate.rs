@@ -6,6 +6,7 @@ use ottla_protocol::marks::reach;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
+use super::lookup::BatchLocation;
 use super::nonblocking::DeferredWork;
 use super::{Log, Unlink, log_start};
 use crate::batch_scanner::{Access, ReadFault};
@@ -48,6 +49,7 @@ impl Log {
         }
 
         let offset = self.batch_boundary_at(offset)?;
+        let first_removed = self.find_batch_or_range(self.segment_of(offset), offset)?;
         debug_assert!(offset < self.log_end_offset, "a batch boundary is within the log");
         let epoch_at_start = self.epoch_of_emptied_log(offset)?;
 
@@ -71,7 +73,7 @@ impl Log {
             self.disk.sync_dir(&self.dir)?;
         }
 
-        let end = self.truncate_active(offset, now)?;
+        let end = self.truncate_active(offset, first_removed, now)?;
         self.hole_from = if end < offset { Some(end) } else { None };
 
         // `drop_snapshot` removes each offset from the set, so it is put back first.
@@ -138,22 +140,41 @@ impl Log {
     /// the log claim offsets that it has truncated.
     fn batch_boundary_at(&mut self, offset: Offset) -> Result<Offset, StorageError> {
         let holder = self.segment_of(offset);
-        let found = self.find_batch(holder, offset, Access::Wait).map_err(ReadFault::into_storage)?;
+        let found = self.find_batch_or_range(holder, offset)?;
         Ok(found.map_or(offset, |location| location.base_offset.min(location.expected).min(offset)))
     }
 
-    /// Truncates the active segment before the first batch that ends at or after `offset`. Returns the end
-    /// offset of the last remaining batch.
-    fn truncate_active(&mut self, offset: Offset, now: Timestamp) -> Result<Offset, StorageError> {
+    /// Like [`Self::find_batch`], but damage that nothing has found yet becomes a corrupt range instead of an
+    /// error. Blocks on disk I/O.
+    fn find_batch_or_range(
+        &mut self,
+        index: usize,
+        offset: Offset,
+    ) -> Result<Option<BatchLocation>, StorageError> {
+        match self.find_batch(index, offset, Access::Wait).map_err(ReadFault::into_storage) {
+            Err(error) if error.is_corruption() => {
+                reach("a truncation finds a corrupt range");
+                self.find_corrupt_ranges(self.segments[index].base_offset)?;
+                self.find_batch(index, offset, Access::Wait).map_err(ReadFault::into_storage)
+            }
+            found => found,
+        }
+    }
+
+    /// Truncates the active segment before `first_removed`, its first batch that ends at or after `offset`.
+    /// Returns the end offset of the last remaining batch.
+    fn truncate_active(
+        &mut self,
+        offset: Offset,
+        first_removed: Option<BatchLocation>,
+        now: Timestamp,
+    ) -> Result<Offset, StorageError> {
         reach("a segment is truncated");
         let last = self.segments.len() - 1;
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
 
-        let position = match self.find_batch(last, offset, Access::Wait).map_err(ReadFault::into_storage)? {
-            Some(location) => location.position,
-            None => self.segments[last].size,
-        };
+        let position = first_removed.map_or(self.segments[last].size, |location| location.position);
 
         self.ensure_indexes(last)?;
         if self.segments[last].transactions.known().is_none() {

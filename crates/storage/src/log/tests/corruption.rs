@@ -701,3 +701,23 @@ fn placeholder_of_deleted_range_has_the_epoch_of_its_neighbors() {
     patch(&mut log, None);
     assert_eq!(log.records_from(10).len(), 2);
 }
+
+/// A follower diverges in a segment that recovery has not scanned, so nothing has found the damage yet.
+#[test]
+fn truncation_at_a_damaged_header_that_nobody_has_read_removes_it() {
+    for (damaged, to) in [(0, 0), (0, 1), (1, 2), (1, 4), (2, 6), (3, 7)] {
+        let mut log = written();
+        log.restart_cleanly();
+        let start = damaged * batch_size();
+        log.disk.corrupt(&log.path(FIRST), |bytes| bytes[start..start + 30].fill(0x3B));
+        log.disk.evict();
+        log.restart_cleanly();
+
+        drop(log.log().truncate_to(Offset(to), Timestamp(0)).unwrap());
+
+        let end = to - to % 2;
+        let remains: Vec<i64> = (0..end).filter(|offset| offset / 2 == damaged as i64).collect();
+        assert_eq!(log.append(&batch(9, &["later"])), end, "batch {damaged}, to {to}");
+        assert_eq!(unreadable(&mut log), remains, "batch {damaged}, to {to}");
+    }
+}
