@@ -4,6 +4,7 @@
 //! It runs on its own thread, with the HTTP listener. A query therefore costs a shard only its framing.
 
 use std::ops::ControlFlow;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -112,11 +113,7 @@ impl Monitor {
                 repeat(interval, async || {
                     self.clients.sample(&self).await;
                 }),
-                // The history of writes combines the rates and the producers of the same period.
-                repeat(interval, async || {
-                    self.partitions.sample(&self).await;
-                    UsageTable::sample(Arc::clone(&self)).await;
-                }),
+                self.sample_replicas(),
                 repeat(interval, async || self.groups.sample(&self).await),
                 repeat(interval, async || self.failures.sample(&self.sources).await),
                 repeat(queue_interval, async || self.queues.sample(&self.sources).await),
@@ -130,6 +127,20 @@ impl Monitor {
                 self.usage_history.run(&self.sources),
             );
         })
+    }
+
+    /// Samples the replicas forever, from the moment at which the node has started.
+    async fn sample_replicas(self: &Arc<Self>) {
+        while !self.sources.has_started.load(Ordering::Relaxed) {
+            tokio::time::sleep(partitions::RESAMPLE_DELAY).await;
+        }
+
+        // The history of writes combines the rates and the producers of the same period.
+        repeat(self.sources.config.monitor.interval, async || {
+            self.partitions.sample(self).await;
+            UsageTable::sample(Arc::clone(self)).await;
+        })
+        .await;
     }
 
     /// Adds the series that come from the latest samples. It may take long, so it must run on a blocking
@@ -228,6 +239,11 @@ impl Monitor {
             to_json(result, RESULT_SIZE_MAX)
         }
         let Self { traffic, partitions, groups, clients, .. } = &**self;
+
+        // An empty result of these queries says that nothing is wrong with any replica.
+        if matches!(query, AnyQuery::Findings(_) | AnyQuery::CorruptRanges(_)) {
+            partitions::Partitions::complete_sample(self);
+        }
 
         match query {
             AnyQuery::Events(EventsQuery { filter, .. })

@@ -15,21 +15,30 @@ mod scrubber;
 mod tiering;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::types::PartitionId;
+use tokio::sync::oneshot;
 
 use self::disks::Disks;
 use self::replicas::{Replicas, ShardSample, assigned_partitions};
 use crate::Monitor;
 use crate::sources::Sources;
 
+/// Maximum time for which a query waits for a sample of every replica.
+const COMPLETION_TIME_MAX: Duration = Duration::from_secs(1);
+/// Time between two checks of something that the start of a node completes.
+pub(crate) const RESAMPLE_DELAY: Duration = Duration::from_millis(50);
+
 /// The latest sample of the replicas and disks.
 #[derive(Default)]
 pub(crate) struct Partitions {
     latest: Mutex<Arc<Replicas>>,
+    /// The latest periodic sample. Every sample follows it, because rates and windows count periods. Its lock
+    /// allows one sample at a time.
+    periodic: tokio::sync::Mutex<Arc<Replicas>>,
     assignment: Mutex<Option<Assignment>>,
     disks: Disks,
 }
@@ -42,28 +51,62 @@ struct Assignment {
 }
 
 impl Partitions {
-    /// Takes a sample of all data shards, and starts a measurement of each disk.
+    /// Takes the periodic sample of all data shards, and starts a measurement of each disk.
     pub async fn sample(&self, monitor: &Monitor) {
         let sources = &monitor.sources;
-        let started = Instant::now();
-        if sources.data_shards().is_empty() {
-            return;
-        }
-
         let Some(assignment) = self.current_assignment(sources).await else { return };
 
+        let mut periodic = self.periodic.lock().await;
+        *periodic = self.sample_after(&periodic, sources, assignment).await;
+        self.disks.measure(&periodic, &sources.host);
+    }
+
+    /// Takes extra samples if the latest one lacks a replica, as it does directly after a start. Blocks for
+    /// at most [`COMPLETION_TIME_MAX`], while logs are being opened.
+    pub fn complete_sample(monitor: &Arc<Monitor>) {
+        let monitor = Arc::clone(monitor);
+        let (sender, has_ended) = oneshot::channel();
+
+        // `Handle::block_on` would panic if the runtime shuts down meanwhile.
+        tokio::spawn(async move {
+            let sampling = monitor.partitions.sample_until_opened(&monitor.sources);
+            let _ = sender.send(tokio::time::timeout(COMPLETION_TIME_MAX, sampling).await);
+        });
+        let _ = has_ended.blocking_recv();
+    }
+
+    async fn sample_until_opened(&self, sources: &Sources) {
+        while let Some(assignment) = self.current_assignment(sources).await
+            && !self.latest().covers(&assignment.shards)
+        {
+            let replicas = self.sample_after(&*self.periodic.lock().await, sources, assignment).await;
+            if replicas.unopened_count() == 0 {
+                return;
+            }
+            tokio::time::sleep(RESAMPLE_DELAY).await;
+        }
+    }
+
+    /// Takes the sample that follows `previous`, and makes it the latest.
+    async fn sample_after(
+        &self,
+        previous: &Replicas,
+        sources: &Sources,
+        assignment: Assignment,
+    ) -> Arc<Replicas> {
+        let started = Instant::now();
+
         // A shard that does not respond keeps its previous sample.
-        let previous = self.latest();
         let shards = assignment.shards.into_iter().enumerate().map(|(shard, ids)| {
             let previous = previous.shards.get(shard).cloned().unwrap_or_default();
             async move { ShardSample::take(sources, shard, ids, &previous).await.map_or(previous, Arc::new) }
         });
-        let replicas = Replicas { shards: join_all(shards).await };
-        self.disks.measure(&replicas, &sources.host);
+        let replicas = Arc::new(Replicas { shards: join_all(shards).await });
 
         let page_time_max = replicas.shards.iter().map(|shard| shard.page_time_max).max().unwrap_or_default();
         tracing::trace!(elapsed = ?started.elapsed(), ?page_time_max, "sampled the replicas");
-        *lock(&self.latest) = Arc::new(replicas);
+        *lock(&self.latest) = Arc::clone(&replicas);
+        replicas
     }
 
     /// Returns the latest sample. It is empty until the node has started.
@@ -71,7 +114,12 @@ impl Partitions {
         Arc::clone(&lock(&self.latest))
     }
 
+    /// Returns `None` while the node has no data shards.
     async fn current_assignment(&self, sources: &Sources) -> Option<Assignment> {
+        if sources.data_shards().is_empty() {
+            return None;
+        }
+
         let image = sources.image();
         let cached = lock(&self.assignment).clone();
         if let Some(cached) = cached.as_ref().filter(|assignment| Arc::ptr_eq(&assignment.image, &image)) {

@@ -1,9 +1,9 @@
-//! The rule for samples that are out of date. The other rules then find nothing, which is not health.
+//! The rule for samples that are late or incomplete. The other rules then find nothing, which is not health.
 
 use std::time::Duration;
 
 use ottla_reports::diagnosis::STALE_SAMPLES;
-use ottla_reports::format::duration;
+use ottla_reports::format::{duration, plural};
 use ottla_reports::report::{Finding, Severity, Subject};
 
 use crate::Monitor;
@@ -11,8 +11,35 @@ use crate::Monitor;
 /// Time by which a sample of the replicas may be late.
 const DELAY_MAX: Duration = Duration::from_secs(20);
 
-/// Returns a finding if a sample is overdue. It needs no rights, because every diagnosis is then incomplete.
+/// Returns the findings about what this node has not checked. They need no rights, because every diagnosis is
+/// then incomplete.
 pub(crate) fn findings(monitor: &Monitor) -> Vec<Finding> {
+    overdue(monitor).into_iter().chain(unopened(monitor)).collect()
+}
+
+/// Returns a finding if the broker has logs that it has not opened. Only the open finds their corrupt ranges.
+fn unopened(monitor: &Monitor) -> Option<Finding> {
+    let node = &monitor.sources.config.node;
+    let replicas = monitor.partitions.latest();
+    let evidence = match replicas.unopened_count() {
+        _ if node.roles.broker && replicas.oldest_sample_at().is_none() => "It is still starting.".to_owned(),
+        0 => return None,
+        count => format!("It has {} to open.", plural(count, "log")),
+    };
+
+    Some(Finding::new(
+        STALE_SAMPLES,
+        Severity::Warning,
+        Subject::Broker(node.id.0),
+        format!("Broker {} has not opened all its logs, so it was not fully checked.", node.id),
+        vec![evidence],
+        "A broker opens its logs after a start. Run `ottla diagnose` again. If the number does not fall, \
+         check the broker's log.",
+    ))
+}
+
+/// Returns a finding if a sample is overdue.
+fn overdue(monitor: &Monitor) -> Option<Finding> {
     let config = &monitor.sources.config;
     let now = monitor.sources.host.now().mono;
     let mut evidence = Vec::new();
@@ -28,11 +55,11 @@ pub(crate) fn findings(monitor: &Monitor) -> Vec<Finding> {
         evidence.push("The sample of the groups is overdue.".to_owned());
     }
     if evidence.is_empty() {
-        return Vec::new();
+        return None;
     }
 
     let node = config.node.id;
-    vec![Finding::new(
+    Some(Finding::new(
         STALE_SAMPLES,
         Severity::Warning,
         Subject::Broker(node.0),
@@ -40,5 +67,5 @@ pub(crate) fn findings(monitor: &Monitor) -> Vec<Finding> {
         evidence,
         "A shard is blocked or overloaded. Check the broker's log, its disks and its CPU limits, and restart it \
          if it does not recover.",
-    )]
+    ))
 }

@@ -69,6 +69,8 @@ pub(super) struct ShardSample {
     /// The corrupt ranges, sorted by partition. Those of a log that a job has are from the previous sample.
     pub corrupt_ranges: Vec<(PartitionId, KeptRange)>,
     pub offline_count: usize,
+    /// Number of existing logs that are yet to be opened.
+    unopened_count: usize,
     /// Number of offline replicas of partitions that another broker leads.
     pub failed_follower_count: usize,
     pub log_manager: LogManagerSnapshot,
@@ -135,6 +137,19 @@ impl Replicas {
     /// Returns the number of logs that have not been opened yet after an unclean shutdown.
     pub fn unrecovered_count(&self) -> usize {
         self.shards.iter().map(|shard| shard.log_manager.unrecovered_count).sum()
+    }
+
+    /// Returns the number of existing logs that have not been opened, and may have unknown damage.
+    pub fn unopened_count(&self) -> usize {
+        self.shards.iter().map(|shard| shard.unopened_count).sum()
+    }
+
+    /// Returns `true` if each of the partitions of `assignment` was sampled with an open or offline log.
+    pub(super) fn covers(&self, assignment: &[Arc<[PartitionId]>]) -> bool {
+        let covers = |(shard, ids): (&Arc<ShardSample>, &Arc<[PartitionId]>)| {
+            shard.ids == *ids && shard.replicas.iter().flatten().count() + shard.offline_count == ids.len()
+        };
+        self.shards.len() == assignment.len() && self.shards.iter().zip(assignment).all(covers)
     }
 
     /// Returns the tiered partitions that this node leads, in no particular order.
@@ -254,7 +269,8 @@ impl ShardSample {
         let position = self.replicas.len();
         let id = self.ids[position];
         self.offline_count += usize::from(snapshot == ReplicaSnapshot::Offline);
-        if snapshot == ReplicaSnapshot::Unknown {
+        self.unopened_count += usize::from(snapshot == ReplicaSnapshot::Unopened);
+        if matches!(snapshot, ReplicaSnapshot::Unknown | ReplicaSnapshot::Unopened) {
             self.corrupt_ranges
                 .extend(previous.corrupt_ranges.iter().filter(|(partition, _)| *partition == id).cloned());
         }

@@ -261,3 +261,22 @@ async fn skip_corrupt_fails_if_the_broker_with_the_range_crashes() {
     assert_eq!(skip.exit_code().await, Some(1));
     assert!(skip.stderr().contains("broker 3 is unavailable"));
 }
+
+#[tokio::test]
+async fn diagnosis_directly_after_a_start_reports_a_corrupt_range() {
+    let mut cluster = Cluster::start([Server::new(2).set("ottla.monitor.interval.ms", "60000")]).await;
+    cluster.create(TOPIC, "--partitions 1 --config segment.ms=1").await;
+    eventually("the log has three segments", async || {
+        cluster.shell.run("produce orders", "a\n").unwrap();
+        (segments(&cluster.nodes[0], 0).len() >= 3).then_some(())
+    })
+    .await;
+
+    let node = &mut cluster.nodes[0];
+    node.stop(Signal::TERM).await;
+    fs::remove_file(&segments(node, 0)[1]).unwrap();
+    node.start().await;
+
+    let output = cluster.shell.run("diagnose", "").unwrap_or_else(|output| output);
+    assert!(output.contains("[corrupt_log]"), "{output}");
+}

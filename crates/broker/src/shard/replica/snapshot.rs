@@ -18,8 +18,10 @@ const CORRUPT_RANGES_MAX: usize = 100;
 /// The state of one replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplicaSnapshot {
-    /// The shard has no such replica, has not opened its log yet, or has handed the log to a job.
+    /// The shard has no such replica, has not created its log yet, or has handed the open log to a job.
     Unknown,
+    /// The log exists and is yet to be opened, so nothing is known about its records.
+    Unopened,
     /// The log is unusable: its directory has failed, or it is corrupt.
     Offline,
     /// The log is open.
@@ -128,6 +130,9 @@ impl ReplicaManager {
         let log = match partition.log_state() {
             _ if !partition.is_online() => return ReplicaSnapshot::Offline,
             LogState::Open(log) => log,
+            LogState::Closed { is_new: false, .. } if !partition.standing().is_quarantined() => {
+                return ReplicaSnapshot::Unopened;
+            }
             LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline(_) => {
                 return ReplicaSnapshot::Unknown;
             }
