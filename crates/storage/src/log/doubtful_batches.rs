@@ -74,7 +74,8 @@ impl Log {
             // `LogAppendTime` gives a retry another CRC, and the flipped bit may be in the producer's fields.
             let is_alike = lost.base_timestamp == batch.base_timestamp
                 && lost.size_bytes == batch.size_bytes
-                && !self.continues(range, batch);
+                && !self.continues(range, batch)
+                && !self.has_batch_after(range, batch);
             return differing_bits(&lost, batch) <= u32::from(is_alike);
         }
 

@@ -1,6 +1,7 @@
 //! Rebuilding of the state that is derived from the batches: producer state, leader epochs and transaction
 //! indexes.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_protocol::marks::reach;
@@ -9,16 +10,16 @@ use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
 use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
-use super::Log;
 use super::nonblocking::DeferredWork;
-use super::recover::epoch_of;
+use super::recover::{BatchBounds, check_batch, epoch_of};
 use super::snapshots::Snapshots;
-use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault, read_batch, read_marker};
+use super::{KeptRange, Log};
+use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault, check_crc, read_batch, read_marker};
 use crate::error::StorageError;
 use crate::index::transaction::AbortedTransactionEntry;
 use crate::io::{DiskFile, OpenMode, read_file};
 use crate::layout::FileKind;
-use crate::leader_epochs::EpochEntry;
+use crate::leader_epochs::{EpochEntry, LeaderEpochs};
 use crate::producer_state::{SequenceValidation, snapshot};
 
 /// Number of transaction indexes that one periodic check looks for.
@@ -177,12 +178,19 @@ impl Log {
     pub(super) fn rebuild_epochs(&mut self) -> Result<(), StorageError> {
         self.epochs.clear();
         self.epoch_checkpoint.invalidate();
-        let from = self.segments[0].base_offset;
-        let end = self.log_end_offset;
-        self.scan_headers(from, end, |log, _, header, _| {
-            log.track_epoch(header);
+        self.epochs = self.scan_epochs(self.segments[0].base_offset, self.log_end_offset)?;
+        Ok(())
+    }
+
+    /// Returns the leader epochs of the batches with offsets in `from..end`. The log's own stay unchanged,
+    /// because the verification of a damaged segment takes them for complete.
+    fn scan_epochs(&mut self, from: Offset, end: Offset) -> Result<LeaderEpochs, StorageError> {
+        let mut epochs = LeaderEpochs::default();
+        self.scan_headers(from, end, |_, _, header, _| {
+            track_epoch(&mut epochs, header);
             Ok(())
-        })
+        })?;
+        Ok(epochs)
     }
 
     /// Adds the missing epochs of the first records. They are missing if the epoch checkpoint reflects a
@@ -195,11 +203,8 @@ impl Log {
             return Ok(());
         }
 
-        let known = std::mem::take(&mut self.epochs);
-        self.scan_headers(start, first, |log, _, header, _| {
-            log.track_epoch(header);
-            Ok(())
-        })?;
+        let missing = self.scan_epochs(start, first)?;
+        let known = std::mem::replace(&mut self.epochs, missing);
 
         // A partly deleted batch starts before the first known epoch.
         if let Some(spanning) = self.epoch_of_batch(first)? {
@@ -236,8 +241,8 @@ impl Log {
         Ok(epoch.map(|epoch| EpochEntry { epoch, start_offset: location.base_offset }))
     }
 
-    /// Visits the headers of the batches with offsets in `from..end`. Skips corrupt ranges, and the rest of a
-    /// segment after any other invalid header.
+    /// Visits the headers of the batches with offsets in `from..end`. Skips corrupt ranges, which makes them
+    /// unreplayed, and keeps any damage that it meets as such a range.
     fn scan_headers(
         &mut self,
         from: Offset,
@@ -248,47 +253,83 @@ impl Log {
             return Ok(());
         }
 
-        let disk = Arc::clone(&self.disk);
-        let dir = Arc::clone(&self.dir);
-        let mut buffer = vec![0; CHUNK_SIZE];
         for index in self.segment_of(from)..self.segments.len() {
-            let segment = &mut self.segments[index];
-            let base_offset = segment.base_offset;
-            let size = segment.size;
+            let base_offset = self.segments[index].base_offset;
             if base_offset >= end {
                 break;
             }
-            if size == 0 {
-                continue;
-            }
+            let Some(damaged) = self.scan_segment_headers(index, 0, from..end, &mut visit)? else { continue };
 
-            segment.invalidate_from(0);
-            let file = segment.file(&*disk, &dir)?;
-            let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);
-            let mut position = 0;
-            while position < size {
-                if let Some((to, range_end)) = self.corrupt.end_of(base_offset, position) {
-                    if range_end > end {
-                        break;
-                    }
-                    if range_end > from {
-                        self.pass_corrupt_range(base_offset, position)?;
-                    }
-                    position = to;
-                    continue;
-                }
-
-                let Ok(header) = reader.at(position).map_err(ReadFault::into_storage)? else { break };
-                if header.last_offset() >= end {
-                    break;
-                }
-                if header.last_offset() >= from {
-                    visit(self, position, &header, &file)?;
-                }
-                position += header.size_bytes() as u32;
+            // The fault may be that of the previous batch, so the range may begin earlier.
+            reach("a scan of headers finds a corrupt range");
+            self.find_corrupt_ranges(base_offset)?;
+            let range = self.corrupt.of(base_offset).rfind(|range| range.start() <= damaged);
+            let start = range.map_or(damaged, KeptRange::start);
+            if let Some(position) = self.scan_segment_headers(index, start, from..end, &mut visit)? {
+                let path = self.segments[index].path(&self.dir, FileKind::Log);
+                return Err(StorageError::invalid_data(&path, format!("corrupt at position {position}")));
             }
         }
         Ok(())
+    }
+
+    /// Visits the headers of the batches with `offsets` in the segment at `index`, from `position` on.
+    /// Returns the position of the first invalid batch outside the known ranges, at which it stops.
+    fn scan_segment_headers(
+        &mut self,
+        index: usize,
+        mut position: u32,
+        offsets: Range<Offset>,
+        visit: &mut impl FnMut(&mut Self, u32, &AnyHeader, &Arc<dyn DiskFile>) -> Result<(), StorageError>,
+    ) -> Result<Option<u32>, StorageError> {
+        let end = self.segment_end(index);
+        let segment = &mut self.segments[index];
+        let base_offset = segment.base_offset;
+        let size = segment.size;
+        if size == 0 {
+            return Ok(None);
+        }
+
+        segment.invalidate_from(0);
+        let file = segment.file(&*self.disk, &self.dir)?;
+        let mut buffer = vec![0; CHUNK_SIZE];
+        let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);
+        let mut bounds =
+            BatchBounds { base_offset, expected: base_offset, end, epoch: None, checks_crc: false };
+        while position < size {
+            if let Some((to, range_end)) = self.corrupt.end_of(base_offset, position) {
+                if range_end > offsets.end {
+                    break;
+                }
+                if range_end > offsets.start {
+                    self.pass_corrupt_range(base_offset, position)?;
+                }
+                position = to;
+                bounds.expected = range_end;
+                continue;
+            }
+
+            let Ok(header) = check_batch(&mut reader, position, &bounds, &mut [])? else {
+                return Ok(Some(position));
+            };
+
+            // The reader skips the records of a large batch, and a truncation must not wait for all of them.
+            let is_buffered =
+                matches!(header, AnyHeader::Current(_)) && header.size_bytes() <= CHUNK_SIZE / 2;
+            if is_buffered && check_crc(&mut reader, position, &header, &mut [0; 512])?.is_err() {
+                return Ok(Some(position));
+            }
+
+            if header.last_offset() >= offsets.end {
+                break;
+            }
+            if header.last_offset() >= offsets.start {
+                visit(self, position, &header, &file)?;
+            }
+            position += header.size_bytes() as u32;
+            bounds.expected = header.next_offset();
+        }
+        Ok(None)
     }
 
     /// Applies a batch of the log to the producer state. Returns the transaction index entry if the batch
@@ -321,19 +362,19 @@ impl Log {
         let aborted = admitted.flatten().and_then(|change| self.producers.apply(change));
         Ok(aborted.map(|(done, last_stable_offset)| done.entry(last_stable_offset)))
     }
+}
 
-    /// Updates the leader epochs from a batch: a higher epoch starts with it. Conflicting entries are
-    /// removed, because the checkpoint may predate the last truncation.
-    pub(super) fn track_epoch(&mut self, header: &AnyHeader) {
-        let AnyHeader::Current(header) = header else { return };
-        self.epochs.reconcile(header.leader_epoch, header.base_offset);
+/// Updates the leader epochs from a batch: a higher epoch starts with it. Conflicting entries are
+/// removed, because the checkpoint may predate the last truncation.
+pub(super) fn track_epoch(epochs: &mut LeaderEpochs, header: &AnyHeader) {
+    let AnyHeader::Current(header) = header else { return };
+    epochs.reconcile(header.leader_epoch, header.base_offset);
 
-        let latest = self.epochs.latest().map_or(LeaderEpoch::UNKNOWN, |latest| latest.epoch);
-        if header.leader_epoch > latest {
-            self.epochs.assign(header.leader_epoch, header.base_offset);
-        } else if self.epochs.epoch_at(header.base_offset).is_some() {
-            // The later entries may be stale too, and must not hide the start of this epoch.
-            self.epochs.insert(header.leader_epoch, header.base_offset);
-        }
+    let latest = epochs.latest().map_or(LeaderEpoch::UNKNOWN, |latest| latest.epoch);
+    if header.leader_epoch > latest {
+        epochs.assign(header.leader_epoch, header.base_offset);
+    } else if epochs.epoch_at(header.base_offset).is_some() {
+        // The later entries may be stale too, and must not hide the start of this epoch.
+        epochs.insert(header.leader_epoch, header.base_offset);
     }
 }

@@ -12,6 +12,7 @@ use super::before_scan::BeforeScan;
 use super::lost_end::would_lose_end;
 use super::open::{Extent, OpenContext};
 use super::overlap::locate_corruption;
+use super::rebuild::track_epoch;
 use super::snapshots::Snapshots;
 use super::{CorruptRange, Log};
 use crate::batch_scanner::{
@@ -621,7 +622,7 @@ impl Log {
         header: &AnyHeader,
         file: &Arc<dyn DiskFile>,
     ) -> Result<(), StorageError> {
-        self.track_epoch(header);
+        track_epoch(&mut self.epochs, header);
         if let Some(entry) = self.replay_header(position, header, file)? {
             self.segments[index].transactions.push(entry);
             self.segments.mark_aborts(index);

@@ -81,7 +81,10 @@ impl Search<'_> {
         // `found` may be a batch that a producer has sent as a value, so it is the last resort. If the
         // invalid batch's size is known, the search continues after that batch instead.
         let next_valid = match &batch {
-            Some(batch) => self.follow_lengths(batch.end())?,
+            Some(batch) => match self.successor_after_zeros(batch)? {
+                Some(successor) => Some(successor),
+                None => self.follow_lengths(batch.end())?,
+            },
             None if reaches_beyond && self.may_be_torn => None,
             None => found,
         };
@@ -94,6 +97,22 @@ impl Search<'_> {
             other => other,
         };
         Ok(Damage { batch, next_valid })
+    }
+
+    /// Returns the batch after `damaged` if it only seems to have a zeroed base offset, because `damaged`
+    /// ends with zeros. Its offset then continues that batch exactly.
+    fn successor_after_zeros(&self, damaged: &DamagedBatch) -> Result<Option<NextValidBatch>, StorageError> {
+        let position = damaged.end();
+        if !self.may_have_zeroed_offset(position)? {
+            return Ok(None);
+        }
+
+        let Some(count) = damaged.offset_count() else { return Ok(None) };
+        let base_offset = self.expected.plus(count);
+        let mut crc_budget = u64::MAX;
+        let next = self.batch_with_valid_crc(position, &mut crc_budget)?;
+        let continues = next.is_some_and(|next| next.base_offset == base_offset);
+        Ok(continues.then_some(NextValidBatch { position, base_offset }))
     }
 
     /// Returns the valid batch that shows `found` to be a copy in a misplaced sector, if there is one.
@@ -315,10 +334,22 @@ impl Search<'_> {
         Ok(sector.iter().all(|byte| *byte == 0))
     }
 
-    /// Returns the batch at `position` if it is valid. `crc_budget` is the number of bytes whose CRC may
+    /// Returns the batch at `position` if its CRC is valid, and its base offset may be too.
+    fn valid_batch(&self, position: u32, crc_budget: &mut u64) -> Result<Option<ValidBatch>, StorageError> {
+        if self.may_have_zeroed_offset(position)? {
+            return Ok(None);
+        }
+        self.batch_with_valid_crc(position, crc_budget)
+    }
+
+    /// Returns the batch at `position` if its CRC is valid. `crc_budget` is the number of bytes whose CRC may
     /// still be computed. Once it is spent, every candidate counts as valid, because failing to open is safer
     /// than truncating good data.
-    fn valid_batch(&self, position: u32, crc_budget: &mut u64) -> Result<Option<ValidBatch>, StorageError> {
+    fn batch_with_valid_crc(
+        &self,
+        position: u32,
+        crc_budget: &mut u64,
+    ) -> Result<Option<ValidBatch>, StorageError> {
         let mut head = [0; RECORD_BATCH_OVERHEAD];
         let held = self.file.read_at(&mut head, u64::from(position))?;
         if held < HEADER_SIZE_UP_TO_MAGIC {
@@ -326,7 +357,7 @@ impl Search<'_> {
         }
         let Ok(AnyHeader::Current(header)) = AnyHeader::parse(&head[..held]) else { return Ok(None) };
         let end = u64::from(position) + header.size_bytes as u64;
-        if end > u64::from(self.size) || self.may_have_zeroed_offset(position)? {
+        if end > u64::from(self.size) {
             return Ok(None);
         }
 

@@ -721,3 +721,47 @@ fn truncation_at_a_damaged_header_that_nobody_has_read_removes_it() {
         assert_eq!(unreadable(&mut log), remains, "batch {damaged}, to {to}");
     }
 }
+
+/// The index leads the truncation past the damage, and only the replay of the producers meets it.
+#[test]
+fn truncation_after_damage_that_nobody_has_read_keeps_the_later_producers() {
+    let changes: [fn(&mut [u8]); 4] = [
+        |batch| batch[..30].fill(0x3B),
+        |batch| batch[3] ^= 1,
+        |batch| batch[11] ^= 4,
+        |batch| batch[50] ^= 1,
+    ];
+    for (number, change) in changes.into_iter().enumerate() {
+        let mut log = Fixture::new(LogConfig { index_interval_bytes: 0, ..LogConfig::default() });
+        log.open.on_corruption = OnCorruption::Keep { redundant: None };
+        (1..=5).for_each(|id| _ = log.append(&idempotent(id, 0, 0, 2)));
+        log.append(&transactional(6, 0, 0, 1));
+        (7..=9).for_each(|id| _ = log.append(&idempotent(id, 0, 0, 2)));
+        let size = idempotent(1, 0, 0, 2).len();
+        log.disk.corrupt(&log.path(FIRST), |bytes| change(&mut bytes[size..]));
+
+        drop(log.log().truncate_to(Offset(15), Timestamp(0)).unwrap());
+
+        let ranges: Vec<_> = log.log().corrupt_ranges().iter().map(|range| range.offsets.clone()).collect();
+        assert_eq!(ranges, [Offset(2)..Offset(4)], "change {number}");
+        assert_eq!(log.append(&idempotent(4, 0, 0, 2)), 6, "change {number}: the retry is a duplicate");
+        assert_eq!(log.log().open_transaction_count(), 1, "change {number}");
+    }
+}
+
+#[test]
+fn intact_batch_after_a_value_of_zeros_stays_outside_the_range() {
+    let first = (1024..1536)
+        .map(|size| batch(0, &[&"\0".repeat(size)]))
+        .find(|batch| (batch.len() + 7) % 512 == 0)
+        .unwrap();
+    let mut log = Fixture::new(LogConfig::default());
+    log.open.on_corruption = OnCorruption::KeepAll;
+    log.append(&first);
+    (0..2).for_each(|_| _ = log.append(&batch(0, &["later"])));
+    log.restart_cleanly();
+
+    log.disk.corrupt(&log.path(FIRST), |bytes| bytes[100] ^= 1);
+    log.disk.evict();
+    assert_eq!(unreadable(&mut log), [0]);
+}

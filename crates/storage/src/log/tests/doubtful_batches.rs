@@ -84,6 +84,15 @@ fn successor_of_corrupt_batch_is_appended_unless_that_batch_was_sent_again() {
     assert!(is_doubted(&mut log, &successor));
 }
 
+/// The batches have the same size and timestamp, and some sequences differ from 0 in one bit.
+#[test]
+fn later_batches_that_resemble_the_corrupt_one_are_appended() {
+    let mut log = corrupted(SOLE, 0, |bytes| bytes[70] ^= 1);
+    for sequence in [2, 4, 6, 8] {
+        assert!(!is_doubted(&mut log, &idempotent(2, 0, sequence, 2)), "sequence {sequence}");
+    }
+}
+
 /// `LogAppendTime` changes the CRC of each retry.
 #[test]
 fn retry_is_recognized_although_both_the_crc_and_the_producer_id_differ() {
