@@ -32,7 +32,7 @@ pub(super) enum Election {
     Overdue,
     /// Elect any online replica if there is no valid leader. Committed records may be lost.
     Unclean,
-    /// Like `Unclean`, unless a candidate is online. The comparison then gets some time.
+    /// Like `Unclean`, unless a candidate or several replicas are online. They then get time to report.
     UncleanAfterComparison,
 }
 
@@ -187,6 +187,9 @@ impl PartitionChange<'_> {
         if record == unchanged && self.candidates == self.partition.candidates {
             return None;
         }
+
+        let has_new_leader = record.leader >= 0;
+        self.candidates.takes_reports |= self.may_take_reports() && !has_new_leader;
         Some(PartitionChangeRecord { ottla_candidates: self.candidates.to_field(), ..record })
     }
 
@@ -284,7 +287,7 @@ impl PartitionChange<'_> {
 
         // The last known leader has more data than any other replica, but may still lack committed records.
         if let [last_known] = *self.partition.last_known_elr
-            && !self.compares_logs()
+            && !self.awaits_candidates()
             && self.elr_enabled
             && self.elr.is_empty()
             && self.isr.is_empty()

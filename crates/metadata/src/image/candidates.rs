@@ -105,6 +105,9 @@ pub struct Candidates {
     pub others: Vec<Candidate>,
     /// `true` if every in-sync replica synced a record before it was committed.
     pub was_synced: bool,
+    /// `true` if the partition's record has the field, even without a replica in it. That shows the brokers
+    /// that the controller takes their reports while the ISR is empty.
+    pub takes_reports: bool,
 }
 
 /// The position of a log in the comparison. A higher one has every committed record of a lower one.
@@ -211,10 +214,15 @@ impl Candidates {
     /// Returns the best of the replicas that have reported, for an election that accepts a loss. Returns
     /// `None` unless one of them has intact records, because any other replica may then have more.
     pub fn best_reported(&self, can_lead: &dyn Fn(BrokerId) -> bool) -> Option<BrokerId> {
-        let available = || self.ranked_against(can_lead).filter(|it| can_lead(it.id));
         let has_records =
-            |it: Ranked| it.condition <= LogCondition::Unverified && it.rank.end_offset > Offset::ZERO;
-        if available().any(has_records) { best(available()) } else { None }
+            |log: Ranked| log.condition <= LogCondition::Unverified && log.rank.end_offset > Offset::ZERO;
+        let best_against = |is_rival: &dyn Fn(BrokerId) -> bool| {
+            let available = || self.ranked_against(is_rival).filter(|log| can_lead(log.id));
+            if available().any(has_records) { best(available()) } else { None }
+        };
+
+        // A candidate without intact records has no advantage, so all replicas then compete.
+        best_against(can_lead).or_else(|| best_against(&|_| false))
     }
 
     fn ranked(&self) -> impl DoubleEndedIterator<Item = Ranked> {
@@ -288,7 +296,7 @@ impl Candidates {
             }),
         };
         let [members, others] = [members, others].map(|list| list.iter().map(member).collect());
-        Self { members, others, was_synced }
+        Self { members, others, was_synced, takes_reports: true }
     }
 }
 

@@ -122,10 +122,10 @@ impl PartitionRegistration {
     }
 
     /// Returns `true` if the partition waits for an election by comparison, unless a member of the ELR
-    /// returns first.
+    /// returns first. Without a candidate, only an unclean election uses the reports.
     #[must_use]
     pub fn compares_logs(&self) -> bool {
-        self.isr.is_empty() && !self.candidates.members.is_empty()
+        self.isr.is_empty() && self.candidates.takes_reports
     }
 
     /// Returns `true` if the broker `id` should report its log.

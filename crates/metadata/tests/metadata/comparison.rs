@@ -532,6 +532,57 @@ fn unclean_election_takes_the_best_report_and_waits_for_no_other() {
     assert!(cluster.partition().elr.is_empty() && cluster.partition().candidates.members.is_empty());
 }
 
+/// Broker 1 has led alone, and is down. The two others have returned, and broker 3 has more records.
+fn with_stale_replicas(configs: &[&str]) -> Cluster {
+    let mut cluster = Cluster::new("synced", OTTLA_VERSION_LOG_REPORTS);
+    cluster.alter("min.insync.replicas=1");
+    configs.iter().for_each(|config| cluster.alter(config));
+    cluster.advance(1, &[1, 2, 3]);
+    [2, 3].into_iter().for_each(|id| cluster.fence(id));
+    [2, 3].into_iter().for_each(|id| cluster.start(id));
+    cluster.fence(1);
+
+    cluster.report(2, 0, 5);
+    cluster.report(3, 0, 100);
+    cluster
+}
+
+#[test]
+fn unclean_election_without_a_candidate_takes_the_longest_log() {
+    let mut cluster = with_stale_replicas(&[]);
+    cluster.advance(15, &[2, 3]);
+    assert_eq!(cluster.leader(), -1);
+
+    let request = ElectLeadersRequest { election_type: 1, topic_partitions: None, ..Default::default() };
+    cluster.scenario.run(|controller, _| controller.elect_leaders(&request));
+    assert_eq!(cluster.leader(), 3);
+
+    let mut cluster = with_stale_replicas(&["unclean.leader.election.enable=true"]);
+    cluster.advance(11, &[2, 3]);
+    assert_eq!(cluster.leader(), 3);
+}
+
+#[test]
+fn stale_replica_that_restarts_before_there_is_a_candidate_delays_no_election() {
+    let mut cluster = with_stale_replicas(&[]);
+    cluster.start(3);
+    cluster.fence(3);
+
+    cluster.start(1);
+    cluster.report(1, 0, 120);
+    cluster.advance(11, &[1, 2]);
+    assert_eq!(cluster.leader(), 1);
+}
+
+#[test]
+fn unclean_election_prefers_any_log_with_records_to_a_missing_one() {
+    let mut cluster = Cluster::after_outage("replicated");
+    [2, 3].into_iter().for_each(|id| cluster.start(id));
+    cluster.report_with(2, -1, 0, with_condition(LogCondition::Unknown));
+    cluster.report(3, 0, 10);
+    assert_eq!(cluster.partition().candidates.best_reported(&|_| true), Some(BrokerId(3)));
+}
+
 #[test]
 fn automatic_unclean_election_gives_the_comparison_a_short_time() {
     let mut cluster = Cluster::new("replicated", OTTLA_VERSION_LOG_REPORTS);

@@ -50,7 +50,8 @@ impl PartitionChange<'_> {
     /// next report.
     fn forget_report_of_other(&mut self, id: BrokerId) {
         // A candidate that was refuted has no report either, if it has restarted since.
-        let has_no_report = self.candidates.members.iter().all(|candidate| candidate.report.is_none());
+        let members = &self.candidates.members;
+        let has_no_report = !members.is_empty() && members.iter().all(|candidate| candidate.report.is_none());
         let may_refute = has_no_report || self.candidates.refuters().any(|other| other.id == id);
         self.candidates.others.retain(|other| other.id != id || may_refute);
         self.candidates.others.iter_mut().filter(|other| other.id == id).for_each(|it| it.report = None);
@@ -120,14 +121,19 @@ impl PartitionChange<'_> {
         self.candidates.members = members;
     }
 
-    /// Like [`PartitionRegistration::compares_logs`], for the target state.
-    pub(super) fn compares_logs(&self) -> bool {
+    /// Returns `true` if the target state has an empty ISR, and replicas that can report their logs.
+    pub(super) fn may_take_reports(&self) -> bool {
+        self.isr.is_empty() && self.elr_enabled && self.can_compare
+    }
+
+    /// Returns `true` if the target state has an empty ISR and candidates.
+    pub(super) fn awaits_candidates(&self) -> bool {
         self.isr.is_empty() && !self.candidates.members.is_empty()
     }
 
     /// Returns the candidate that the reports allow to lead, if there is one.
     pub(super) fn elected_by_comparison(&self) -> Option<BrokerId> {
-        if !self.compares_logs() {
+        if !self.awaits_candidates() {
             return None;
         }
 
@@ -154,14 +160,21 @@ impl PartitionChange<'_> {
 
     /// Returns `true` if this election may choose a leader although another replica may have more records.
     pub(super) fn accepts_loss(&self) -> bool {
-        let has_online_candidate =
-            || self.candidates.members.iter().any(|candidate| (self.is_acceptable_leader)(candidate.id));
-
         match self.election {
             Election::Unclean => true,
-            Election::UncleanAfterComparison => !self.compares_logs() || !has_online_candidate(),
+            Election::UncleanAfterComparison => !self.is_comparison_useful(),
             Election::Preferred | Election::Online | Election::Overdue => false,
         }
+    }
+
+    /// Returns `true` if the reports of the online replicas may prove one complete, or choose among them.
+    fn is_comparison_useful(&self) -> bool {
+        // The record that empties the ISR also asks for the reports.
+        let asks_for_reports = self.candidates.takes_reports || !self.partition.isr.is_empty();
+        let mut online = self.replicas.iter().filter(|id| (self.is_acceptable_leader)(**id));
+        let has_choice = asks_for_reports && online.clone().count() > 1;
+
+        self.may_take_reports() && (has_choice || online.any(|id| self.candidates.get(*id).is_some()))
     }
 
     /// Updates the candidates for the new `leader`, which may be none.

@@ -134,7 +134,9 @@ pub async fn elect(
         return Ok(Elected::new());
     }
 
-    let results = admin.elect_leaders(election_type, partitions).await?;
+    let results = admin.elect_leaders(election_type, partitions).await.inspect_err(|_| {
+        eprintln!("note: a request that has timed out may still elect leaders; check with `ottla cluster`");
+    })?;
     let errors = results.into_iter().filter_map(|(key, result)| Some((key, result.err()?))).collect_map();
 
     let leader = |topics: &[Arc<Topic>], partition: &TopicPartition| {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::bail;
 use ottla_balancer::planner::Move;
 use ottla_client::{Admin, Error, RequestError, Topic, TopicPartition};
-use ottla_metadata::image::{Candidate, Candidates};
+use ottla_metadata::image::Candidates;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::describe_topic_partitions_request::{
     Cursor, DescribeTopicPartitionsRequest, TopicRequest,
@@ -31,18 +31,22 @@ pub(super) struct Comparison {
 }
 
 impl Comparison {
-    /// Describes the records that are lost if `winner` leads.
-    fn loss(&self, winner: BrokerId) -> String {
+    /// Describes the records that are lost if `winner`, one of `replicas`, leads.
+    fn loss(&self, winner: BrokerId, replicas: &[BrokerId]) -> String {
         let own = self.candidates.report_of(winner);
 
-        let may_have_more = |other: &&Candidate| match (own, other.report) {
+        let may_have_more = |other: &BrokerId| match (own, self.candidates.report_of(*other)) {
             (Some(own), Some(other)) => other.end_offset > own.end_offset || own.has_holes,
             _ => true,
         };
         let compared = || self.candidates.members.iter().chain(self.candidates.refuters());
-        let others = compared().filter(may_have_more).map(|replica| replica.id);
-        let mut holders: BTreeSet<_> = others.chain(self.elr.iter().copied()).collect_set();
-        holders.remove(&winner);
+
+        // A candidate has had every committed record, so most replicas that left the ISR earlier have fewer.
+        let mut holders: BTreeSet<_> = match self.candidates.get(winner) {
+            Some(_) => compared().map(|replica| replica.id).chain(self.elr.iter().copied()).collect_set(),
+            None => replicas.iter().copied().collect_set(),
+        };
+        holders.retain(|id| *id != winner && may_have_more(id));
 
         let mut text = match own {
             Some(own) if own.has_holes => {
@@ -138,7 +142,7 @@ pub(super) fn print_preview(
             eprintln!("  {candidate}");
         }
         if let Some(Ok(winner)) = winners.get(partition) {
-            eprintln!("  can be lost: {}", comparison.loss(*winner));
+            eprintln!("  can be lost: {}", comparison.loss(*winner, to));
         }
     }
 }
@@ -162,14 +166,14 @@ pub(super) fn confirm(plan: &[Move], options: &ElectionOptions) -> anyhow::Resul
     eprintln!(
         "warning: an unclean election loses every record that the new leader lacks, even acknowledged ones, \
          and reuses their offsets.\n  If a broker with an in-sync replica can still be started, start it \
-         instead. To exclude a replica, stop its broker."
+         instead."
     );
     options.confirmation.confirm(&format!("Elect leaders for {}?", plural(plan.len(), "offline partition")))
 }
 
 #[cfg(test)]
 mod tests {
-    use ottla_metadata::image::{LogCondition, LogReport};
+    use ottla_metadata::image::{Candidate, LogCondition, LogReport};
     use ottla_protocol::types::{LeaderEpoch, Offset};
 
     use super::*;
@@ -189,19 +193,21 @@ mod tests {
         let members = vec![candidate(1, 10, 5), candidate(2, 30, 20), candidate(3, 8, 5)];
         let candidates = Candidates { members, ..Default::default() };
         let comparison = Comparison { best: None, elr: vec![BrokerId(4)], candidates };
+        let replicas = [1, 2, 3, 4, 5].map(BrokerId);
 
         assert_eq!(
-            comparison.loss(BrokerId(2)),
+            comparison.loss(BrokerId(2), &replicas),
             "any records from offset 30 on; brokers that may have them: 4"
         );
         assert_eq!(
-            comparison.loss(BrokerId(1)),
+            comparison.loss(BrokerId(1), &replicas),
             "any records from offset 10 on; the records below offset 20 were committed; brokers that may have \
              them: 2,4"
         );
         assert_eq!(
-            Comparison::default().loss(BrokerId(5)),
-            "any records that broker 5 lacks; the end of its log is unknown"
+            Comparison::default().loss(BrokerId(5), &replicas),
+            "any records that broker 5 lacks; the end of its log is unknown; brokers that may have \
+             them: 1,2,3,4"
         );
     }
 }
