@@ -6,6 +6,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use ottla_protocol::types::{BrokerId, Offset};
+use ottla_storage::io::Disk;
+use ottla_storage::layout::PARTITION_METADATA;
 
 /// The meaning of a log line. Attach it as `event = LogEvent::NodeStatus.as_field()`.
 ///
@@ -99,8 +101,19 @@ impl LogEvent {
 
 /// Logs that a replica directory is kept at `path`, although no partition uses it for this `reason`.
 pub(crate) fn report_stray(path: &Path, reason: &dyn std::fmt::Display) {
+    log_stray(path, false, reason);
+}
+
+/// Like [`report_stray`], for a directory from an earlier run.
+pub(crate) fn report_earlier_stray(disk: &dyn Disk, path: &Path) {
+    // A copy of truncated records has only segment files, whereas a replica's directory has its topic id.
+    let is_divergent = !disk.exists(&path.join(PARTITION_METADATA)).unwrap_or(false);
+    log_stray(path, is_divergent, &"it is left from an earlier run");
+}
+
+fn log_stray(path: &Path, is_divergent: bool, reason: &dyn std::fmt::Display) {
     tracing::warn!(
-        event = LogEvent::StrayReplica { path: path.to_path_buf(), is_divergent: false }.as_field(),
+        event = LogEvent::StrayReplica { path: path.to_path_buf(), is_divergent }.as_field(),
         path = %path.display(),
         %reason,
         "stray replica directory is kept; `ottla doctor --remove-strays` deletes it"

@@ -269,9 +269,9 @@ fn stray_replica(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Op
         summary,
         evidence: discarded.into_iter().chain(divergent).chain(unused).take(EVIDENCE_MAX).collect(),
         remedy:
-            "`ottla log dump` prints the records of a stray directory; other brokers may have one too. If \
-                 they are not needed, stop the broker and run `ottla doctor --remove-strays DIR` with its \
-                 data directories."
+            "`ottla log dump --records` prints the records of a stray directory; other brokers may have one \
+                 too. If they are not needed, stop the broker and run `ottla doctor --remove-strays DIR` \
+                 with its data directories."
                 .to_owned(),
         record: None,
         related: Vec::new(),

@@ -76,11 +76,37 @@ async fn synced_candidate_leads_without_the_last_leader() {
     // The election waits for a few seconds, but for no operator.
     let is_over = |diagnosis: &serde_json::Value| {
         let text = diagnosis.to_string();
-        assert!(!text.contains("election_waiting"), "{text}");
+        assert!(!text.contains("Broker 5 may not lead"), "{text}");
         !text.contains("no leader in 1 partition of topic orders")
     };
     cluster.wait_for("diagnose", is_over).await;
     assert_all_records(&cluster, 2).await;
+}
+
+#[tokio::test]
+async fn remedy_elects_the_longest_stale_log_and_the_loss_is_reported_after_a_restart() {
+    let mut cluster = Cluster::start([node(), node(), node(), node(), node()]).await;
+    cluster.create("orders", "--replica-assignment 3:4:5 -c min.insync.replicas=1").await;
+    for (index, record) in [(2, "early\n"), (3, "late\n"), (4, "lost\n")] {
+        cluster.shell.run("produce orders", record).unwrap();
+        cluster.nodes[index].stop(Signal::KILL).await;
+        cluster.wait_for_partitions("orders", |partition| partition.isr.len() == 4 - index).await;
+    }
+    cluster.nodes[2].start().await;
+    cluster.nodes[3].start().await;
+
+    let remedy = remedy(&cluster, "election_waiting").await;
+    let command = remedy.split('`').find_map(|part| part.strip_prefix("ottla ")).unwrap();
+    let preview = "can be lost: any records from offset 2 on; brokers that may have them: 5";
+    cluster.shell.prints(&format!("{command} --dry-run"), "", preview).await;
+    cluster.run(&format!("{command} --yes"));
+    cluster.nodes[4].start().await;
+    assert_all_records(&cluster, 3).await;
+
+    cluster.nodes[4].stop(Signal::TERM).await;
+    cluster.nodes[4].start().await;
+    let diagnosis = cluster.json("diagnose").to_string();
+    assert!(diagnosis.contains("has records that the leader lacked"), "{diagnosis}");
 }
 
 /// Returns the files below `directory`, with their contents.

@@ -32,7 +32,7 @@ use super::restored::incarnation_origin;
 use super::trash::TrashScan;
 use super::version_check::{check_compatibility, reject_tiered_replicas};
 use super::{AutoFormat, BootError, NodeSetup};
-use crate::log_event::report_stray;
+use crate::log_event::{report_earlier_stray, report_stray};
 use crate::message::{BootedLogDir, ReplicaDir};
 use crate::node::format::{FormatOptions, InitialQuorum, create_durably, format_dirs};
 use crate::node::read_stored;
@@ -486,7 +486,7 @@ pub(in crate::node) fn take_inventory(
                 }
             },
             ReplicaDirKind::Delete => to_remove.push(path),
-            ReplicaDirKind::Stray => report_stray(&path, &"it is left from an earlier run"),
+            ReplicaDirKind::Stray => report_earlier_stray(&**dir.disk(), &path),
         }
     }
 
