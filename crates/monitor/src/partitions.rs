@@ -14,7 +14,7 @@ pub(crate) mod replication;
 mod scrubber;
 mod tiering;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
@@ -39,6 +39,8 @@ pub(crate) struct Partitions {
     /// The latest periodic sample. Every sample follows it, because rates and windows count periods. Its lock
     /// allows one sample at a time.
     periodic: tokio::sync::Mutex<Arc<Replicas>>,
+    /// The time at which a query first needed an extra sample.
+    first_completion_at: OnceLock<Instant>,
     assignment: Mutex<Option<Assignment>>,
     disks: Disks,
 }
@@ -80,7 +82,10 @@ impl Partitions {
             && !self.latest().covers(&assignment.shards)
         {
             let replicas = self.sample_after(&*self.periodic.lock().await, sources, assignment).await;
-            if replicas.unopened_count() == 0 {
+
+            // Queries are served one at a time, so only the first ones may wait.
+            let first_at = *self.first_completion_at.get_or_init(Instant::now);
+            if replicas.unopened_count() == 0 || first_at.elapsed() > COMPLETION_TIME_MAX {
                 return;
             }
             tokio::time::sleep(RESAMPLE_DELAY).await;
@@ -96,10 +101,14 @@ impl Partitions {
     ) -> Arc<Replicas> {
         let started = Instant::now();
 
-        // A shard that does not respond keeps its previous sample.
+        // A shard that does not respond keeps its latest sample.
+        let latest = self.latest();
         let shards = assignment.shards.into_iter().enumerate().map(|(shard, ids)| {
             let previous = previous.shards.get(shard).cloned().unwrap_or_default();
-            async move { ShardSample::take(sources, shard, ids, &previous).await.map_or(previous, Arc::new) }
+            let latest = latest.shards.get(shard).cloned().unwrap_or_default();
+            async move {
+                ShardSample::take(sources, shard, ids, &previous, &latest).await.map_or(latest, Arc::new)
+            }
         });
         let replicas = Arc::new(Replicas { shards: join_all(shards).await });
 

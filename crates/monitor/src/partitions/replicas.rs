@@ -66,7 +66,7 @@ pub(super) struct ShardSample {
     replicas: Vec<Option<Replica>>,
     /// The transactions, sorted by partition.
     pub transactions: Vec<TrackedTransaction>,
-    /// The corrupt ranges, sorted by partition. Those of a log that a job has are from the previous sample.
+    /// The corrupt ranges, sorted by partition. Those of a log that a job has are from the last sample.
     pub corrupt_ranges: Vec<(PartitionId, KeptRange)>,
     pub offline_count: usize,
     /// Number of existing logs that are yet to be opened.
@@ -189,12 +189,13 @@ pub(super) fn assigned_partitions(
 
 impl ShardSample {
     /// Reads the replicas `ids` of a shard page by page. Returns `None` if the shard has stopped or is
-    /// blocked.
+    /// blocked. `previous` is the last periodic sample, and `latest` the last of any kind.
     pub async fn take(
         sources: &Sources,
         shard: usize,
         ids: Arc<[PartitionId]>,
         previous: &Self,
+        latest: &Self,
     ) -> Option<Self> {
         // A read of an earlier sample still waits in the shard's inbox.
         if Arc::strong_count(&previous.pending_reads) > 1 {
@@ -221,6 +222,11 @@ impl ShardSample {
                         partition.has_leader() && partition.leader != sources.config.node.id
                     });
                 sample.failed_follower_count += usize::from(is_failed_follower);
+                if matches!(snapshot, ReplicaSnapshot::Unknown | ReplicaSnapshot::Unopened) {
+                    let id = sample.ids[sample.replicas.len()];
+                    let known = latest.corrupt_ranges.iter().filter(|(partition, _)| *partition == id);
+                    sample.corrupt_ranges.extend(known.cloned());
+                }
                 sample.push(snapshot, previous);
             }
         }
@@ -270,10 +276,6 @@ impl ShardSample {
         let id = self.ids[position];
         self.offline_count += usize::from(snapshot == ReplicaSnapshot::Offline);
         self.unopened_count += usize::from(snapshot == ReplicaSnapshot::Unopened);
-        if matches!(snapshot, ReplicaSnapshot::Unknown | ReplicaSnapshot::Unopened) {
-            self.corrupt_ranges
-                .extend(previous.corrupt_ranges.iter().filter(|(partition, _)| *partition == id).cloned());
-        }
 
         let ReplicaSnapshot::Open(mut log) = snapshot else { return self.replicas.push(None) };
         self.corrupt_ranges

@@ -528,6 +528,11 @@ impl Partition {
         now.since(*self.corrupt_since.get_or_insert(now))
     }
 
+    /// Returns `true` if the log had a corrupt range when it was last open.
+    pub const fn is_known_corrupt(&self) -> bool {
+        self.corrupt_since.is_some()
+    }
+
     /// Records a fetch that may belong to another replica's recopy.
     pub fn on_recopy_fetch(&mut self, now: Monotonic) {
         self.recopied_until = now + RECOPY_HOLD_TIME;

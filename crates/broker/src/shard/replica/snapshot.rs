@@ -130,7 +130,10 @@ impl ReplicaManager {
         let log = match partition.log_state() {
             _ if !partition.is_online() => return ReplicaSnapshot::Offline,
             LogState::Open(log) => log,
-            LogState::Closed { is_new: false, .. } if !partition.standing().is_quarantined() => {
+            // A repair closes the log too.
+            LogState::Closed { is_new: false, .. }
+                if !partition.standing().is_quarantined() && !partition.is_known_corrupt() =>
+            {
                 return ReplicaSnapshot::Unopened;
             }
             LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline(_) => {
