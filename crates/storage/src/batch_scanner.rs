@@ -89,6 +89,10 @@ impl<'a> HeaderReader<'a> {
         Self { file, end, access, buffer, held_from: 0, held: 0, is_sparse: false }
     }
 
+    pub(crate) const fn file(&self) -> &'a Arc<dyn DiskFile> {
+        self.file
+    }
+
     /// Returns the position at which the batches end.
     pub(crate) const fn end(&self) -> u32 {
         self.end

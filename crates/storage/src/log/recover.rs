@@ -934,6 +934,17 @@ pub(crate) fn check_batch(
     let last_offset = header.last_offset();
     let epoch = epoch_of(&header);
     let got = header.base_offset().unwrap_or(last_offset);
+
+    // The copy of a later batch passes all its own checks, and only seems to follow a gap.
+    if got > range.expected
+        && let Some(originals) = originals_after(reader, position, got, range)?
+    {
+        return Ok(Err(BatchFault::Misplaced {
+            next: originals.base_offset.0,
+            position: originals.position,
+        }));
+    }
+
     Ok(if got < range.expected || last_offset < got {
         Err(BatchFault::Order { expected: range.expected.0, got: got.0 })
     } else if !is_in_range(range.base_offset, last_offset) || last_offset >= range.end {
@@ -945,6 +956,25 @@ pub(crate) fn check_batch(
     } else {
         Ok(header)
     })
+}
+
+/// Returns the batch at which the log resumes, if that at `position` is a copy in a misplaced sector.
+#[cold]
+fn originals_after(
+    reader: &HeaderReader<'_>,
+    position: u32,
+    base_offset: Offset,
+    bounds: &BatchBounds,
+) -> Result<Option<NextValidBatch>, StorageError> {
+    let search = Search {
+        file: reader.file(),
+        segment: bounds.base_offset,
+        size: reader.end(),
+        from: position,
+        expected: bounds.expected,
+        may_be_torn: false,
+    };
+    search.find_originals(base_offset)
 }
 
 pub(crate) fn epoch_of(header: &AnyHeader) -> LeaderEpoch {

@@ -115,6 +115,45 @@ impl Search<'_> {
         Ok(continues.then_some(NextValidBatch { position, base_offset }))
     }
 
+    /// Returns the batch at which the log resumes, if the valid batch at `from` is the first copy in a
+    /// misplaced sector. That batch has this `base_offset`, and seems to follow a gap.
+    pub(crate) fn find_originals(&self, base_offset: Offset) -> Result<Option<NextValidBatch>, StorageError> {
+        // Any other copy follows a batch that the sector has damaged.
+        if !u64::from(self.from).is_multiple_of(SECTOR) {
+            return Ok(None);
+        }
+
+        let first_copy = NextValidBatch { position: self.from, base_offset };
+        let originals = match self.find_earlier_run()? {
+            Some(run) => Some(run),
+            None => self.find_contradiction(first_copy)?,
+        };
+        Ok(originals.filter(|originals| (self.expected..=base_offset).contains(&originals.base_offset)))
+    }
+
+    /// Returns the first of two valid batches that directly follow those of a sector at `from`, and both have
+    /// lower offsets than its last. A single one may have a wrong base offset itself.
+    fn find_earlier_run(&self) -> Result<Option<NextValidBatch>, StorageError> {
+        let mut crc_budget = u64::MAX;
+        let Some(mut last) = self.valid_batch(self.from, &mut crc_budget)? else { return Ok(None) };
+
+        while last.end - self.from <= MISPLACED_SIZE_MAX
+            && let Some(next) = self.valid_batch(last.end, &mut crc_budget)?
+        {
+            if next.base_offset > last.base_offset {
+                last = next;
+                continue;
+            }
+
+            let following = self.valid_batch(next.end, &mut crc_budget)?;
+            let is_run = following.is_some_and(|following| {
+                (next.base_offset.next()..=last.base_offset).contains(&following.base_offset)
+            });
+            return Ok(is_run.then_some(NextValidBatch { position: last.end, base_offset: next.base_offset }));
+        }
+        Ok(None)
+    }
+
     /// Returns the valid batch that shows `found` to be a copy in a misplaced sector, if there is one.
     ///
     /// For example, after invalid bytes come a batch at 90, more invalid bytes, and a batch at 12. If the log

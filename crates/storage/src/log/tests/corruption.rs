@@ -139,6 +139,36 @@ fn misplaced_sector_with_a_whole_later_batch_costs_only_the_batches_that_it_over
     }
 }
 
+/// The copies passed for the batches after a gap, so a consumer skipped the records before them.
+#[test]
+fn misplaced_sector_that_begins_with_a_later_batch_is_a_corrupt_range() {
+    let of_size = |size| (0..size).map(|count| batch(0, &[&"x".repeat(count)])).find(|it| it.len() == size);
+
+    // The copies end with the sector, or with a part of a batch. The source is at 2,560.
+    for (size, lost_count) in [(128, 4), (160, 4), (320, 2), (512, 1)] {
+        for (is_crash, has_index) in [(false, true), (false, false), (true, true)] {
+            let mut log = Fixture::new(LogConfig::default());
+            log.open.on_corruption = OnCorruption::KeepAll;
+            (0..40).for_each(|_| _ = log.append(&of_size(size).unwrap()));
+            log.log().roll(Timestamp(0)).unwrap();
+            log.append(&batch(0, &["last"]));
+            if !is_crash {
+                log.restart_cleanly();
+            }
+
+            log.disk.corrupt(&log.path(FIRST), |bytes| bytes.copy_within(2560..3072, 0));
+            if !has_index {
+                log.disk.remove_file(&log.path("00000000000000000000.index")).unwrap();
+            }
+            log.open.may_have_lost_writes = false;
+            log.reopen().unwrap();
+
+            let lost: Vec<i64> = (0..lost_count).collect();
+            assert_eq!(unreadable(&mut log), lost, "size {size}, crash: {is_crash}, index: {has_index}");
+        }
+    }
+}
+
 /// Seed 11600511. The batch was served at offset 0, and the repair found nothing missing.
 #[test]
 fn batch_whose_base_offset_a_lost_sector_has_zeroed_belongs_to_the_range() {
