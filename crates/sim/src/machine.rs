@@ -169,6 +169,9 @@ pub struct Machine {
 }
 
 impl Machine {
+    /// Maximum time of a job on a disk that is not slow.
+    pub const DISK_DELAY: u64 = 2 * MS;
+
     /// Creates a machine with an empty disk.
     #[must_use]
     pub fn new(index: usize, sim: &Sim, cluster_config: ClusterConfig) -> Self {
@@ -194,7 +197,7 @@ impl Machine {
             incarnations: 0,
             wall_error: 0,
             paused_until: 0,
-            disk_delay: 2 * MS,
+            disk_delay: Self::DISK_DELAY,
             planned_crash: None,
             has_disk_fault: false,
             had_disk_fault: false,

@@ -956,7 +956,7 @@ impl World {
                 }
             }
             FaultEnd::LowSpace(index) => self.machines[index].end_low_space(),
-            FaultEnd::SlowDisk(index) => self.machines[index].disk_delay = 2 * MS,
+            FaultEnd::SlowDisk(index) => self.machines[index].disk_delay = Machine::DISK_DELAY,
             FaultEnd::Network => self.sim.network.borrow_mut().conditions = NetworkConditions::Normal,
         }
     }

@@ -108,6 +108,9 @@ impl World {
                 // The new machine must not inherit the faults that were planned for the old one.
                 machine.disk.clear_faults();
                 machine.planned_crash = None;
+
+                // The end of a slow disk reaches only the new machine, so the old one's would last forever.
+                machine.disk_delay = Machine::DISK_DELAY;
                 self.operator.twin = Some(Twin { machine: self.replace_machine(node), is_clone: false });
             }
             _ if sim.chance(500) => machine.hold(&sim),
