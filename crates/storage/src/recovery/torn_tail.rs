@@ -123,35 +123,48 @@ impl Search<'_> {
             return Ok(None);
         }
 
-        let first_copy = NextValidBatch { position: self.from, base_offset };
-        let originals = match self.find_earlier_run()? {
-            Some(run) => Some(run),
-            None => self.find_contradiction(first_copy)?,
-        };
+        let originals = self.follow_copies(NextValidBatch { position: self.from, base_offset })?;
         Ok(originals.filter(|originals| (self.expected..=base_offset).contains(&originals.base_offset)))
     }
 
-    /// Returns the first of two valid batches that directly follow those of a sector at `from`, and both have
-    /// lower offsets than its last. A single one may have a wrong base offset itself.
-    fn find_earlier_run(&self) -> Result<Option<NextValidBatch>, StorageError> {
+    /// Follows the batches of a sector from `first` on, and returns the batch that contradicts them.
+    ///
+    /// This also runs on intact logs, whose values can look like anything. So only a CRC decides whether a
+    /// batch is invalid, and no search enters a valid one.
+    fn follow_copies(&self, first: NextValidBatch) -> Result<Option<NextValidBatch>, StorageError> {
         let mut crc_budget = u64::MAX;
-        let Some(mut last) = self.valid_batch(self.from, &mut crc_budget)? else { return Ok(None) };
+        let Some(mut last) = self.batch_with_valid_crc(first.position, &mut crc_budget)? else {
+            return Ok(None);
+        };
 
-        while last.end - self.from <= MISPLACED_SIZE_MAX
-            && let Some(next) = self.valid_batch(last.end, &mut crc_budget)?
-        {
+        while last.end - first.position <= MISPLACED_SIZE_MAX && last.end < self.size {
+            let Some(next) = self.batch_with_valid_crc(last.end, &mut crc_budget)? else {
+                let Some(after) = self.find_contradiction(first)? else { return Ok(None) };
+                return Ok(self.outlasts_batch_at(last.end, after)?.then_some(after));
+            };
             if next.base_offset > last.base_offset {
                 last = next;
                 continue;
             }
 
-            let following = self.valid_batch(next.end, &mut crc_budget)?;
+            // A single batch that is out of order may have a wrong base offset itself.
+            let following = self.batch_with_valid_crc(next.end, &mut crc_budget)?;
             let is_run = following.is_some_and(|following| {
                 (next.base_offset.next()..=last.base_offset).contains(&following.base_offset)
             });
             return Ok(is_run.then_some(NextValidBatch { position: last.end, base_offset: next.base_offset }));
         }
         Ok(None)
+    }
+
+    /// Returns `true` if the valid batches from `after` on reach beyond the declared end of the invalid batch
+    /// at `position`. They are then not part of its records, nor of an earlier batch's.
+    fn outlasts_batch_at(&self, position: u32, after: NextValidBatch) -> Result<bool, StorageError> {
+        let declared_size = self.plausible_header(position)?.map_or(0, |header| header.size_bytes as u32);
+        let declared_end = position.saturating_add(declared_size);
+        let limit = declared_end.max(after.position).saturating_add(1).min(self.size);
+        let reached = self.last_valid_batch(after.position, limit)?;
+        Ok(after.position > position && reached.is_some_and(|batch| batch.end > declared_end))
     }
 
     /// Returns the valid batch that shows `found` to be a copy in a misplaced sector, if there is one.

@@ -169,6 +169,32 @@ fn misplaced_sector_that_begins_with_a_later_batch_is_a_corrupt_range() {
     }
 }
 
+/// The zeros make the second batch look like one with a zeroed offset, and it ends with a batch at offset 0.
+#[test]
+fn intact_batches_after_a_gap_are_no_misplaced_sector() {
+    let with_offset = |mut batch: Vec<u8>, offset: i64| {
+        batch[..8].copy_from_slice(&offset.to_be_bytes());
+        batch
+    };
+    let zeros = (1024..1536).map(|size| batch(0, &[&"\0".repeat(size)])).find(|it| it.len() % 512 == 505);
+
+    let inner = with_offset(batch(0, &["inner"]), 0);
+    let mut outer = batch(0, &[&"x".repeat(200)]);
+    let start = outer.len() - inner.len();
+    outer[start..].copy_from_slice(&inner);
+    let crc = ottla_protocol::record::checksum::crc32c(&outer[21..]);
+    outer[17..21].copy_from_slice(&crc.to_be_bytes());
+
+    let mut log = Fixture::new(LogConfig::default());
+    log.open.on_corruption = OnCorruption::KeepAll;
+    log.append_as_follower(&with_offset(zeros.unwrap(), 1)).unwrap();
+    log.append_as_follower(&with_offset(outer, 2)).unwrap();
+    log.open.may_have_lost_writes = false;
+
+    assert_eq!(log.reopen().unwrap().corrupt_range_count, 0);
+    assert_eq!(log.log().log_end_offset(), Offset(3));
+}
+
 /// Seed 11600511. The batch was served at offset 0, and the repair found nothing missing.
 #[test]
 fn batch_whose_base_offset_a_lost_sector_has_zeroed_belongs_to_the_range() {
