@@ -60,7 +60,9 @@ impl Comparison {
         };
 
         // A high watermark proves that the records below it were committed.
-        let committed_end = compared().filter_map(|it| it.report).map(|it| it.high_watermark).max();
+        let reports = self.candidates.with_others().filter_map(|replica| replica.report);
+        let current = reports.filter(|report| own.is_none_or(|own| report.last_epoch >= own.last_epoch));
+        let committed_end = current.map(|report| report.high_watermark).max();
         if let Some(end) = committed_end.filter(|end| own.is_none_or(|own| own.end_offset < *end)) {
             text += &format!("; the records below offset {end} were committed");
         }
