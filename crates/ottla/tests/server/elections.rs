@@ -76,7 +76,7 @@ async fn synced_candidate_leads_without_the_last_leader() {
     // The election waits for a few seconds, but for no operator.
     let is_over = |diagnosis: &serde_json::Value| {
         let text = diagnosis.to_string();
-        assert!(!text.contains("Broker 5 may not lead"), "{text}");
+        assert!(!text.contains("election_waiting"), "{text}");
         !text.contains("no leader in 1 partition of topic orders")
     };
     cluster.wait_for("diagnose", is_over).await;
